@@ -1,23 +1,23 @@
-//! The state machine of one node: its inputs, its effects, and the dispatch of each input.
+//! The state machine of one node: its data, and the dispatch of each input.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use driver::{
-    DiskChange, DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, NetworkId, NetworkState, Nic, ObservedState,
-    OutgoingMigration, PortId, Power, Run, StopCause, Volume, VolumeExport, VolumeId, VolumeLocation,
-};
+use driver::{GuestId, GuestSpec, NetworkId, ObservedState, Op, PortId, Run};
 use world::Mono;
 
-use crate::command::{Answer, Command, Generation, ImageId, OperationId, PowerState, Refusal, StatusReport};
-use crate::described::Descriptions;
+use crate::action::rules::Context;
+use crate::command::Command;
+use crate::effect::{AppendId, CallFor, CallId, Continuation, Effect, Input, Ticket, Timer};
 use crate::entry::Entry;
+use crate::ids::{Generation, OperationId, Subject, SubjectId};
 use crate::nets::{Net, NetworkCall};
 use crate::remote::{RemoteCache, RemoteSnapshot};
 use crate::running::RunningAction;
 use crate::state::{Guest, State};
+use crate::status::{Answer, PowerState, Refusal, StatusReport, state_and_run};
 
-/// The maximum number of commands queued for one guest.
+/// The maximum number of commands queued for one subject.
 pub(crate) const QUEUE_MAX: usize = 8;
 /// The maximum number of commands queued during initial discovery.
 pub(crate) const EARLY_MAX: usize = 1024;
@@ -25,160 +25,11 @@ pub(crate) const EARLY_MAX: usize = 1024;
 /// dropped.
 pub(crate) const TICKETS_MAX: usize = 64;
 
-/// Identifies an append; [`Input::Appended`] reports that it is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AppendId(pub u64);
-
-/// Identifies a driver call; [`Input::Called`] reports its result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CallId(pub u64);
-
-/// Identifies a waiting caller; assigned by the shell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
-
-/// An input of the core.
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// A command was received.
-    Command(Ticket, Command),
-    /// Network descriptions were received.
-    Networks(Ticket, Descriptions),
-    /// An append is durable. Reported in the order in which the appends were requested.
-    Appended(AppendId),
-    /// An append was refused for lack of space; none of it will be read back.
-    AppendFull(AppendId),
-    /// A driver call has returned.
-    Called(CallId, Result<(), DriverError>),
-    /// A guest's observed state ([`Effect::Observe`]); `None`: it does not exist.
-    Observed(CallId, Result<Option<ObservedState>, DriverError>),
-    /// The guests found on the node.
-    Found(Result<Vec<FoundGuest>, DriverError>),
-    /// A guest ended by itself.
-    Ended(GuestId, Run, StopCause),
-    /// A guest has stalled without a command, for this reason; `None`: it has resumed.
-    Stalled(GuestId, Run, Option<String>),
-    /// The cell has acknowledged the end of a run.
-    Reported(GuestId, Run),
-    /// The node has connected to a coordinator of this cell generation.
-    Served(Generation),
-    /// A coordinator lists the guests of this node whose servers have been placed on other nodes.
-    PlacedElsewhere(BTreeSet<GuestId>),
-    /// The time requested by [`Effect::WakeAt`] has come.
-    Tick,
-}
-
-/// A driver call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Op {
-    /// `Driver::ensure_network`.
-    Network(Arc<NetworkState>),
-    /// `Driver::ensure_no_network`.
-    NoNetwork(NetworkId),
-    /// `Driver::ensure_prepared`.
-    Prepare(Arc<GuestSpec>),
-    /// `Driver::ensure_running`.
-    Run(Arc<GuestSpec>, Run),
-    /// `Driver::ensure_stopped`.
-    Stop(GuestId, Option<std::time::Duration>),
-    /// `Driver::ensure_paused`.
-    Pause(GuestId, bool),
-    /// `Driver::ensure_suspended`.
-    Suspend(GuestId),
-    /// `Driver::ensure_reconfigured`.
-    Reconfigure(Arc<GuestSpec>, DiskChange),
-    /// `Driver::ensure_confirmed`.
-    Confirm(GuestId),
-    /// `Driver::ensure_sent`.
-    Send(Arc<GuestSpec>, Box<OutgoingMigration>),
-    /// `Driver::ensure_rolled_back`.
-    RollBack(GuestId, Power),
-    /// `Driver::ensure_activated`.
-    Activate(Arc<GuestSpec>, Power),
-    /// `Driver::ensure_absent`.
-    Absent(GuestId),
-    /// `Driver::export_disk`, then an upload of the file as the image's content.
-    Snapshot(GuestId, ImageId),
-    /// `Driver::ensure_attached`.
-    Attach(Arc<GuestSpec>, Arc<Volume>),
-    /// `Driver::ensure_detached`.
-    Detach(GuestId, VolumeId, Option<std::time::Duration>),
-    /// `Driver::ensure_size`, with the guest that the volume is attached to.
-    Grow(Option<GuestId>, VolumeLocation, u64),
-    /// `Driver::ensure_copied`, with the guest that the source volume is attached to.
-    Copy(Option<GuestId>, VolumeLocation, Arc<Volume>),
-    /// `Driver::export_volume`, with the guest that the volume is attached to, then an upload of the file as the
-    /// image's content.
-    Upload(Option<GuestId>, VolumeLocation, (ImageId, ImageFormat)),
-    /// The same with `Driver::export_unallocated`.
-    UploadUnallocated(Arc<Volume>, (ImageId, ImageFormat)),
-    /// `Driver::ensure_exported`.
-    Export(VolumeId, VolumeExport),
-    /// `Driver::ensure_no_volume`, as part of the action on this guest.
-    Erase(GuestId, VolumeLocation),
-    /// `Driver::ensure_nic`.
-    Plug(Arc<GuestSpec>, Arc<Nic>),
-    /// `Driver::ensure_no_nic`.
-    Unplug(GuestId, Arc<Nic>, Option<std::time::Duration>),
-}
-
-/// An effect that the core requests. Effects are started in the order given.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Append these entries. A crash may preserve any prefix of them.
-    Append(AppendId, Vec<Entry>),
-    /// Call the driver.
-    Call(CallId, Op),
-    /// List the driver's guests ([`Input::Found`]).
-    Find,
-    /// Query the driver for a guest's state ([`Input::ObservedState`]).
-    Observe(CallId, GuestId),
-    /// Answer a command.
-    Reply(Ticket, Answer),
-    /// Answer a network call, with the ports that were skipped because their guest is not known here.
-    ReplyNetworks(Ticket, Result<Vec<PortId>, Refusal>),
-    /// Report to the cell until it acknowledges ([`Input::Reported`]). Replaces any pending report on the guest.
-    Report(StatusReport),
-    /// Notify the destination that a guest has departed, until it answers or [`Core::has_left`] becomes false.
-    HandOver(GuestId, Box<OutgoingMigration>),
-    /// The guests found at startup have been handled: the node may connect to coordinators.
-    Ready,
-    /// Feed [`Input::Tick`] at this moment.
-    WakeAt(Mono),
-}
-
-/// The next step once an append is durable.
-#[derive(Clone, Debug)]
-pub(crate) enum Continuation {
-    Nothing,
-    Begun(GuestId),
-    Raised(GuestId),
-    Undoing(GuestId),
-    Ended(GuestId),
-    Resumed(GuestId),
-    RunEnded(GuestId),
-    Answer(Vec<Ticket>, Answer),
-    Networks(Ticket, BTreeSet<NetworkId>, Vec<PortId>),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timer {
-    Action(GuestId),
-    Network(NetworkId),
-    Find,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallFor {
-    Action(GuestId),
-    Network(NetworkId),
-}
-
 pub(crate) enum Phase {
     /// The driver is listing its guests; inputs received meanwhile are queued.
     Finding { tries: u32, early: Vec<Input> },
     /// Guests are being restarted after a host boot; the boot is recorded when none is left.
-    Up { resuming: BTreeSet<GuestId> },
+    Up { resuming: BTreeSet<SubjectId> },
 }
 
 /// The decision logic of one node.
@@ -188,13 +39,13 @@ pub struct Core {
     /// Whether guests that were running are restarted after a host boot.
     pub(crate) resume_after_boot: bool,
     /// Guests that must not be started after the boot; `None`: no coordinator has sent the list yet.
-    pub(crate) elsewhere: Option<BTreeSet<GuestId>>,
+    pub(crate) elsewhere: Option<BTreeSet<SubjectId>>,
     /// Guests whose start waits for that list.
-    pub(crate) awaiting_placement: BTreeSet<GuestId>,
+    pub(crate) awaiting_placement: BTreeSet<SubjectId>,
     pub(crate) state: State,
     pub(crate) phase: Phase,
-    pub(crate) actions: BTreeMap<GuestId, RunningAction>,
-    pub(crate) queues: BTreeMap<GuestId, VecDeque<(Command, Vec<Ticket>)>>,
+    pub(crate) actions: BTreeMap<SubjectId, RunningAction>,
+    pub(crate) queues: BTreeMap<SubjectId, VecDeque<(Command, Vec<Ticket>)>>,
     pub(crate) nets: BTreeMap<NetworkId, Net>,
     pub(crate) remote: RemoteCache,
     /// Pending network calls, with the networks that each still waits for.
@@ -279,12 +130,12 @@ impl Core {
             Input::Appended(id) => self.appended(id, out),
             Input::AppendFull(id) => self.append_full(id, out),
             Input::Called(id, result) => match self.calls.remove(&id) {
-                Some(CallFor::Action(guest)) => self.action_called(guest, result, out),
+                Some(CallFor::Action(subject)) => self.action_called(subject, result, out),
                 Some(CallFor::Network(network)) => self.network_called(network, result, out),
                 None => {}
             },
             Input::Observed(id, result) => match self.calls.remove(&id) {
-                Some(CallFor::Action(guest)) => self.observed(guest, result, out),
+                Some(CallFor::Action(subject)) => self.observed(subject, result, out),
                 Some(CallFor::Network(_)) | None => {}
             },
             Input::Found(result) => self.found(result, out),
@@ -318,7 +169,17 @@ impl Core {
 
     /// The specification of a guest of this node.
     pub fn described(&self, guest: GuestId) -> Option<Arc<GuestSpec>> {
-        self.spec(guest)
+        self.state.guests.get(&guest).map(|guest| Arc::clone(&guest.spec))
+    }
+
+    /// The state of `subject`, as the rules of an action see it.
+    pub(crate) fn context(&self, subject: Subject) -> Context<'_> {
+        Context {
+            subject,
+            spec: self.state.guest(subject.id()).map(|guest| &guest.spec),
+            power_state: self.state.power_state(subject.id()),
+            is_unknown_guest: subject.guest().is_some_and(|guest| self.unknown_guests.contains_key(&guest)),
+        }
     }
 
     /// A snapshot of the state of other nodes, to be saved for the next boot.
@@ -383,13 +244,14 @@ impl Core {
         self.next += 1;
         let id = CallId(self.next);
         self.calls.insert(id, purpose);
-        out.push(Effect::Call(id, op));
+        let subject = if let CallFor::Action(subject) = purpose { Some(subject) } else { None };
+        out.push(Effect::Call(id, subject, op));
     }
 
     pub(crate) fn observe(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
         self.next += 1;
         let id = CallId(self.next);
-        self.calls.insert(id, CallFor::Action(guest));
+        self.calls.insert(id, CallFor::Action(guest.into()));
         out.push(Effect::Observe(id, guest));
     }
 
@@ -409,7 +271,7 @@ impl Core {
             }
             self.timers.remove(&(when, timer));
             match timer {
-                Timer::Action(guest) => self.backoff_elapsed(guest, out),
+                Timer::Action(subject) => self.backoff_elapsed(subject, out),
                 Timer::Network(network) => self.network_backoff_elapsed(network, out),
                 Timer::Find => out.push(Effect::Find),
             }
@@ -426,11 +288,11 @@ impl Core {
         }
         match then {
             Continuation::Nothing => {}
-            Continuation::Begun(guest) => self.begun(guest, out),
-            Continuation::Raised(guest) => self.raised(guest, out),
-            Continuation::Undoing(guest) => self.undo(guest, out),
-            Continuation::Ended(guest) | Continuation::Resumed(guest) => self.recorded(guest, out),
-            Continuation::RunEnded(guest) => self.end_recorded(guest, out),
+            Continuation::Begun(subject) => self.begun(subject, out),
+            Continuation::Raised(subject) => self.raised(subject, out),
+            Continuation::Undoing(subject) => self.undo(subject, out),
+            Continuation::Ended(subject) | Continuation::Resumed(subject) => self.recorded(subject, out),
+            Continuation::RunEnded(guest) => self.report_end(guest, out),
             Continuation::Answer(tickets, answer) => self.answer(tickets, &answer, out),
             Continuation::Networks(ticket, networks, unknown) => self.networks_logged(ticket, networks, unknown, out),
         }
@@ -442,19 +304,19 @@ impl Core {
         let full = "the node's disk is full: its log cannot be written";
         match then {
             Continuation::Nothing => {}
-            Continuation::Begun(guest) => self.not_begun(guest, full, out),
+            Continuation::Begun(subject) => self.not_begun(subject, full, out),
             // The action stays unfinished; the same append is retried.
-            Continuation::Raised(guest)
-            | Continuation::Undoing(guest)
-            | Continuation::Ended(guest)
-            | Continuation::Resumed(guest) => {
-                self.not_recorded(guest, entries, then, full, out);
+            Continuation::Raised(subject)
+            | Continuation::Undoing(subject)
+            | Continuation::Ended(subject)
+            | Continuation::Resumed(subject) => {
+                self.not_recorded(subject, entries, then, full, out);
             }
             // It can be reported anyway: after a restart the guest is not found running, which leads to the same
             // report.
             Continuation::RunEnded(guest) => {
                 entries.iter().for_each(|entry| self.state.apply(entry));
-                self.end_recorded(guest, out);
+                self.report_end(guest, out);
             }
             Continuation::Answer(tickets, _) => self.answer(tickets, &Err(Refusal::NotNow(full.into())), out),
             Continuation::Networks(ticket, ..) => {
@@ -471,7 +333,7 @@ impl Core {
     pub(crate) fn forget(&mut self) {
         let Core { state, actions: running, queues, .. } = self;
         state.forget_ended(|operation: OperationId| {
-            running.values().any(|running| running.is_of(operation))
+            running.values().any(|running| running.step().is_some_and(|(of, _)| of == operation))
                 || queues.values().flatten().any(|(command, _)| command.operation == operation)
         });
     }
@@ -480,13 +342,4 @@ impl Core {
 /// Not "nothing happened": the same command may have arrived before a crash.
 fn too_early() -> Refusal {
     Refusal::Unknown("the node is still discovering its guests".into())
-}
-
-/// The power state and run of an observation.
-pub(crate) fn state_and_run(observed: ObservedState) -> (PowerState, Run) {
-    match observed {
-        ObservedState::Running(run) => (PowerState::Running, run),
-        ObservedState::Paused(run) => (PowerState::Paused, run),
-        ObservedState::Stopped => (PowerState::Stopped, Run(0)),
-    }
 }

@@ -13,8 +13,8 @@ use driver::{
 
 use node_spec::{PortLocations, RouterState, Underlay, Versioned};
 
-use crate::command::Generation;
 use crate::entry::Entry;
+use crate::ids::Generation;
 use crate::remote::RemoteCache;
 
 /// Descriptions received outside a command. Resources not named are unchanged.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, Run};
+use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, Versioned};
 
-use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
-use node_spec::{RouterState, Versioned};
+use crate::action::Action;
+use crate::ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
+use crate::status::{Outcome, PowerState};
 
 /// An action that has begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +21,8 @@ pub struct ActionBegun {
     pub created: u64,
     /// The floor sent with the command.
     pub floor: u64,
-    /// The guest.
-    pub guest: GuestId,
+    /// The guest or volume.
+    pub subject: Subject,
     /// The action.
     pub action: Action,
     /// The run that the action starts or keeps; 0: it starts none.
@@ -63,8 +64,8 @@ pub enum Entry {
     Begun(ActionBegun),
     /// The running action cannot complete, and is undone from here on, even by the next process.
     Undoing {
-        /// The guest.
-        guest: GuestId,
+        /// Its subject.
+        subject: SubjectId,
         /// Why.
         reason: String,
     },
@@ -74,8 +75,8 @@ pub enum Entry {
         operation: OperationId,
         /// The step.
         step: Step,
-        /// The guest.
-        guest: GuestId,
+        /// Its subject.
+        subject: SubjectId,
         /// The outcome.
         outcome: Outcome,
         /// Networks removed with it.

@@ -6,16 +6,16 @@
 //! ([`Entry::Ended`]); so after a crash at any moment, the next [`Core`] can continue from the log.
 //!
 //! ```text
-//!   order ──▶ Begun ──(durable)──▶ networks ▶ prepare ▶ run ──▶ Ended ──(durable)──▶ reply
-//!                                      │ fails for good
-//!                                      └─▶ undo: absent, networks away ──▶ Ended: refused
+//!   command ──▶ Begun ──(durable)──▶ networks ▶ prepare ▶ run ──▶ Ended ──(durable)──▶ reply
+//!                                        │ fails permanently
+//!                                        └─▶ undo: remove guest, volumes, networks ──▶ Ended: refused
 //! ```
 //!
 //! - [`State`] is the logged state, and the content of a compacted log: entries are applied to it once they are
 //!   durable. Three numbers run ahead of the log, because that can only reject more: epochs, the floor (the low-water
 //!   mark of operations) and the cell generation.
-//! - A guest has one action at a time; further commands for it wait in a short queue. A queued removal makes the
-//!   running action give up at its next stage boundary.
+//! - A [`Subject`] (a guest or an unattached volume) has one [`Action`] at a time; further commands for it wait in a
+//!   short queue. A queued removal makes the running action give up at its next stage boundary.
 //! - A guest's logged specification lists a volume from before it is attached until after it is released; so two guests
 //!   never share a volume.
 //! - It also determines whether the guest may run here: not while it is incoming, nor after it has departed. After a
@@ -23,7 +23,7 @@
 //! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
 //!   per network; actions wait until their networks are new enough.
 //!
-//! Out of scope: I/O, clocks, tasks and wire types.
+//! Out of scope: I/O, clocks and tasks.
 
 mod action;
 mod admit;
@@ -31,28 +31,33 @@ mod codec;
 mod command;
 mod compact;
 mod core;
+mod decide;
 mod described;
+mod effect;
 mod entry;
-mod migration;
+mod execute;
+mod hand_over;
+mod ids;
+mod legacy;
 mod nets;
-mod nics;
 mod recover;
 mod remote;
 mod reports;
 mod running;
 mod state;
+mod status;
 #[cfg(test)]
 mod tests;
-mod volumes;
 
+pub use action::{Action, GuestAction, PortAction, VolumeAction};
 pub use codec::{CodecError, decode, encode};
-pub use command::{
-    Action, Answer, Command, Epoch, Generation, GuestStatus, ImageId, OperationId, Outcome, PowerState, Refusal,
-    StatusReport, Step,
-};
+pub use command::Command;
 pub use compact::rewrite_due;
-pub use core::{AppendId, CallId, Core, Effect, Input, Op, Ticket};
+pub use core::Core;
 pub use described::Descriptions;
+pub use effect::{AppendId, CallId, Effect, Input, Ticket};
 pub use entry::{ActionBegun, Entry};
+pub use ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 pub use remote::RemoteSnapshot;
 pub use state::State;
+pub use status::{Answer, GuestStatus, Outcome, PowerState, Refusal, StatusReport};

@@ -6,14 +6,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{DriverError, GuestId, NetworkId, NetworkSpec, PortId};
-
-use crate::action::backoff;
-use crate::command::Refusal;
-use crate::core::{CallFor, Continuation, Core, Effect, Op, Ticket, Timer};
-use crate::described::Descriptions;
-use crate::entry::Entry;
+use driver::{DriverError, NetworkId, NetworkSpec, Op, PortId};
 use node_spec::{PortLocations, Underlay, Versioned};
+
+use crate::core::Core;
+use crate::described::Descriptions;
+use crate::effect::{CallFor, Continuation, Effect, Ticket, Timer};
+use crate::entry::Entry;
+use crate::ids::SubjectId;
+use crate::running::backoff;
+use crate::status::Refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AppliedState {
@@ -27,7 +29,7 @@ enum AppliedState {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Waiter {
-    Action(GuestId),
+    Action(SubjectId),
     Call(Ticket),
 }
 
@@ -83,38 +85,29 @@ impl Core {
 
     /// Reacts to an entry that became durable and changed the networks `touched`.
     pub(crate) fn networks_follow(&mut self, entry: &Entry, touched: BTreeSet<NetworkId>, out: &mut Vec<Effect>) {
-        match entry {
-            Entry::Network(network) => self.network_wanted(network.value.id),
-            Entry::Begun(begun) => begun.networks.iter().for_each(|network| self.network_wanted(network.value.id)),
-            Entry::Ended { networks_gone, .. } => {
-                for network in networks_gone {
-                    // Keep the entry while a call is in progress: two calls for one network must not overlap.
-                    if self.nets.get(network).is_some_and(|net| net.busy.is_none() && net.waiting.is_empty()) {
-                        self.nets.remove(network);
-                    }
-                    self.forget_remote_ports(*network);
+        if let Entry::Network(network) = entry {
+            self.network_wanted(network.value.id);
+        } else if let Entry::Begun(begun) = entry {
+            begun.networks.iter().for_each(|network| self.network_wanted(network.value.id));
+        } else if let Entry::Ended { networks_gone, .. } = entry {
+            for network in networks_gone {
+                // Keep the entry while a call is in progress: two calls for one network must not overlap.
+                if self.nets.get(network).is_some_and(|net| net.busy.is_none() && net.waiting.is_empty()) {
+                    self.nets.remove(network);
                 }
+                self.forget_remote_ports(*network);
             }
-            Entry::Boot(_)
-            | Entry::Format(_)
-            | Entry::Port(_)
-            | Entry::Group(_)
-            | Entry::Router(_)
-            | Entry::GroupGone(_)
-            | Entry::Counters { .. }
-            | Entry::Undoing { .. }
-            | Entry::Seen { .. }
-            | Entry::RunRaised { .. }
-            | Entry::RunEnded { .. }
-            | Entry::Reported { .. }
-            | Entry::Guest { .. }
-            | Entry::Operation { .. } => {}
         }
+        self.networks_touched(&touched, out);
+    }
+
+    /// The desired state of these networks has changed.
+    fn networks_touched(&mut self, touched: &BTreeSet<NetworkId>, out: &mut Vec<Effect>) {
         for network in touched {
-            if let Some(net) = self.nets.get_mut(&network) {
+            if let Some(net) = self.nets.get_mut(network) {
                 net.version += 1;
                 if !net.leaving {
-                    self.drive(network, out);
+                    self.drive(*network, out);
                 }
             }
         }
@@ -190,14 +183,7 @@ impl Core {
             touched.extend(described.concerned_by(update.network));
         }
         touched.retain(|network| described.networks.contains_key(network));
-        for network in &touched {
-            if let Some(net) = self.nets.get_mut(network) {
-                net.version += 1;
-                if !net.leaving {
-                    self.drive(*network, out);
-                }
-            }
-        }
+        self.networks_touched(&touched, out);
         touched
     }
 
@@ -309,7 +295,7 @@ impl Core {
         let waiting = self.nets.get_mut(&network).map(|net| std::mem::take(&mut net.waiting)).unwrap_or_default();
         for waiter in waiting {
             match waiter {
-                Waiter::Action(guest) => self.networks_changed(guest, result.clone(), out),
+                Waiter::Action(subject) => self.networks_changed(subject, result.clone(), out),
                 Waiter::Call(ticket) => {
                     let Some(call) = self.network_calls.remove(&ticket) else { continue };
                     match &result {

@@ -7,13 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::{DriverError, FoundGuest, GuestId, MigrationState, ObservedState, Run, StopCause};
+use driver::{DriverError, FoundGuest, GuestId, MigrationState, ObservedState, Op, Run, StopCause};
 use planted::Bug;
 
-use crate::action::backoff;
-use crate::core::{CallFor, Continuation, Core, Effect, Op, Phase, Timer, state_and_run};
+use crate::action::rules::Stage;
+use crate::core::{Core, Phase};
+use crate::effect::{CallFor, Continuation, Effect, Timer};
 use crate::entry::{ActionBegun, Entry};
-use crate::running::{RunningAction, Stage};
+use crate::ids::SubjectId;
+use crate::running::{RunningAction, backoff};
+use crate::status::{PowerState, state_and_run};
 
 const BOOTED: &str = "the machine that it ran on was restarted";
 const ELSEWHERE: &str = "its server has started on another node meanwhile";
@@ -38,14 +41,16 @@ impl Core {
             // Never reuse a run number, even if the log was lost.
             self.state.run = self.state.run.max(state_and_run(*observed).1);
         }
-        let leaves = |guest: &GuestId| self.state.unfinished.get(guest).is_some_and(|begun| begun.action.removes());
+        let leaves = |guest: &GuestId| {
+            self.state.unfinished.get(&SubjectId::from(*guest)).is_some_and(|begun| begun.action.rules().plan().removes)
+        };
         let known = |guest: &GuestId| self.state.guests.contains_key(guest) || leaves(guest);
         self.unknown_guests =
             found.iter().filter(|(guest, _)| !known(guest)).map(|(guest, seen)| (*guest, *seen)).collect();
 
         if planted::is(Bug::DestroysUnknownGuests) {
             for guest in self.unknown_guests.keys().copied().collect::<Vec<_>>() {
-                self.call(CallFor::Action(guest), Op::Absent(guest), out);
+                self.call(CallFor::Action(guest.into()), Op::Absent(guest), out);
             }
         }
         for guest in self.state.guests.keys().copied().collect::<Vec<_>>() {
@@ -64,25 +69,25 @@ impl Core {
 
     /// A coordinator has listed the guests that were placed on other nodes.
     pub(crate) fn placement_received(&mut self, elsewhere: BTreeSet<GuestId>, out: &mut Vec<Effect>) {
-        self.elsewhere.get_or_insert(elsewhere);
-        for guest in std::mem::take(&mut self.awaiting_placement) {
-            self.resume(guest, out);
+        self.elsewhere.get_or_insert_with(|| elsewhere.into_iter().map(SubjectId::from).collect());
+        for subject in std::mem::take(&mut self.awaiting_placement) {
+            self.resume(subject, out);
         }
     }
 
     /// Starts a guest stopped by a host boot, once it is known to still belong to this node.
-    pub(crate) fn resume(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+    pub(crate) fn resume(&mut self, subject: SubjectId, out: &mut Vec<Effect>) {
         match &self.elsewhere {
-            _ if planted::is(Bug::ResumesUnasked) => self.advance(guest, out),
-            None => drop(self.awaiting_placement.insert(guest)),
-            Some(elsewhere) if elsewhere.contains(&guest) => self.give_up(guest, ELSEWHERE.to_owned(), out),
-            Some(_) => self.advance(guest, out),
+            _ if planted::is(Bug::ResumesUnasked) => self.advance(subject, out),
+            None => drop(self.awaiting_placement.insert(subject)),
+            Some(elsewhere) if elsewhere.contains(&subject) => self.give_up(subject, ELSEWHERE.to_owned(), out),
+            Some(_) => self.advance(subject, out),
         }
     }
 
-    fn will_resume(&mut self, guest: GuestId) {
+    fn will_resume(&mut self, subject: SubjectId) {
         if let Phase::Up { resuming } = &mut self.phase {
-            resuming.insert(guest);
+            resuming.insert(subject);
         }
     }
 
@@ -91,9 +96,9 @@ impl Core {
     }
 
     fn adopt(&mut self, id: GuestId, observed: Option<ObservedState>, out: &mut Vec<Effect>) {
-        let (booted, busy) = (self.booted(), self.state.unfinished.contains_key(&id));
+        let (booted, busy) = (self.booted(), self.state.unfinished.contains_key(&id.into()));
         let Some(guest) = self.state.guests.get_mut(&id) else { return };
-        let (power_state, run) = observed.map_or((crate::PowerState::Stopped, Run(0)), state_and_run);
+        let (power_state, run) = observed.map_or((PowerState::Stopped, Run(0)), state_and_run);
         if power_state.is_up() {
             if !busy {
                 guest.run = run;
@@ -110,9 +115,9 @@ impl Core {
         }
         if booted && self.resume_after_boot && guest.spec.migration_state == MigrationState::Resident {
             let run = self.state.next_run();
-            self.will_resume(id);
-            self.actions.insert(id, RunningAction::after_boot(run));
-            self.append(vec![Entry::RunRaised { guest: id, run }], Continuation::Raised(id), out);
+            self.will_resume(id.into());
+            self.actions.insert(id.into(), RunningAction::after_boot(id, run));
+            self.append(vec![Entry::RunRaised { guest: id, run }], Continuation::Raised(id.into()), out);
         } else if !planted::is(Bug::SilentAboutEnds) {
             self.append(
                 vec![Entry::RunEnded { guest: id, run, cause: cause.to_owned() }],
@@ -123,40 +128,42 @@ impl Core {
     }
 
     fn roll_forward(&mut self, begun: ActionBegun, found: &BTreeMap<GuestId, ObservedState>, out: &mut Vec<Effect>) {
-        let guest = begun.guest;
-        let (power_state, run) = found.get(&guest).copied().map_or((crate::PowerState::Stopped, Run(0)), state_and_run);
-        let logged_state = self.state.guests.get(&guest).map(|guest| (guest.power_state, guest.run));
+        let subject = begun.subject.id();
+        let logged_state = self.state.guest(subject).map(|guest| (guest.spec.id, guest.power_state, guest.run));
+        let guest = logged_state.map(|(guest, ..)| guest).or(begun.subject.guest());
+        let observed = guest.and_then(|guest| found.get(&guest).copied());
+        let (power_state, run) = observed.map_or((PowerState::Stopped, Run(0)), state_and_run);
         let mut running = RunningAction::new(begun.clone(), Vec::new());
-        if let Some(reason) = self.state.undoing.get(&guest) {
+        if let Some(reason) = self.state.undoing.get(&subject) {
             running.undoing = Some(reason.clone());
-            self.actions.insert(guest, running);
-            return self.undo(guest, out);
+            self.actions.insert(subject, running);
+            return self.undo(subject, out);
         }
-        if !begun.action.starts() {
-            if let Some((logged_state, run)) = logged_state
+        let Some(guest) = guest.filter(|_| running.plan.starts()) else {
+            if let Some((guest, logged_state, run)) = logged_state
                 && logged_state.is_up()
                 && !power_state.is_up()
             {
-                running.pending_end =
-                    Some((run, StopCause::Died((if self.booted() { BOOTED } else { AGENT_WAS_DOWN }).to_owned())));
+                let cause = if self.booted() { BOOTED } else { AGENT_WAS_DOWN };
+                running.pending_end = Some((guest, run, StopCause::Died(cause.to_owned())));
             }
-            self.actions.insert(guest, running);
-            return self.advance(guest, out);
-        }
+            self.actions.insert(subject, running);
+            return self.advance(subject, out);
+        };
         if power_state.is_up() && run == begun.run {
             // It was started; it only remains to ensure that all its resources exist.
-            self.actions.insert(guest, running);
-            return self.enter(guest, Stage::Networks, out);
+            self.actions.insert(subject, running);
+            return self.enter(subject, Stage::Networks, out);
         }
         // It is unknown whether it started and ended, or never started; so it starts under a new run number.
         running.halt_first = power_state.is_up();
         let run = if planted::is(Bug::StartsUnderTheOldNumber) { begun.run } else { self.state.next_run() };
-        running.raise(run);
+        running.run = run;
         if self.booted() {
-            self.will_resume(guest);
+            self.will_resume(subject);
         }
-        self.actions.insert(guest, running);
-        self.append(vec![Entry::RunRaised { guest, run }], Continuation::Raised(guest), out);
+        self.actions.insert(subject, running);
+        self.append(vec![Entry::RunRaised { guest, run }], Continuation::Raised(subject), out);
     }
 
     /// Records the host boot once every guest has been handled.

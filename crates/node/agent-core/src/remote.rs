@@ -9,7 +9,7 @@ use std::sync::Arc;
 use driver::{NetworkId, PortId, RemoteRouter};
 use node_spec::{PortLocation, PortLocations, RemoteState, RouterState, Underlay, Versioned};
 
-/// The number of tombstones kept per network, so that late updates of removed ports are recognized as stale.
+/// The number of tombstones stored per network, so that late updates of removed ports are recognized as stale.
 const TOMBSTONES_MAX: usize = 256;
 
 /// The number of networks that this node has left whose port locations it retains. A port may be added while the last

@@ -2,16 +2,17 @@
 
 use driver::{GuestId, ObservedState, Run, StopCause};
 
-use crate::command::{PowerState, StatusReport};
-use crate::core::{Continuation, Core, Effect};
+use crate::core::Core;
+use crate::effect::{Continuation, Effect};
 use crate::entry::Entry;
+use crate::status::{PowerState, StatusReport};
 
 impl Core {
     /// A run has ended by itself. Reported after any running action, and only if still true then.
     pub(crate) fn ended(&mut self, guest: GuestId, run: Run, cause: &StopCause, out: &mut Vec<Effect>) {
-        if let Some(running) = self.actions.get_mut(&guest) {
-            if running.pending_end.as_ref().is_none_or(|(earlier, _)| *earlier <= run) {
-                running.pending_end = Some((run, cause.clone()));
+        if let Some(running) = self.actions.get_mut(&guest.into()) {
+            if running.pending_end.as_ref().is_none_or(|(_, earlier, _)| *earlier <= run) {
+                running.pending_end = Some((guest, run, cause.clone()));
             }
             return;
         }
@@ -27,10 +28,6 @@ impl Core {
             StopCause::Died(how) => how.clone(),
         };
         self.append(vec![Entry::RunEnded { guest, run, cause }], Continuation::RunEnded(guest), out);
-    }
-
-    pub(crate) fn end_recorded(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        self.report_end(guest, out);
     }
 
     /// Reports the unacknowledged end of a run of `guest`, if any.

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run};
+use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, Versioned};
 
-use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
 use crate::described::NetworkStore;
 use crate::entry::{ActionBegun, Entry};
-use crate::{migration, nics, volumes};
-use node_spec::Versioned;
+use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
+use crate::status::{Outcome, PowerState};
 
 /// A guest of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +46,9 @@ pub struct State {
     /// The operations by age, so that the floor passes them in order.
     ages: BTreeSet<(u64, OperationId)>,
     pub(crate) guests: BTreeMap<GuestId, Guest>,
-    pub(crate) unfinished: BTreeMap<GuestId, ActionBegun>,
+    pub(crate) unfinished: BTreeMap<SubjectId, ActionBegun>,
     /// The reasons of the unfinished actions that are being undone.
-    pub(crate) undoing: BTreeMap<GuestId, String>,
+    pub(crate) undoing: BTreeMap<SubjectId, String>,
 }
 
 impl State {
@@ -80,10 +79,10 @@ impl State {
             }
             Entry::GroupGone(group) => self.described.group_gone(*group),
             Entry::Begun(begun) => self.begun(begun),
-            Entry::Undoing { guest, reason } => drop(self.undoing.insert(*guest, reason.clone())),
-            Entry::Ended { operation, step, guest, outcome, networks_gone } => {
+            Entry::Undoing { subject, reason } => drop(self.undoing.insert(*subject, reason.clone())),
+            Entry::Ended { operation, step, subject, outcome, networks_gone } => {
                 networks_gone.iter().for_each(|network| self.described.network_gone(*network));
-                self.ended(*operation, *step, *guest, outcome);
+                self.ended(*operation, *step, *subject, outcome);
             }
             Entry::Seen { operation, epoch, created, floor } => {
                 self.counters(*floor, Run(0));
@@ -94,7 +93,7 @@ impl State {
                 if let Some(guest) = self.guests.get_mut(guest) {
                     guest.run = *run;
                 }
-                if let Some(begun) = self.unfinished.get_mut(guest) {
+                if let Some(begun) = self.unfinished.get_mut(&SubjectId::from(*guest)) {
                     begun.run = *run;
                 }
             }
@@ -138,7 +137,17 @@ impl State {
 
     /// Whether the guest of `port` is on this node and has that port.
     pub(crate) fn has_nic(&self, port: &PortState) -> bool {
-        self.guests.get(&port.guest).is_some_and(|guest| nics::has(&guest.spec, port.id))
+        self.guests.get(&port.guest).is_some_and(|guest| guest.spec.nics.iter().any(|nic| nic.port == port.id))
+    }
+
+    /// The guest with the id `subject`, if the log has one.
+    pub(crate) fn guest(&self, subject: SubjectId) -> Option<&Guest> {
+        self.guests.get(&guest_key(subject))
+    }
+
+    /// The logged power state of `subject`. A volume counts as absent.
+    pub(crate) fn power_state(&self, subject: SubjectId) -> PowerState {
+        self.guest(subject).map_or(PowerState::Absent, |guest| guest.power_state)
     }
 
     fn counters(&mut self, floor: u64, run: Run) {
@@ -172,65 +181,28 @@ impl State {
         self.counters(begun.floor, begun.run);
         let operation = self.operation(begun.operation, begun.created, begun.epoch);
         operation.step = operation.step.max(begun.step);
-        match &begun.action {
-            Action::Build(spec) => {
-                let fresh = Guest {
-                    spec: Arc::clone(spec),
-                    run: begun.run,
-                    power_state: PowerState::Stopped,
-                    unreported_end: None,
-                };
-                let guest = self.guests.entry(begun.guest).or_insert(fresh);
-                guest.spec = volumes::built(&guest.spec.volumes, spec);
-                guest.run = begun.run;
+        if let Some(id) = begun.subject.guest() {
+            if let Some(spec) = begun.action.builds() {
+                let (spec, power_state) = (Arc::clone(spec), PowerState::Stopped);
+                self.guests.entry(id).or_insert(Guest { spec, run: begun.run, power_state, unreported_end: None });
             }
-            Action::Start | Action::Reboot(_) => {
-                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+            if let Some(guest) = self.guests.get_mut(&id) {
+                let rules = begun.action.rules();
+                rules.begin(&mut guest.spec);
+                if rules.plan().prepares() {
                     guest.run = begun.run;
                 }
             }
-            Action::Reconfigure(reconfigure) => {
-                if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    (guest.spec, guest.run) = (migration::reconfigured(&guest.spec, &reconfigure.spec), begun.run);
-                }
-            }
-            Action::Migrate(step) => {
-                if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    migration::begun(&mut guest.spec, step);
-                }
-            }
-            Action::Attach(volume) => {
-                if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    volumes::add(&mut guest.spec, volume);
-                }
-            }
-            Action::Plug(nic) => {
-                if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    nics::add(&mut guest.spec, nic);
-                }
-            }
-            Action::Unplug { .. }
-            | Action::Suspend
-            | Action::Destroy { .. }
-            | Action::Stop(_)
-            | Action::Pause
-            | Action::Unpause
-            | Action::Snapshot(_)
-            | Action::Detach { .. }
-            | Action::Grow { .. }
-            | Action::Copy { .. }
-            | Action::Upload { .. }
-            | Action::Export(_)
-            | Action::Erase { .. } => {}
         }
         begun.networks.iter().for_each(|network| self.described.network(network));
         begun.ports.iter().for_each(|port| self.port(port));
-        self.unfinished.insert(begun.guest, ActionBegun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
+        self.unfinished
+            .insert(begun.subject.id(), ActionBegun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
     }
 
-    fn ended(&mut self, operation: OperationId, step: Step, guest: GuestId, outcome: &Outcome) {
-        let begun = self.unfinished.remove(&guest);
-        self.undoing.remove(&guest);
+    fn ended(&mut self, operation: OperationId, step: Step, subject: SubjectId, outcome: &Outcome) {
+        let begun = self.unfinished.remove(&subject);
+        self.undoing.remove(&subject);
         if let Some(operation) = self.operations.get_mut(&operation) {
             operation.ended.insert(step, outcome.clone());
         }
@@ -241,19 +213,18 @@ impl State {
             Outcome::Abandoned { .. } => return,
         };
         if left == PowerState::Absent {
-            if let Some(gone) = self.guests.remove(&guest) {
+            if let Some(gone) = self.guests.remove(&guest_key(subject)) {
                 self.described.guest_gone(&gone.spec);
             }
-        } else if let Some(guest) = self.guests.get_mut(&guest) {
+        } else if let Some(guest) = self.guests.get_mut(&guest_key(subject)) {
             if let Some(begun) = &begun {
                 let done = matches!(outcome, Outcome::Done(_));
-                volumes::settle(&mut guest.spec, &begun.action, done);
-                if done {
-                    migration::done(&mut guest.spec, &begun.action);
-                }
-                let gone = nics::removed_by(&begun.action, done).and_then(|port| nics::remove(&mut guest.spec, port));
-                if let Some(nic) = gone {
-                    self.described.nic_gone(&nic);
+                let rules = begun.action.rules();
+                rules.end(&mut guest.spec, done);
+                let gone =
+                    rules.removed_port(done).and_then(|port| guest.spec.nics.iter().position(|nic| nic.port == port));
+                if let Some(index) = gone {
+                    self.described.nic_gone(&Arc::make_mut(&mut guest.spec).nics.remove(index));
                 }
             }
             if let Outcome::Refused { reason, .. } = outcome
@@ -283,15 +254,15 @@ impl State {
                 let ports = begun.ports.iter().map(|port| port.value.network);
                 begun.networks.iter().map(|network| network.value.id).chain(ports).collect()
             }
-            Entry::Ended { guest, outcome, networks_gone, .. } => {
+            Entry::Ended { subject, outcome, networks_gone, .. } => {
                 let (left, done) = match outcome {
                     Outcome::Done(reached) => (reached.power_state, true),
                     Outcome::Refused { left, .. } => (*left, false),
                     Outcome::Abandoned { .. } => return BTreeSet::new(),
                 };
-                let gone = self.unfinished.get(guest).and_then(|begun| nics::removed_by(&begun.action, done));
+                let gone = self.unfinished.get(subject).and_then(|begun| begun.action.rules().removed_port(done));
                 let leaves = |nic: &&Nic| left == PowerState::Absent || gone == Some(nic.port);
-                let nics = self.guests.get(guest).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
+                let nics = self.guest(*subject).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
                 nics.map(|nic| nic.network).filter(|network| !networks_gone.contains(network)).collect()
             }
             Entry::Boot(_)
@@ -351,8 +322,13 @@ impl State {
         }));
         entries.extend(self.described.live_ports());
         entries.extend(self.unfinished.values().cloned().map(Entry::Begun));
-        let undoing = self.undoing.iter().map(|(guest, reason)| (*guest, reason.clone()));
-        entries.extend(undoing.map(|(guest, reason)| Entry::Undoing { guest, reason }));
+        let undoing = self.undoing.clone().into_iter();
+        entries.extend(undoing.map(|(subject, reason)| Entry::Undoing { subject, reason }));
         entries
     }
+}
+
+/// The key under which `subject` is among the guests, if it is one.
+fn guest_key(subject: SubjectId) -> GuestId {
+    GuestId::from_uuid(*subject.as_uuid())
 }

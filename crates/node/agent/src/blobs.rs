@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::ImageId;
 use async_trait::async_trait;
 use bytes::Bytes;
+use driver::ImageId;
 use driver::{DriverError, ImageRef, ImageSource};
 use futures_util::future::{Either, select};
 use names::Directory;

@@ -18,22 +18,26 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Retries until the destination answers, or the migration ends in another way.
-pub(crate) async fn notify_destination(node: Arc<Node>, guest: GuestId, outgoing: Box<OutgoingMigration>) {
-    let target = Target { role: Role::Agent, name: outgoing.node, endpoint: outgoing.endpoint };
-    let request = TakeGuestRequest { guest: Bytes::copy_from_slice(guest.as_uuid().as_bytes()), key: outgoing.key };
-    let mut backoff = BACKOFF_MIN;
-    while node.has_left(guest, outgoing.placement_epoch) {
-        let cx = Cx::root(&node.config.ring, None, node.world.now() + ANSWER_WAIT_MAX).about(&guest);
-        let mut client = AgentServiceClient::new(node.config.peers.channel(&target, &cx));
-        match client.take_guest(request.clone()).await.map_err(rpc::Error::from) {
-            Ok(_) => return,
-            Err(error) if error.verdict == Verdict::No => {
-                return tracing::info!(%guest, %target, %error, "the destination refuses to activate a guest from this node");
+impl Node {
+    /// Retries until the destination answers, or the migration ends in another way.
+    pub(crate) async fn notify_destination(self: Arc<Self>, guest: GuestId, outgoing: Box<OutgoingMigration>) {
+        let target = Target { role: Role::Agent, name: outgoing.node, endpoint: outgoing.endpoint };
+        let request = TakeGuestRequest { guest: Bytes::copy_from_slice(guest.as_uuid().as_bytes()), key: outgoing.key };
+        let mut backoff = BACKOFF_MIN;
+        while self.has_left(guest, outgoing.placement_epoch) {
+            let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX).about(&guest);
+            let mut client = AgentServiceClient::new(self.config.peers.channel(&target, &cx));
+            match client.take_guest(request.clone()).await.map_err(rpc::Error::from) {
+                Ok(_) => return,
+                Err(error) if error.verdict == Verdict::No => {
+                    return tracing::info!(%guest, %target, %error, "the destination refuses to activate a guest from this node");
+                }
+                Err(error) => {
+                    tracing::warn!(%guest, %target, %error, "the destination of a guest was not notified yet")
+                }
             }
-            Err(error) => tracing::warn!(%guest, %target, %error, "the destination of a guest was not notified yet"),
+            self.world.sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
-        node.world.sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }

@@ -17,6 +17,7 @@
 //! Out of scope: listening (the binary does that, with the node's own certificate) and how guests run.
 
 mod blobs;
+mod config;
 mod files;
 mod hand_over;
 mod journal;
@@ -24,6 +25,7 @@ mod neighbours;
 mod node;
 mod offer;
 mod ops;
+mod outbox;
 mod service;
 mod session;
 #[cfg(test)]
@@ -31,8 +33,9 @@ mod tests;
 mod wire;
 
 pub use blobs::Blobs;
+pub use config::Config;
 pub use files::{Chunks, FileWriter, Files, OnDisk};
 pub use journal::{Journal, OpenError};
-pub use node::{Config, Node};
+pub use node::Node;
 pub use offer::OfferOverrides;
 pub use service::service;

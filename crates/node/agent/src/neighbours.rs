@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use agent_core::RemoteSnapshot;
 use bytes::Bytes;
+use node_spec::message::{self, all};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::agent::state::v1::Neighbours;
@@ -17,7 +18,6 @@ use tokio::sync::Notify;
 use world::{DiskError, Log, World};
 
 use crate::node::Node;
-use crate::wire::{self, BadMessage};
 
 /// The log that holds one record per node.
 const LOG: &str = "neighbours.wal";
@@ -103,9 +103,9 @@ impl NeighbourStore {
     }
 }
 
-fn decode_snapshot(known: Neighbours) -> Result<RemoteSnapshot, BadMessage> {
+fn decode_snapshot(known: Neighbours) -> message::Result<RemoteSnapshot> {
     Ok(RemoteSnapshot {
         underlay: known.underlay.map(TryInto::try_into).transpose()?.unwrap_or_default(),
-        locations: wire::all(known.locations)?,
+        locations: all(known.locations)?,
     })
 }

@@ -1,59 +1,25 @@
 //! One node: its core, and the execution of the core's effects.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use agent_core::{
-    Answer, Command, Core, Descriptions, Effect, Entry, Input, Refusal, RemoteSnapshot, StatusReport, Ticket,
+    Answer, Command, Core, Descriptions, Effect, Entry, Input, Refusal, RemoteSnapshot, StatusReport, SubjectId, Ticket,
 };
-use driver::{Driver, GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
-use names::Directory;
+use driver::{GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
-use rpc::{Peers, Target};
-use telemetry::{Cx, Ring, Span};
+use telemetry::{Cx, Span};
 use tokio::sync::{Semaphore, oneshot};
-use world::{BoxFuture, Mono, World};
+use world::{Mono, World};
 
 use crate::blobs::Blobs;
-use crate::files::Files;
+use crate::config::Config;
 use crate::journal::Journal;
 use crate::offer::{Offer, OfferOverrides};
-use crate::session::Outbox;
-use crate::{hand_over, ops};
-
-/// The configuration of a node.
-pub struct Config {
-    /// Its name, as in its identity.
-    pub name: String,
-    /// Its RPC endpoint, as address:port; empty within one process or a simulation.
-    pub endpoint: String,
-    /// The boot id of its host.
-    pub boot_id: String,
-    /// Whether guests that ran when the host went down are restarted after it boots.
-    pub resume_after_boot: bool,
-    /// The release that this process runs.
-    pub release: String,
-    /// The driver that runs its guests.
-    pub driver: Arc<dyn Driver>,
-    /// Its connections to peers, under its own identity.
-    pub peers: Arc<dyn Peers>,
-    /// The directory in which it finds its coordinators.
-    pub directory: Arc<Directory>,
-    /// Completes when this process owns its name. Until then another process may be the node, so it connects to no
-    /// coordinator.
-    pub named: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
-    /// The services that store image content.
-    pub images: Vec<Target>,
-    /// Its private directory for files being uploaded.
-    pub scratch: PathBuf,
-    /// The files of that directory, and of the driver's image cache.
-    pub files: Arc<dyn Files>,
-    /// The spans of the process.
-    pub ring: Arc<Ring>,
-}
+use crate::ops;
+use crate::outbox::Outbox;
 
 /// A node of the cell. It lives until the process ends.
 pub struct Node {
@@ -75,10 +41,10 @@ pub struct Node {
 struct Inner {
     core: Core,
     ticket: u64,
-    commands: BTreeMap<Ticket, (GuestId, oneshot::Sender<Answer>)>,
+    commands: BTreeMap<Ticket, (SubjectId, oneshot::Sender<Answer>)>,
     networks: BTreeMap<Ticket, oneshot::Sender<Result<Vec<PortId>, Refusal>>>,
-    /// The request context of each guest's action, for tracing.
-    contexts: BTreeMap<GuestId, (Ticket, Cx)>,
+    /// The request context of each subject's action, for tracing.
+    contexts: BTreeMap<SubjectId, (Ticket, Cx)>,
 }
 
 impl Node {
@@ -108,7 +74,7 @@ impl Node {
             config,
         });
         journal.join(&node.config.name, &node);
-        node.config.driver.watch(Arc::new(DriverEvents(Arc::downgrade(&node))));
+        node.config.driver.hypervisor.watch(Arc::new(DriverEvents(Arc::downgrade(&node))));
         node.run(&mut node.inner.lock(), effects);
         node
     }
@@ -145,8 +111,8 @@ impl Node {
             let inner = &mut *self.inner.lock();
             inner.ticket += 1;
             let ticket = Ticket(inner.ticket);
-            inner.contexts.insert(command.guest, (ticket, cx.clone()));
-            inner.commands.insert(ticket, (command.guest, sender));
+            inner.contexts.insert(command.subject.id(), (ticket, cx.clone()));
+            inner.commands.insert(ticket, (command.subject.id(), sender));
             self.feed_locked(inner, Input::Command(ticket, command));
         }
         answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
@@ -227,18 +193,18 @@ impl Node {
                     let span = log_span(inner, &entries);
                     self.journal.append(self, id, &entries, span);
                 }
-                Effect::Call(id, op) => {
-                    let cx = ops::guest_of(&op).and_then(|guest| inner.contexts.get(&guest)).map(|(_, cx)| cx.clone());
+                Effect::Call(id, subject, op) => {
+                    let cx = subject.and_then(|subject| inner.contexts.get(&subject)).map(|(_, cx)| cx.clone());
                     let node = Arc::clone(self);
                     self.world.spawn("agent driver call", async move {
-                        let result = ops::call(&node, cx, op).await;
+                        let result = ops::call(&node.config, &node.blobs, cx, op).await;
                         node.feed(Input::Called(id, result));
                     });
                 }
                 Effect::Find => {
                     let node = Arc::clone(self);
                     self.world.spawn("agent find", async move {
-                        let found = node.config.driver.find().await;
+                        let found = node.config.driver.hypervisor.find().await;
                         if let Err(error) = &found {
                             tracing::warn!(node = node.name(), %error, "the guests on the node cannot be listed yet");
                         }
@@ -247,8 +213,8 @@ impl Node {
                 }
                 Effect::Observe(id, guest) => {
                     let node = Arc::clone(self);
-                    self.world.spawn("agent look", async move {
-                        let found = node.config.driver.find().await;
+                    self.world.spawn("agent observe", async move {
+                        let found = node.config.driver.hypervisor.find().await;
                         let of = |all: Vec<driver::FoundGuest>| all.into_iter().find(|found| found.guest == guest);
                         node.feed(Input::Observed(id, found.map(|all| of(all).map(|found| found.observed))));
                     });
@@ -261,8 +227,7 @@ impl Node {
                 }
                 Effect::Report(report) => self.outbox.put(report),
                 Effect::HandOver(guest, outgoing) => {
-                    self.world
-                        .spawn("agent hand over", hand_over::notify_destination(Arc::clone(self), guest, outgoing));
+                    self.world.spawn("agent hand over", Arc::clone(self).notify_destination(guest, outgoing));
                 }
                 Effect::Ready => {
                     self.ready.close();
@@ -284,9 +249,9 @@ impl Node {
 
 impl Inner {
     fn reply(&mut self, ticket: Ticket, answer: Answer) {
-        let Some((guest, sender)) = self.commands.remove(&ticket) else { return };
-        if self.contexts.get(&guest).is_some_and(|(latest, _)| *latest == ticket) {
-            self.contexts.remove(&guest);
+        let Some((subject, sender)) = self.commands.remove(&ticket) else { return };
+        if self.contexts.get(&subject).is_some_and(|(latest, _)| *latest == ticket) {
+            self.contexts.remove(&subject);
         }
         let _caller_left = sender.send(answer);
     }
@@ -294,26 +259,18 @@ impl Inner {
 
 /// A span for an append that belongs to an action with a waiting caller.
 fn log_span(inner: &Inner, entries: &[Entry]) -> Option<Span> {
-    let (guest, name) = entries.iter().find_map(|entry| match entry {
-        Entry::Begun(begun) => Some((begun.guest, "agent.log.begun")),
-        Entry::Undoing { guest, .. } => Some((*guest, "agent.log.undoing")),
-        Entry::Ended { guest, .. } => Some((*guest, "agent.log.ended")),
-        Entry::Boot(_)
-        | Entry::Format(_)
-        | Entry::Counters { .. }
-        | Entry::Network(_)
-        | Entry::Port(_)
-        | Entry::Group(_)
-        | Entry::GroupGone(_)
-        | Entry::Router(_)
-        | Entry::Seen { .. }
-        | Entry::RunRaised { .. }
-        | Entry::RunEnded { .. }
-        | Entry::Reported { .. }
-        | Entry::Guest { .. }
-        | Entry::Operation { .. } => None,
+    let (subject, name) = entries.iter().find_map(|entry| {
+        if let Entry::Begun(begun) = entry {
+            Some((begun.subject.id(), "agent.log.begun"))
+        } else if let Entry::Undoing { subject, .. } = entry {
+            Some((*subject, "agent.log.undoing"))
+        } else if let Entry::Ended { subject, .. } = entry {
+            Some((*subject, "agent.log.ended"))
+        } else {
+            None
+        }
     })?;
-    inner.contexts.get(&guest).map(|(_, cx)| cx.span(name).1)
+    inner.contexts.get(&subject).map(|(_, cx)| cx.span(name).1)
 }
 
 /// Receives the driver's unsolicited events.

@@ -3,10 +3,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use agent_core::{Action, Refusal};
-use bytes::Bytes;
-use driver::{ConsoleSession, DriverError, GuestId, MigrationControl, NetworkId, PortId, VolumeId};
+use agent_core::{Action, Command, Refusal, VolumeAction};
+use driver::{ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
 use futures_util::Stream;
+use node_spec::DecodeError;
+use node_spec::message::{bytes, id};
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
     ApplyNetworksRequest, ApplyNetworksResponse, ConverseRequest, ConverseResponse, DescribeGuestRequest,
@@ -37,23 +38,25 @@ impl AgentService for Agent {
         let cx = rpc::cx_of(&request)?;
         let request = request.into_inner();
         for known in &request.keys {
-            let volume = VolumeId::from_uuid(wire::id(&known.volume).map_err(bad)?);
-            self.0.config.driver.set_volume_key(volume, &known.key).map_err(driver_status)?;
+            let volume = VolumeId::from_uuid(id(&known.volume).map_err(bad)?);
+            self.0.config.driver.storage.set_volume_key(volume, &known.key).map_err(driver_status)?;
         }
-        let command = wire::command(request).map_err(bad)?;
-        let starts_export = matches!(&command.action, Action::Export(export) if export.key.is_some());
-        let exported = starts_export.then(|| VolumeId::from_uuid(*command.guest.as_uuid()));
-        let incoming = matches!(&command.action, Action::Build(spec) if spec.incoming_migration().is_some())
-            .then_some(command.guest);
-        let reached = self.0.perform(&cx.about(&command.guest), command).await.map_err(refused)?;
+        let command = Command::try_from(request).map_err(bad)?;
+        let exported = if let Action::Volume(VolumeAction::Export(volume, export)) = &command.action {
+            export.key.is_some().then_some(*volume)
+        } else {
+            None
+        };
+        let incoming = command.action.builds().and_then(|spec| spec.incoming_migration()).and(command.subject.guest());
+        let reached = self.0.perform(&cx.about(&command.subject.id()), command).await.map_err(refused)?;
         let port = match exported {
             // It may have been exported to another guest since; the caller then retries, or no longer needs it.
-            Some(volume) => self.0.config.driver.export_port(volume).await.map_err(driver_status)?.into(),
+            Some(volume) => self.0.config.driver.storage.export_port(volume).await.map_err(driver_status)?.into(),
             None => 0,
         };
         let migration_ports = match incoming {
             // A guest that is no longer being received is unreachable for the source, which ends the migration.
-            Some(guest) => self.0.config.driver.migration_ports(guest).await.ok().map(Into::into),
+            Some(guest) => self.0.config.driver.hypervisor.migration_ports(guest).await.ok().map(Into::into),
             None => None,
         };
         Ok(Response::new(PerformResponse { port, migration_ports, ..wire::reached(reached) }))
@@ -67,7 +70,7 @@ impl AgentService for Agent {
         let spec =
             self.0.described(guest).ok_or_else(|| Status::from(rpc::Error::no("this node has no such guest")))?;
         Ok(Response::new(DescribeGuestResponse {
-            hardware: self.0.config.driver.hardware(guest).await.map_err(driver_status)?,
+            hardware: self.0.config.driver.hypervisor.hardware(guest).await.map_err(driver_status)?,
             config_drive: spec.config_drive,
             meta_data: spec.meta_data.clone(),
             network_data: spec.network_data.clone(),
@@ -76,7 +79,7 @@ impl AgentService for Agent {
 
     async fn steer_move(&self, request: Request<SteerMoveRequest>) -> Result<Response<SteerMoveResponse>, Status> {
         let SteerMoveRequest { guest, placement_epoch, abort, force } = request.into_inner();
-        let progress = self.0.config.driver.control_migration(
+        let progress = self.0.config.driver.hypervisor.control_migration(
             wire::guest(&guest).map_err(bad)?,
             placement_epoch,
             MigrationControl { abort, force },
@@ -100,7 +103,7 @@ impl AgentService for Agent {
     ) -> Result<Response<SetPasswordResponse>, Status> {
         let SetPasswordRequest { guest, user, password } = request.into_inner();
         let guest = wire::guest(&guest).map_err(bad)?;
-        self.0.config.driver.set_password(guest, &user, &password).await.map_err(driver_status)?;
+        self.0.config.driver.hypervisor.set_password(guest, &user, &password).await.map_err(driver_status)?;
         Ok(Response::new(SetPasswordResponse {}))
     }
 
@@ -117,7 +120,7 @@ impl AgentService for Agent {
             self.0.save_remote_snapshot();
         }
         let known = self.0.synced_revision(known.filter(|_| unknown.is_empty()));
-        let ports_unknown = unknown.iter().map(|port| Bytes::copy_from_slice(port.as_uuid().as_bytes())).collect();
+        let ports_unknown = unknown.iter().map(|port| bytes(port.as_uuid())).collect();
         Ok(Response::new(ApplyNetworksResponse { ports_unknown, known }))
     }
 
@@ -126,9 +129,9 @@ impl AgentService for Agent {
         request: Request<ReadConsoleRequest>,
     ) -> Result<Response<ReadConsoleResponse>, Status> {
         let request = request.into_inner();
-        let guest = GuestId::from_uuid(wire::id(&request.guest).map_err(bad)?);
+        let guest = wire::guest(&request.guest).map_err(bad)?;
         let bytes = usize::try_from(request.bytes_max).unwrap_or(usize::MAX).min(CONSOLE_BYTES_MAX);
-        let text = self.0.config.driver.console(guest, bytes).await.map_err(driver_status)?;
+        let text = self.0.config.driver.hypervisor.console(guest, bytes).await.map_err(driver_status)?;
         Ok(Response::new(ReadConsoleResponse { text }))
     }
 
@@ -141,11 +144,11 @@ impl AgentService for Agent {
         let mut requests = request.into_inner();
         let first =
             requests.message().await?.ok_or_else(|| Status::from(rpc::Error::no("the request names no guest")))?;
-        let guest = GuestId::from_uuid(wire::id(&first.guest).map_err(bad)?);
+        let guest = wire::guest(&first.guest).map_err(bad)?;
         let console_type = wire::console_type(first.kind()).map_err(bad)?;
         let ConsoleSession { input, output } =
-            self.0.config.driver.open_console(guest, console_type).await.map_err(driver_status)?;
-        self.0.world.spawn("conversation", async move {
+            self.0.config.driver.hypervisor.open_console(guest, console_type).await.map_err(driver_status)?;
+        self.0.world.spawn("agent console session", async move {
             while let Ok(Some(chunk)) = requests.message().await {
                 if input.send(chunk.data).await.is_err() {
                     return;
@@ -165,9 +168,9 @@ impl AgentService for Agent {
 
     async fn find_port(&self, request: Request<FindPortRequest>) -> Result<Response<FindPortResponse>, Status> {
         let request = request.into_inner();
-        let network = NetworkId::from_uuid(wire::id(&request.network).map_err(bad)?);
-        let port = PortId::from_uuid(wire::id(&request.port).map_err(bad)?);
-        let taps = self.0.config.driver.inventory().await.map_err(driver_status)?.taps;
+        let network = NetworkId::from_uuid(id(&request.network).map_err(bad)?);
+        let port = PortId::from_uuid(id(&request.port).map_err(bad)?);
+        let taps = self.0.config.driver.hypervisor.inventory().await.map_err(driver_status)?.taps;
         // A driver without taps has no missing tap.
         let has_device = taps.is_none_or(|taps| taps.contains(&port));
         let node = self.0.elsewhere(network, port).unwrap_or_default();
@@ -176,9 +179,9 @@ impl AgentService for Agent {
 
     async fn take_stock(&self, request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
         let driver = &self.0.config.driver;
-        let mut inventory = wire::inventory(driver.inventory().await.map_err(driver_status)?);
+        let mut inventory = wire::inventory(driver.hypervisor.inventory().await.map_err(driver_status)?);
         for pool in request.into_inner().pools {
-            let found = driver.volumes_in(&pool).await;
+            let found = driver.storage.volumes_in(&pool).await;
             inventory.pools.push(wire::pool_inventory(pool, found));
         }
         Ok(Response::new(inventory))
@@ -193,8 +196,9 @@ fn driver_status(error: DriverError) -> Status {
     error.into()
 }
 
-fn bad(error: wire::BadMessage) -> Status {
-    rpc::Error::no(error).into()
+/// Refuses a message that no coordinator of this or an adjacent release would send.
+fn bad(error: DecodeError) -> Status {
+    rpc::Error::no(format!("this node cannot decode the message: {error}")).into()
 }
 
 fn refused(refusal: Refusal) -> Status {

@@ -3,7 +3,7 @@
 //! A broken stream is reopened with jittered exponential backoff; guests are unaffected. A report is sent to one
 //! coordinator after another until one acknowledges it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
 use proto::coordinator::v1::{AttendRequest, KeepPasswordRequest, OfferRequest, ReportRequest};
 use rpc::{Target, Verdict};
 use telemetry::Cx;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use world::World;
 
 use crate::node::Node;
@@ -28,34 +28,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The timeout of a call to a coordinator.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The maximum number of guests in one report.
-const REPORT_GUESTS_MAX: usize = 500;
-
-/// Reports that no coordinator has acknowledged yet.
-#[derive(Default)]
-pub(crate) struct Outbox {
-    reports: Mutex<BTreeMap<GuestId, StatusReport>>,
-    wake: Notify,
-}
-
-impl Outbox {
-    /// Replaces any pending report on the guest.
-    pub(crate) fn put(&self, report: StatusReport) {
-        self.reports.lock().insert(report.guest, report);
-        self.wake.notify_one();
-    }
-
-    fn next(&self) -> Vec<StatusReport> {
-        self.reports.lock().values().take(REPORT_GUESTS_MAX).cloned().collect()
-    }
-
-    fn acknowledge(&self, sent: &StatusReport) {
-        let mut reports = self.reports.lock();
-        if reports.get(&sent.guest) == Some(sent) {
-            reports.remove(&sent.guest);
-        }
-    }
-}
 
 /// Exponential backoff with a cap; each sleep is between half and all of the current delay.
 struct Backoff {
@@ -153,7 +125,7 @@ impl Node {
             self.feed(Input::PlacedElsewhere(
                 welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
             ));
-            tracing::info!(node = self.name(), coordinator = welcome.coordinator, "attending");
+            tracing::info!(node = self.name(), coordinator = welcome.coordinator, "connected");
         }
         Ok(())
     }
@@ -180,7 +152,7 @@ impl Node {
 
     /// The node's self-description, without its guests.
     fn offered(&self) -> AttendRequest {
-        let (offer, capacity) = self.offer.current(|| self.config.driver.capacity());
+        let (offer, capacity) = self.offer.current(|| self.config.driver.hypervisor.capacity());
         AttendRequest {
             endpoint: self.config.endpoint.clone(),
             boot_id: self.config.boot_id.clone(),

@@ -2,8 +2,9 @@
 //!
 //! A persistent machine stores them in a separate file. Each line, `NODE VOLUME GIB GUEST…`, replaces the node's state
 //! of the volume; without data that state is empty. A pool, which all nodes can reach, appears as a node named
-//! `pool/NAME`. The guest of a volume in a pool is followed by its attachment epoch, as `turn/NUMBER`. A volume
-//! exported to another node is followed by the export key, as `key/KEY`. The content version is `content/NUMBER`.
+//! `pool/NAME`. The guest of a volume in a pool is followed by its attachment epoch, as [`EPOCH`] and a number. A
+//! volume exported to another node is followed by the export key, as `key/KEY`. The content version is
+//! `content/NUMBER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -29,7 +30,7 @@ struct VolumeState {
 }
 
 const POOL: &str = "pool/";
-const EPOCH: &str = "turn/"; // Stored in state files: compatibility.
+const EPOCH: &str = "turn/"; // The name in state files, for compatibility.
 const KEY: &str = "key/";
 const CONTENT: &str = "content/";
 

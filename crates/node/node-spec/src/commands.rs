@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 /// The fact in which a node reports its level.
-pub const FACT: &str = "orders";
+pub const FACT: &str = "orders"; // Released name, for compatibility.
 
 /// The fact with the newest format level that the node's agent supports. An agent of release 0.1.0 removes it.
 const FORMAT_FACT: &str = "format";

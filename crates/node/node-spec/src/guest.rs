@@ -109,7 +109,7 @@ impl GuestSpec {
     /// Its incoming migration, while it is not yet allowed to run.
     pub fn incoming_migration(&self) -> Option<&IncomingMigration> {
         match &self.migration_state {
-            MigrationState::Incoming(arrival) => Some(arrival),
+            MigrationState::Incoming(incoming) => Some(incoming),
             MigrationState::Resident | MigrationState::Departed(_) => None,
         }
     }

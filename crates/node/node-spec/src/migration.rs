@@ -172,16 +172,16 @@ impl From<&MigrationState> for Option<message::guest_spec::MigrationState> {
     fn from(migration_state: &MigrationState) -> Option<message::guest_spec::MigrationState> {
         match migration_state {
             MigrationState::Resident => None,
-            MigrationState::Incoming(arrival) => {
+            MigrationState::Incoming(incoming) => {
                 Some(message::guest_spec::MigrationState::Incoming(message::IncomingMigration {
-                    key: arrival.key.clone(),
-                    power: message::Power::from(arrival.power).into(),
-                    hardware: arrival.hardware.clone(),
-                    volumes: encode_volume_ids(&arrival.volumes),
+                    key: incoming.key.clone(),
+                    power: message::Power::from(incoming.power).into(),
+                    hardware: incoming.hardware.clone(),
+                    volumes: encode_volume_ids(&incoming.volumes),
                 }))
             }
-            MigrationState::Departed(departure) => {
-                Some(message::guest_spec::MigrationState::Departed((&**departure).into()))
+            MigrationState::Departed(outgoing) => {
+                Some(message::guest_spec::MigrationState::Departed((&**outgoing).into()))
             }
         }
     }
@@ -191,16 +191,16 @@ impl TryFrom<message::guest_spec::MigrationState> for MigrationState {
     type Error = DecodeError;
     fn try_from(migration_state: message::guest_spec::MigrationState) -> Result<MigrationState> {
         Ok(match migration_state {
-            message::guest_spec::MigrationState::Incoming(arrival) => {
+            message::guest_spec::MigrationState::Incoming(incoming) => {
                 MigrationState::Incoming(Box::new(IncomingMigration {
-                    power: arrival.power().into(),
-                    volumes: volumes(&arrival.volumes)?,
-                    key: arrival.key,
-                    hardware: arrival.hardware,
+                    power: incoming.power().into(),
+                    volumes: volumes(&incoming.volumes)?,
+                    key: incoming.key,
+                    hardware: incoming.hardware,
                 }))
             }
-            message::guest_spec::MigrationState::Departed(departure) => {
-                MigrationState::Departed(Box::new(departure.try_into()?))
+            message::guest_spec::MigrationState::Departed(outgoing) => {
+                MigrationState::Departed(Box::new(outgoing.try_into()?))
             }
         })
     }
@@ -220,7 +220,7 @@ impl TryFrom<message::MigrationPorts> for MigrationPorts {
 }
 
 impl From<&OutgoingMigration> for message::OutgoingMigration {
-    fn from(departure: &OutgoingMigration) -> message::OutgoingMigration {
+    fn from(outgoing: &OutgoingMigration) -> message::OutgoingMigration {
         let OutgoingMigration {
             placement_epoch,
             key,
@@ -232,7 +232,7 @@ impl From<&OutgoingMigration> for message::OutgoingMigration {
             volumes,
             includes_base_image,
             sends_pre_resize_disk,
-        } = departure.clone();
+        } = outgoing.clone();
         let (power, reception) = (message::Power::from(power).into(), Some(reception.into()));
         let volumes = encode_volume_ids(&volumes);
         message::OutgoingMigration {
@@ -252,9 +252,9 @@ impl From<&OutgoingMigration> for message::OutgoingMigration {
 
 impl TryFrom<message::OutgoingMigration> for OutgoingMigration {
     type Error = DecodeError;
-    fn try_from(departure: message::OutgoingMigration) -> Result<OutgoingMigration> {
-        let (power, volumes) = (departure.power().into(), volumes(&departure.volumes)?);
-        let reception = departure.ports.unwrap_or_default().try_into()?;
+    fn try_from(outgoing: message::OutgoingMigration) -> Result<OutgoingMigration> {
+        let (power, volumes) = (outgoing.power().into(), volumes(&outgoing.volumes)?);
+        let reception = outgoing.ports.unwrap_or_default().try_into()?;
         let message::OutgoingMigration {
             placement_epoch,
             key,
@@ -264,7 +264,7 @@ impl TryFrom<message::OutgoingMigration> for OutgoingMigration {
             includes_base_image,
             sends_pre_resize_disk,
             ..
-        } = departure;
+        } = outgoing;
         Ok(OutgoingMigration {
             placement_epoch,
             key,
@@ -288,7 +288,7 @@ impl From<&MigrationStep> for message::MigrationStep {
             power: message::Power::from(*power).into(),
         };
         let step = match step {
-            MigrationStep::Send(departure) => Step::Send((&**departure).into()),
+            MigrationStep::Send(outgoing) => Step::Send((&**outgoing).into()),
             MigrationStep::Activate { placement_epoch, power } => Step::Activate(claim(placement_epoch, power)),
             MigrationStep::RollBack { placement_epoch, power } => Step::RollBack(claim(placement_epoch, power)),
             MigrationStep::Clear { below, only_incoming, networks, volumes } => Step::Clear(message::Clear {
@@ -308,7 +308,7 @@ impl TryFrom<message::MigrationStep> for MigrationStep {
     fn try_from(step: message::MigrationStep) -> Result<MigrationStep> {
         use message::migration_step::Step;
         Ok(match step.step.ok_or_else(|| decode_error("a migration step unknown to this release"))? {
-            Step::Send(departure) => MigrationStep::Send(Box::new(departure.try_into()?)),
+            Step::Send(outgoing) => MigrationStep::Send(Box::new(outgoing.try_into()?)),
             Step::Activate(claim) => {
                 MigrationStep::Activate { placement_epoch: claim.placement_epoch, power: claim.power().into() }
             }

@@ -107,18 +107,18 @@ pub struct RemoteRouter {
 
 impl From<&Versioned<NetworkSpec>> for message::NetworkState {
     fn from(network: &Versioned<NetworkSpec>) -> message::NetworkState {
-        let what = &network.value;
+        let value = &network.value;
         message::NetworkState {
-            id: bytes(what.id.as_uuid()),
+            id: bytes(value.id.as_uuid()),
             revision: network.revision,
-            name: what.name.clone(),
-            mtu: what.mtu.into(),
-            subnets: what.subnets.iter().map(Into::into).collect(),
-            routers: what.routers.iter().map(Into::into).collect(),
-            host_access: what.host_access,
-            host_address: text(what.host_address),
-            segment: what.segment.unwrap_or_default(),
-            domain: what.domain.clone(),
+            name: value.name.clone(),
+            mtu: value.mtu.into(),
+            subnets: value.subnets.iter().map(Into::into).collect(),
+            routers: value.routers.iter().map(Into::into).collect(),
+            host_access: value.host_access,
+            host_address: text(value.host_address),
+            segment: value.segment.unwrap_or_default(),
+            domain: value.domain.clone(),
         }
     }
 }
@@ -126,7 +126,7 @@ impl From<&Versioned<NetworkSpec>> for message::NetworkState {
 impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
     type Error = DecodeError;
     fn try_from(network: message::NetworkState) -> Result<Versioned<NetworkSpec>> {
-        let what = NetworkSpec {
+        let value = NetworkSpec {
             id: NetworkId::from_uuid(id(&network.id)?),
             name: network.name,
             mtu: to_u16(network.mtu)?,
@@ -137,7 +137,7 @@ impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
             segment: (network.segment > 0).then_some(network.segment),
             domain: network.domain,
         };
-        Ok(Versioned::new(network.revision, what))
+        Ok(Versioned::new(network.revision, value))
     }
 }
 

@@ -150,7 +150,7 @@ impl DhcpOption {
 
 impl From<&Versioned<PortState>> for message::PortState {
     fn from(port: &Versioned<PortState>) -> message::PortState {
-        let what = &port.value;
+        let value = &port.value;
         let document = |(path, content): (&str, &[u8])| message::MetadataFile {
             path: path.to_owned(),
             content: Bytes::copy_from_slice(content),
@@ -159,27 +159,27 @@ impl From<&Versioned<PortState>> for message::PortState {
             code: option.code.into(),
             value: Bytes::copy_from_slice(&option.value),
         };
-        let own = what.allowed_pairs.iter().filter(|pair| pair.mac.is_none());
+        let own = value.allowed_pairs.iter().filter(|pair| pair.mac.is_none());
         let foreign = |pair: &AllowedPair| {
             pair.mac.clone().map(|mac| message::ForeignPair { address: pair.address.to_string(), mac })
         };
         message::PortState {
-            id: bytes(what.id.as_uuid()),
-            network: bytes(what.network.as_uuid()),
+            id: bytes(value.id.as_uuid()),
+            network: bytes(value.network.as_uuid()),
             revision: port.revision,
-            guest: bytes(what.guest.as_uuid()),
-            mac: what.mac.clone(),
-            addresses: texts(&what.addresses),
+            guest: bytes(value.guest.as_uuid()),
+            mac: value.mac.clone(),
+            addresses: texts(&value.addresses),
             allowed_pairs: own.map(|pair| pair.address.to_string()).collect(),
-            foreign_pairs: what.allowed_pairs.iter().filter_map(foreign).collect(),
-            host_name: what.host_name.clone(),
-            domain: what.domain.clone(),
-            project: what.project.clone(),
-            secured: what.secured,
-            rules: what.rules.iter().map(Into::into).collect(),
-            metadata: what.metadata.iter().map(document).collect(),
-            dhcp_options: what.dhcp_options.iter().map(option).collect(),
-            floating: what.floating.iter().map(Into::into).collect(),
+            foreign_pairs: value.allowed_pairs.iter().filter_map(foreign).collect(),
+            host_name: value.host_name.clone(),
+            domain: value.domain.clone(),
+            project: value.project.clone(),
+            secured: value.secured,
+            rules: value.rules.iter().map(Into::into).collect(),
+            metadata: value.metadata.iter().map(document).collect(),
+            dhcp_options: value.dhcp_options.iter().map(option).collect(),
+            floating: value.floating.iter().map(Into::into).collect(),
         }
     }
 }
@@ -192,7 +192,7 @@ impl TryFrom<message::PortState> for Versioned<PortState> {
         let own = parse_all::<IpNet>(&port.allowed_pairs)?.into_iter().map(AllowedPair::from);
         let foreign = port.foreign_pairs.into_iter();
         let foreign = foreign.map(|pair| Ok(AllowedPair { address: parse(&pair.address)?, mac: Some(pair.mac) }));
-        let what = PortState {
+        let value = PortState {
             id: PortId::from_uuid(id(&port.id)?),
             network: NetworkId::from_uuid(id(&port.network)?),
             guest: GuestId::from_uuid(id(&port.guest)?),
@@ -208,7 +208,7 @@ impl TryFrom<message::PortState> for Versioned<PortState> {
             dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
             floating: all(port.floating)?,
         };
-        Ok(Versioned::new(port.revision, what))
+        Ok(Versioned::new(port.revision, value))
     }
 }
 

@@ -86,7 +86,7 @@ impl TryFrom<message::FloatingAddress> for FloatingAddress {
 
 impl From<&Versioned<RouterState>> for message::RouterState {
     fn from(router: &Versioned<RouterState>) -> message::RouterState {
-        let what = &router.value;
+        let value = &router.value;
         let route =
             |(to, by): &(IpNet, IpAddr)| message::Route { destination: to.to_string(), next_hop: by.to_string() };
         let other = |(node_index, node): (&u16, &String)| message::RouterNode {
@@ -98,15 +98,15 @@ impl From<&Versioned<RouterState>> for message::RouterState {
             node_index: (*node_index).into(),
         };
         message::RouterState {
-            id: what.id.clone(),
+            id: value.id.clone(),
             revision: router.revision,
-            segment: what.segment.unwrap_or_default(),
-            networks: what.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
-            node_index: what.node_index.unwrap_or_default().into(),
-            peers: what.peers.iter().map(other).collect(),
-            gateway: what.gateway.as_ref().map(Into::into),
-            routes: what.routes.iter().map(route).collect(),
-            finders: what.finders.iter().map(finder).collect(),
+            segment: value.segment.unwrap_or_default(),
+            networks: value.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
+            node_index: value.node_index.unwrap_or_default().into(),
+            peers: value.peers.iter().map(other).collect(),
+            gateway: value.gateway.as_ref().map(Into::into),
+            routes: value.routes.iter().map(route).collect(),
+            finders: value.finders.iter().map(finder).collect(),
         }
     }
 }
@@ -115,7 +115,7 @@ impl TryFrom<message::RouterState> for Versioned<RouterState> {
     type Error = DecodeError;
     fn try_from(router: message::RouterState) -> Result<Versioned<RouterState>> {
         let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
-        let what = RouterState {
+        let value = RouterState {
             id: router.id,
             segment: (router.segment > 0).then_some(router.segment),
             networks: router.networks.iter().map(|it| Ok(NetworkId::from_uuid(id(it)?))).collect::<Result<_>>()?,
@@ -129,7 +129,7 @@ impl TryFrom<message::RouterState> for Versioned<RouterState> {
                 .map(|it| Ok((parse(&it.range)?, to_u16(it.node_index)?)))
                 .collect::<Result<_>>()?,
         };
-        Ok(Versioned::new(router.revision, what))
+        Ok(Versioned::new(router.revision, value))
     }
 }
 

@@ -6,13 +6,17 @@ use std::time::Duration;
 use driver::network::RouterInterface;
 use driver::port::AllowedPair;
 use driver::{
-    Direction, GroupId, GroupState, GuestSpec, NetworkSpec, PortState, Protocol, Remote, Rule, Run, Subnet, Volume,
+    Direction, GroupId, GroupState, GuestSpec, ImageId, NetworkSpec, PortState, Protocol, Remote, Rule, Run, Subnet,
+    Volume, VolumeLocation,
 };
 use node_spec::{FloatingAddress, Gateway, RouterState, Versioned};
 use world::ids::uuid::Uuid;
 
 use super::model::{disk, guest, network, network_at, nic, port_at, spec, volume};
-use crate::{Action, ActionBegun, Entry, Epoch, GuestStatus, ImageId, OperationId, Outcome, PowerState, Step};
+use crate::{
+    Action, ActionBegun, Entry, Epoch, GuestAction, GuestStatus, OperationId, Outcome, PortAction, PowerState, Step,
+    Subject, VolumeAction,
+};
 
 fn full_network() -> Versioned<NetworkSpec> {
     let value = NetworkSpec {
@@ -148,36 +152,56 @@ fn every_entry_round_trips() {
         Outcome::Abandoned { reason: "a".into() },
     ];
     let actions = [
-        Action::Build(spec(11)),
-        Action::Destroy { networks: vec![network(1), network(2)], volumes: vec![volume(7), volume(8)] },
-        Action::Start,
-        Action::Stop(None),
-        Action::Stop(Some(Duration::from_millis(5))),
-        Action::Reboot(None),
-        Action::Reboot(Some(Duration::from_secs(60))),
-        Action::Pause,
-        Action::Unpause,
-        Action::Snapshot(image),
-        Action::Attach(Arc::new(full_volume())),
-        Action::Detach { volume: volume(7), grace: Some(Duration::from_secs(20)), erase: false, attachment_epoch: 0 },
-        Action::Detach { volume: volume(7), grace: None, erase: true, attachment_epoch: 9 },
-        Action::Grow { volume: disk(7, true).location(), gib: 1 << 40 },
-        Action::Erase { pool: None },
-        Action::Erase { pool: Some("fast".into()) },
-        Action::Copy { from: full_volume().location(), to: Arc::new(full_volume()) },
-        Action::Copy { from: disk(7, false).location(), to: Arc::new(full_volume()) },
-        Action::Copy { from: full_volume().location(), to: Arc::new(disk(7, true)) },
-        Action::Upload {
+        Action::Guest(GuestAction::Build(spec(11))),
+        Action::Guest(GuestAction::Destroy {
+            networks: vec![network(1), network(2)],
+            volumes: vec![volume(7), volume(8)],
+        }),
+        Action::Guest(GuestAction::Start),
+        Action::Guest(GuestAction::Stop(None)),
+        Action::Guest(GuestAction::Stop(Some(Duration::from_millis(5)))),
+        Action::Guest(GuestAction::Reboot(None)),
+        Action::Guest(GuestAction::Reboot(Some(Duration::from_secs(60)))),
+        Action::Guest(GuestAction::Pause),
+        Action::Guest(GuestAction::Unpause),
+        Action::Guest(GuestAction::Suspend),
+        Action::Migration(driver::MigrationStep::Confirm),
+        Action::Guest(GuestAction::Snapshot(image)),
+        Action::Volume(VolumeAction::Attach(Arc::new(full_volume()))),
+        Action::Volume(VolumeAction::Detach {
+            volume: volume(7),
+            grace: Some(Duration::from_secs(20)),
+            erase: false,
+            attachment_epoch: 0,
+        }),
+        Action::Volume(VolumeAction::Detach { volume: volume(7), grace: None, erase: true, attachment_epoch: 9 }),
+        Action::Volume(VolumeAction::Grow { volume: disk(7, true).location(), gib: 1 << 40 }),
+        Action::Volume(VolumeAction::Erase(VolumeLocation { volume: volume(5), pool: None })),
+        Action::Volume(VolumeAction::Erase(VolumeLocation { volume: volume(5), pool: Some("fast".into()) })),
+        Action::Volume(VolumeAction::Copy { from: full_volume().location(), to: Arc::new(full_volume()) }),
+        Action::Volume(VolumeAction::Copy { from: disk(7, false).location(), to: Arc::new(full_volume()) }),
+        Action::Volume(VolumeAction::Copy { from: full_volume().location(), to: Arc::new(disk(7, true)) }),
+        Action::Volume(VolumeAction::Upload {
             volume: full_volume().location(),
             image,
             format: driver::ImageFormat::Vdi,
             unallocated: Some(full_volume().into()),
-        },
-        Action::Export(driver::VolumeExport { attachment_epoch: 5, key: Some("ab".into()), node: "n2".into() }),
-        Action::Export(driver::VolumeExport { attachment_epoch: 5, key: None, node: String::new() }),
-        Action::Plug(Arc::new(nic(31))),
-        Action::Unplug { port: nic(31).port, network: nic(31).network, grace: Some(Duration::from_secs(20)) },
-        Action::Unplug { port: nic(31).port, network: nic(31).network, grace: None },
+        }),
+        Action::Volume(VolumeAction::Export(
+            volume(5),
+            driver::VolumeExport { attachment_epoch: 5, key: Some("ab".into()), node: "n2".into() },
+        )),
+        Action::Volume(VolumeAction::Export(
+            volume(5),
+            driver::VolumeExport { attachment_epoch: 5, key: None, node: String::new() },
+        )),
+        Action::Port(PortAction::Plug(Arc::new(nic(31)))),
+        Action::Port(PortAction::Unplug {
+            port: nic(31).port,
+            network: nic(31).network,
+            grace: Some(Duration::from_secs(20)),
+        }),
+        Action::Port(PortAction::Unplug { port: nic(31).port, network: nic(31).network, grace: None }),
     ];
     let mut entries = vec![
         Entry::Boot("b".into()),
@@ -191,7 +215,7 @@ fn every_entry_round_trips() {
         Entry::GroupGone(group(4)),
         Entry::Seen { operation, epoch: Epoch(2), created: 1, floor: 1 },
         Entry::RunRaised { guest: guest(1), run },
-        Entry::Undoing { guest: guest(1), reason: "r".into() },
+        Entry::Undoing { subject: guest(1).into(), reason: "r".into() },
         Entry::RunEnded { guest: guest(1), run, cause: cause.clone() },
         Entry::Reported { guest: guest(1), run },
         Entry::Guest { spec: spec(11), run, power_state: PowerState::Paused, unreported_end: Some((run, cause)) },
@@ -201,7 +225,7 @@ fn every_entry_round_trips() {
     entries.extend(outcomes.iter().map(|outcome| Entry::Ended {
         operation,
         step: Step(1),
-        guest: guest(1),
+        subject: guest(1).into(),
         outcome: outcome.clone(),
         networks_gone: vec![network(1)],
     }));
@@ -214,7 +238,7 @@ fn every_entry_round_trips() {
             step: Step(2),
             created: 3,
             floor: 4,
-            guest: guest(5),
+            subject: action.subject(guest(5).into()),
             action,
             run,
             networks: vec![full_network()],
@@ -224,6 +248,15 @@ fn every_entry_round_trips() {
     for entry in entries {
         assert_eq!(crate::decode(crate::encode("node-1", &entry)), Ok(("node-1".to_owned(), entry)));
     }
+}
+
+#[test]
+fn subject_is_derived_from_the_id_and_the_action() {
+    let subject = |number| {
+        let action = Action::Volume(VolumeAction::Grow { volume: disk(7, false).location(), gib: 2 });
+        action.subject(guest(number).into())
+    };
+    assert_eq!((subject(7), subject(11)), (Subject::Volume(volume(7)), Subject::Guest(guest(11))));
 }
 
 #[test]
@@ -246,7 +279,7 @@ fn large_log_is_rewritten_after_doubling() {
 #[test]
 fn ports_of_first_releases_are_read() {
     use proto::agent::state::v1 as first;
-    let Versioned { revision, value: what } = full_port();
+    let Versioned { revision, value: port_state } = full_port();
     let rule = |rule: &Rule| {
         let up = |value: Option<u8>| value.map_or(0, |value| u32::from(value) + 1);
         let (protocol, first, second) = match rule.protocol {
@@ -265,7 +298,7 @@ fn ports_of_first_releases_are_read() {
             remote: match rule.remote {
                 Remote::Any => None,
                 Remote::Prefix(prefix) => Some(first::rule::Remote::Prefix(prefix.to_string())),
-                Remote::Group(id) => Some(first::rule::Remote::Group(crate::codec::put_id(id.as_uuid()))),
+                Remote::Group(id) => Some(first::rule::Remote::Group(node_spec::message::bytes(id.as_uuid()))),
             },
         }
     };
@@ -274,16 +307,16 @@ fn ports_of_first_releases_are_read() {
         content: bytes::Bytes::copy_from_slice(content),
     };
     let port = first::Port {
-        id: crate::codec::put_id(what.id.as_uuid()),
-        guest: crate::codec::put_id(what.guest.as_uuid()),
-        mac: what.mac.clone(),
-        addresses: what.addresses.iter().map(ToString::to_string).collect(),
-        allowed_pairs: what.allowed_pairs.iter().map(|pair| pair.address.to_string()).collect(),
-        host_name: what.host_name.clone(),
-        secured: what.secured,
-        rules: what.rules.iter().map(rule).collect(),
-        metadata: what.metadata.iter().map(document).collect(),
-        network: crate::codec::put_id(what.network.as_uuid()),
+        id: node_spec::message::bytes(port_state.id.as_uuid()),
+        guest: node_spec::message::bytes(port_state.guest.as_uuid()),
+        mac: port_state.mac.clone(),
+        addresses: port_state.addresses.iter().map(ToString::to_string).collect(),
+        allowed_pairs: port_state.allowed_pairs.iter().map(|pair| pair.address.to_string()).collect(),
+        host_name: port_state.host_name.clone(),
+        secured: port_state.secured,
+        rules: port_state.rules.iter().map(rule).collect(),
+        metadata: port_state.metadata.iter().map(document).collect(),
+        network: node_spec::message::bytes(port_state.network.as_uuid()),
         revision,
     };
     let record = first::Record { node: "n".into(), entry: Some(first::record::Entry::Port(port)) };

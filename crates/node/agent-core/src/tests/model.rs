@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{
-    DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState,
+    DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState, Op,
     PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
 };
 use node_spec::Versioned;
@@ -12,8 +12,8 @@ use world::Mono;
 use world::ids::uuid::Uuid;
 
 use crate::{
-    Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, Input, Op, OperationId, Refusal, RemoteSnapshot,
-    State, StatusReport, Step, Ticket,
+    Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, GuestAction, Input, OperationId, PortAction,
+    Refusal, RemoteSnapshot, State, StatusReport, Step, Ticket, VolumeAction,
 };
 
 pub(super) fn guest(number: u128) -> GuestId {
@@ -123,32 +123,15 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Versioned<Port
 }
 
 pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, action: Action) -> Command {
-    let (networks, ports) = match &action {
-        Action::Build(_) => (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")]),
-        Action::Plug(nic) => {
-            let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
-            let value = PortState { guest: guest(number), ..(*port.value).clone() };
-            let network = network_at(nic.network.as_uuid().as_u128(), step.into());
-            (vec![network], vec![Versioned { value: Arc::new(value), ..port }])
-        }
-        Action::Destroy { .. }
-        | Action::Reconfigure(_)
-        | Action::Suspend
-        | Action::Migrate(_)
-        | Action::Start
-        | Action::Stop(_)
-        | Action::Reboot(_)
-        | Action::Pause
-        | Action::Unpause
-        | Action::Snapshot(_)
-        | Action::Attach(_)
-        | Action::Detach { .. }
-        | Action::Grow { .. }
-        | Action::Unplug { .. }
-        | Action::Copy { .. }
-        | Action::Upload { .. }
-        | Action::Export(_)
-        | Action::Erase { .. } => (Vec::new(), Vec::new()),
+    let (networks, ports) = if let Action::Guest(GuestAction::Build(_)) = &action {
+        (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")])
+    } else if let Action::Port(PortAction::Plug(nic)) = &action {
+        let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
+        let value = PortState { guest: guest(number), ..(*port.value).clone() };
+        let network = network_at(nic.network.as_uuid().as_u128(), step.into());
+        (vec![network], vec![Versioned { value: Arc::new(value), ..port }])
+    } else {
+        (Vec::new(), Vec::new())
     };
     Command {
         operation: OperationId::from_uuid(Uuid::from_u128(operation)),
@@ -156,7 +139,7 @@ pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, acti
         step: Step(step),
         floor: 0,
         created: u64::try_from(operation).unwrap(),
-        guest: guest(number),
+        subject: action.subject(guest(number).into()),
         action,
         networks,
         ports,
@@ -165,7 +148,10 @@ pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, acti
 
 /// Removes guest `number`, its network if no other guest uses it, and the data of these volumes.
 pub(super) fn destroy(number: u128, volumes: &[u128]) -> Action {
-    Action::Destroy { networks: vec![network(number / 10)], volumes: volumes.iter().copied().map(volume).collect() }
+    Action::Guest(GuestAction::Destroy {
+        networks: vec![network(number / 10)],
+        volumes: volumes.iter().copied().map(volume).collect(),
+    })
 }
 
 /// The node's resources, which outlive the agent.
@@ -192,29 +178,9 @@ pub(super) struct Machine {
     pub(super) late: BTreeMap<&'static str, VecDeque<DriverError>>,
 }
 
+/// The name by which faults select a call.
 fn name(op: &Op) -> &'static str {
-    match op {
-        Op::Network(_) => "network",
-        Op::NoNetwork(_) => "no network",
-        Op::Prepare(_) => "prepare",
-        Op::Run(..) => "run",
-        Op::Stop(..) => "stop",
-        Op::Pause(..) => "pause",
-        Op::Absent(_) => "absent",
-        Op::Snapshot(..) => "snapshot",
-        Op::Attach(..) => "attach",
-        Op::Detach(..) => "detach",
-        Op::Grow(..) => "grow",
-        Op::Copy(..) => "copy",
-        Op::Upload(..) | Op::UploadUnallocated(..) => "upload",
-        Op::Export(..) => "lend",
-        Op::Erase(..) => "erase",
-        Op::Plug(..) => "plug",
-        Op::Unplug(..) => "unplug",
-        Op::Suspend(_) | Op::Reconfigure(..) | Op::Confirm(_) | Op::Send(..) | Op::RollBack(..) | Op::Activate(..) => {
-            "move"
-        }
-    }
+    op.name().trim_start_matches("driver.")
 }
 
 impl Machine {
@@ -324,7 +290,7 @@ impl Machine {
             Op::Unplug(guest, nic, _) => {
                 self.nics.retain(|port, (holder, _)| *port != nic.port || holder != guest);
             }
-            Op::Erase(_, VolumeLocation { volume, .. }) => {
+            Op::Erase(VolumeLocation { volume, .. }) => {
                 assert_eq!(self.writers.get(volume), None, "a deleted volume has no writer");
                 self.volumes.remove(volume);
             }
@@ -418,28 +384,14 @@ impl World {
     pub(super) fn send(&mut self, command: Command) -> Ticket {
         let ticket = Ticket(u64::try_from(self.tickets.len()).unwrap());
         self.tickets.insert(ticket, (command.operation, command.step));
-        match &command.action {
-            Action::Destroy { volumes, .. } => self.erasable.extend(volumes),
-            Action::Detach { volume, erase: true, .. } => drop(self.erasable.insert(*volume)),
-            Action::Erase { .. } => drop(self.erasable.insert(VolumeId::from_uuid(*command.guest.as_uuid()))),
-            Action::Copy { to, .. } => drop(self.erasable.insert(to.id)),
-            Action::Detach { erase: false, .. }
-            | Action::Build(_)
-            | Action::Reconfigure(_)
-            | Action::Suspend
-            | Action::Migrate(_)
-            | Action::Start
-            | Action::Stop(_)
-            | Action::Reboot(_)
-            | Action::Pause
-            | Action::Unpause
-            | Action::Snapshot(_)
-            | Action::Attach(_)
-            | Action::Plug(_)
-            | Action::Unplug { .. }
-            | Action::Upload { .. }
-            | Action::Export(_)
-            | Action::Grow { .. } => {}
+        if let Action::Guest(GuestAction::Destroy { volumes, .. }) = &command.action {
+            self.erasable.extend(volumes);
+        } else if let Action::Volume(VolumeAction::Detach { volume, erase: true, .. })
+        | Action::Volume(VolumeAction::Erase(VolumeLocation { volume, .. })) = &command.action
+        {
+            self.erasable.insert(*volume);
+        } else if let Action::Volume(VolumeAction::Copy { to, .. }) = &command.action {
+            self.erasable.insert(to.id);
         }
         self.feed(Input::Command(ticket, command));
         ticket
@@ -463,13 +415,14 @@ impl World {
         self.steps += 1;
         match effect {
             Effect::Append(id, entries) => self.append(id, entries),
-            Effect::Call(id, op) => {
+            Effect::Call(id, subject, op) => {
                 if let Op::Run(spec, run) = &op {
                     assert_eq!(self.durable().guests[&spec.id].run, *run, "the log knows the number before the start");
                 }
-                if let Op::Erase(guest, VolumeLocation { volume, .. }) = &op {
-                    let had = self.durable().guests.get(guest).map_or(Vec::new(), |guest| guest.spec.volumes.clone());
-                    let is_fresh = had.iter().any(|had| had.id == *volume && had.fresh);
+                if let Op::Erase(VolumeLocation { volume, .. }) = &op {
+                    let attached =
+                        self.durable().guest(subject.unwrap()).map_or(Vec::new(), |guest| guest.spec.volumes.clone());
+                    let is_fresh = attached.iter().any(|it| it.id == *volume && it.fresh);
                     assert!(
                         is_fresh || self.erasable.contains(volume),
                         "data is deleted only on command, or if it was never used"
@@ -477,7 +430,7 @@ impl World {
                 }
                 if let Op::Attach(spec, volume) = &op {
                     let known = &self.durable().guests[&spec.id].spec;
-                    assert!(known.volumes.iter().any(|had| had.id == volume.id), "the log knows before the guest");
+                    assert!(known.volumes.iter().any(|it| it.id == volume.id), "the log knows before the guest");
                 }
                 if let Op::Plug(spec, nic) = &op {
                     let known = &self.durable().guests[&spec.id].spec;
@@ -509,11 +462,11 @@ impl World {
                 assert!(self.answers.insert(ticket, answer).is_none(), "one answer per caller");
             }
             Effect::ReplyNetworks(_, answer) => self.applied.push(answer),
-            Effect::Report(note) => {
+            Effect::Report(report) => {
                 if self.acknowledge {
-                    self.feed(Input::Reported(note.guest, note.run));
+                    self.feed(Input::Reported(report.guest, report.run));
                 }
-                self.reports.push(note);
+                self.reports.push(report);
             }
             Effect::Ready => {}
             Effect::HandOver(..) => panic!("there is no other node"),

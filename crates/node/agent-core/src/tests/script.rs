@@ -5,7 +5,7 @@ use std::time::Duration;
 use driver::{DriverError, GuestSpec, ObservedState};
 
 use super::model::{World, command, destroy, disk, guest, network_at, nic, port_at, spec, volume};
-use crate::{Action, Answer, Descriptions, Input, PowerState, Refusal, Ticket};
+use crate::{Action, Answer, Descriptions, GuestAction, Input, PortAction, PowerState, Refusal, Ticket, VolumeAction};
 
 /// Plays `script` and compares the answers, the reports and the final state.
 #[track_caller]
@@ -21,32 +21,17 @@ fn check(script: &str, expected: &str) {
             "power" => world.power_cut(),
             "steps" => world.steps(number() as usize),
             "full" => world.disk_full = true,
-            "room" => world.disk_full = false,
-            "deaf" => world.acknowledge = false,
+            "space" => world.disk_full = false,
+            "unacknowledged" => world.acknowledge = false,
             "ends" => world.ends(number()),
-            "stalls" => world.feed(Input::Stalled(guest(number()), driver::Run(1), Some("no room".into()))),
+            "stalls" => world.feed(Input::Stalled(guest(number()), driver::Run(1), Some("no space".into()))),
             "frees" => world.feed(Input::Stalled(guest(number()), driver::Run(1), None)),
             "stale" => world.feed(Input::Ended(guest(number()), driver::Run(1), driver::StopCause::PoweredOff)),
-            "stranger" => drop(world.machine.guests.insert(guest(number()), ObservedState::Running(driver::Run(70)))),
+            "unmanaged" => drop(world.machine.guests.insert(guest(number()), ObservedState::Running(driver::Run(70)))),
             "dies" => drop(world.machine.guests.insert(guest(number()), ObservedState::Stopped)),
             "resuming" => world.resume = true,
             "fail" | "refuse" | "late" => {
-                let call: &'static str = match words[1] {
-                    "network" => "network",
-                    "prepare" => "prepare",
-                    "run" => "run",
-                    "stop" => "stop",
-                    "pause" => "pause",
-                    "absent" => "absent",
-                    "attach" => "attach",
-                    "detach" => "detach",
-                    "erase" => "erase",
-                    "copy" => "copy",
-                    "lend" => "lend",
-                    "plug" => "plug",
-                    "unplug" => "unplug",
-                    other => panic!("{other}"),
-                };
+                let call: &'static str = words[1].to_owned().leak();
                 let error = |text: &str| {
                     if words[0] == "refuse" {
                         DriverError::Refused(text.into())
@@ -78,42 +63,55 @@ fn check(script: &str, expected: &str) {
                 let named = words.iter().filter_map(|word| word.strip_prefix('v')?.parse().ok()).collect::<Vec<_>>();
                 let nics = words.iter().filter_map(|word| word.strip_prefix('c')?.parse().ok()).map(nic);
                 let nics = nics.collect::<Vec<_>>();
-                let unplug = |grace| Action::Unplug { port: nics[0].port, network: nics[0].network, grace };
-                let detach =
-                    |grace, erase| Action::Detach { volume: volume(named[0]), grace, erase, attachment_epoch: 0 };
+                let unplug =
+                    |grace| Action::Port(PortAction::Unplug { port: nics[0].port, network: nics[0].network, grace });
+                let detach = |grace, erase| {
+                    Action::Volume(VolumeAction::Detach { volume: volume(named[0]), grace, erase, attachment_epoch: 0 })
+                };
                 let action = match words[1] {
                     "build" => {
                         let volumes = named.iter().map(|volume| disk(*volume, true)).collect();
-                        Action::Build(GuestSpec { volumes, ..(*spec(number())).clone() }.into())
+                        Action::Guest(GuestAction::Build(GuestSpec { volumes, ..(*spec(number())).clone() }.into()))
                     }
                     "destroy" => destroy(number(), &named),
-                    "attach" => Action::Attach(disk(named[0], false).into()),
-                    "bring" => Action::Attach(disk(named[0], true).into()),
+                    "attach" => Action::Volume(VolumeAction::Attach(disk(named[0], false).into())),
+                    "attach_new" => Action::Volume(VolumeAction::Attach(disk(named[0], true).into())),
                     "detach" => detach(Some(Duration::from_secs(1)), false),
-                    "wrest" => detach(None, false),
-                    "retract" => detach(None, true),
-                    "grow" => Action::Grow { volume: disk(named[0], true).location(), gib: words[2].parse().unwrap() },
-                    "erase" => Action::Erase { pool: None },
-                    "copy" => Action::Copy { from: disk(named[0], true).location(), to: disk(named[1], true).into() },
-                    "upload" => Action::Upload {
+                    "force_detach" => detach(None, false),
+                    "detach_erase" => detach(None, true),
+                    "grow" => Action::Volume(VolumeAction::Grow {
                         volume: disk(named[0], true).location(),
-                        image: crate::ImageId::from_uuid(world::ids::uuid::Uuid::from_u128(5)),
+                        gib: words[2].parse().unwrap(),
+                    }),
+                    "erase" => Action::Volume(VolumeAction::Erase(disk(named[0], true).location())),
+                    "copy" => Action::Volume(VolumeAction::Copy {
+                        from: disk(named[0], true).location(),
+                        to: disk(named[1], true).into(),
+                    }),
+                    "upload" => Action::Volume(VolumeAction::Upload {
+                        volume: disk(named[0], true).location(),
+                        image: driver::ImageId::from_uuid(world::ids::uuid::Uuid::from_u128(5)),
                         format: driver::ImageFormat::Raw,
                         unallocated: None,
-                    },
-                    "lend" | "reclaim" => {
-                        let key = (words[1] == "lend").then(|| "ab".to_owned());
-                        Action::Export(driver::VolumeExport { attachment_epoch: 1, key, node: "n2".into() })
+                    }),
+                    "export" | "unexport" => {
+                        let key = (words[1] == "export").then(|| "ab".to_owned());
+                        Action::Volume(VolumeAction::Export(
+                            volume(named[0]),
+                            driver::VolumeExport { attachment_epoch: 1, key, node: "n2".into() },
+                        ))
                     }
-                    "plug" => Action::Plug(nics[0].clone().into()),
+                    "plug" => Action::Port(PortAction::Plug(nics[0].clone().into())),
                     "unplug" => unplug(Some(Duration::from_secs(1))),
-                    "pull" => unplug(None),
-                    "start" => Action::Start,
-                    "stop" => Action::Stop(Some(Duration::from_secs(1))),
-                    "reboot" => Action::Reboot(None),
-                    "pause" => Action::Pause,
-                    "unpause" => Action::Unpause,
-                    "snapshot" => Action::Snapshot(crate::ImageId::from_uuid(world::ids::uuid::Uuid::from_u128(5))),
+                    "force_unplug" => unplug(None),
+                    "start" => Action::Guest(GuestAction::Start),
+                    "stop" => Action::Guest(GuestAction::Stop(Some(Duration::from_secs(1)))),
+                    "reboot" => Action::Guest(GuestAction::Reboot(None)),
+                    "pause" => Action::Guest(GuestAction::Pause),
+                    "unpause" => Action::Guest(GuestAction::Unpause),
+                    "snapshot" => Action::Guest(GuestAction::Snapshot(driver::ImageId::from_uuid(
+                        world::ids::uuid::Uuid::from_u128(5),
+                    ))),
                     other => panic!("{other}"),
                 };
                 let mut command =
@@ -124,7 +122,18 @@ fn check(script: &str, expected: &str) {
             }
         }
         let moments = [
-            "steps", "settle", "fail", "refuse", "late", "full", "room", "deaf", "stranger", "dies", "resuming", "data",
+            "steps",
+            "settle",
+            "fail",
+            "refuse",
+            "late",
+            "full",
+            "space",
+            "unacknowledged",
+            "unmanaged",
+            "dies",
+            "resuming",
+            "data",
         ];
         if !moments.contains(&words[0]) {
             world.settle();
@@ -134,16 +143,16 @@ fn check(script: &str, expected: &str) {
     world.settle();
     collect(&mut sent, &world);
     let mut lines: Vec<_> = sent.iter().map(|(sender, _)| (*sender).to_owned()).collect();
-    lines.extend(world.reports.iter().map(|note| {
-        let number = note.guest.as_uuid().as_u128();
-        format!("report g{number} run {}: {}{}", note.run.0, note.cause, note.stalled).trim_end().to_owned()
+    lines.extend(world.reports.iter().map(|report| {
+        let number = report.guest.as_uuid().as_u128();
+        format!("report g{number} run {}: {}{}", report.run.0, report.cause, report.stalled).trim_end().to_owned()
     }));
-    let had = world.core.state().guests.values().flat_map(|guest| guest.spec.nics.iter().map(|nic| nic.port));
+    let attached = world.core.state().guests.values().flat_map(|guest| guest.spec.nics.iter().map(|nic| nic.port));
     let ports = world.machine.networks.values().flat_map(std::collections::BTreeMap::keys).copied();
-    let (mut had, mut ports) = (had.collect::<Vec<_>>(), ports.collect::<Vec<_>>());
-    had.sort_unstable();
+    let (mut attached, mut ports) = (attached.collect::<Vec<_>>(), ports.collect::<Vec<_>>());
+    attached.sort_unstable();
     ports.sort_unstable();
-    assert_eq!(had, ports, "networks have exactly the ports of the NICs");
+    assert_eq!(attached, ports, "networks have exactly the ports of the NICs");
     lines.extend(world.machine.guests.iter().map(|(id, observed)| format!("g{} {observed:?}", id.as_uuid().as_u128())));
     lines.extend(world.machine.networks.iter().map(|(id, ports)| {
         let port = |(id, name): (&driver::PortId, &String)| format!(" {}{name}", id.as_uuid().as_u128());
@@ -187,14 +196,14 @@ fn show(answer: &Answer) -> String {
 #[test]
 fn volumes_attach_extend_and_detach() {
     check(
-        "w1e1s1 build g11 | settle | w2e1s1 bring v7 g11 | settle | w3e1s1 grow 5 v7 g11 | settle | w4e1s1 reboot g11 | settle \
+        "w1e1s1 build g11 | settle | w2e1s1 attach_new v7 g11 | settle | w3e1s1 grow 5 v7 g11 | settle | w4e1s1 reboot g11 | settle \
          | w5e1s1 detach v7 g11 | settle | w6e1s1 grow 6 v7 v7 | settle | crash",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 2 | w5e1s1: Running 2 | w6e1s1: Absent \
          | g11 Running(Run(2)) | n1 11 | v7 6",
     );
     // Only the listed volumes are deleted with a guest. The others can be deleted afterwards.
     check(
-        "w1e1s1 build v7 g11 | settle | w2e1s1 bring v8 g11 | settle | w3e1s1 destroy v8 g11",
+        "w1e1s1 build v7 g11 | settle | w2e1s1 attach_new v8 g11 | settle | w3e1s1 destroy v8 g11",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Absent | v7 1",
     );
     check(
@@ -204,11 +213,11 @@ fn volumes_attach_extend_and_detach() {
     // A repeat is a no-op, even from another operation; a removed guest has released its volumes.
     check(
         "data v7 | w1e1s1 build g11 | settle | w2e1s1 attach v7 g11 | settle | refuse attach 1 | w3e1s1 attach v7 g11 | settle \
-         | w4e1s1 detach v7 g11 | settle | refuse detach 1 | w5e1s1 detach v7 g11 | settle | w6e1s1 wrest v7 g12",
+         | w4e1s1 detach v7 g11 | settle | refuse detach 1 | w5e1s1 detach v7 g11 | settle | w6e1s1 force_detach v7 g12",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 1 | w5e1s1: Running 1 | w6e1s1: Absent \
          | g11 Running(Run(1)) | n1 11 | v7 1",
     );
-    check("data v7 | w1e1s1 retract v7 g11", "w1e1s1: Absent");
+    check("data v7 | w1e1s1 detach_erase v7 g11", "w1e1s1: Absent");
 }
 
 #[test]
@@ -220,7 +229,7 @@ fn nics_attach_and_detach_with_their_networks() {
     // A repeated detach succeeds, as does one on a missing guest.
     check(
         "w1e1s1 build g11 | settle | w2e1s1 plug c31 g11 | settle | w3e1s1 unplug c31 g11 | settle | w4e1s1 unplug c31 g11 | settle \
-         | w5e1s1 pull c31 g12",
+         | w5e1s1 force_unplug c31 g12",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 1 | w5e1s1: Absent | g11 Running(Run(1)) | n1 11",
     );
     // Another NIC of this node is on the network.
@@ -254,7 +263,7 @@ const IN_USE: &str = "the volume 00000000-0000-0000-0000-000000000007 is in use 
 
 #[test]
 fn attached_volume_is_not_reattached_or_deleted() {
-    let others = "w3e1s1 attach v7 g12 | settle | w4e1s1 erase v7 | settle | w5e1s1 destroy v7 g12 | settle | w6e1s1 retract v7 g12 \
+    let others = "w3e1s1 attach v7 g12 | settle | w4e1s1 erase v7 | settle | w5e1s1 destroy v7 g12 | settle | w6e1s1 detach_erase v7 g12 \
                   | settle | w7e1s1 build v7 g13";
     check(
         &format!("w1e1s1 build v7 g11 | settle | w2e1s2 build g12 | settle | {others}"),
@@ -271,17 +280,17 @@ fn attached_volume_is_not_reattached_or_deleted() {
         ),
     );
     check(
-        "w1e1s1 bring v7 g11 | settle | w2e1s1 build v7 g11 | settle | w3e1s1 grow 5 v7 g11 | settle | w4e1s1 grow 4 v7 g11",
-        "w1e1s1: no, this node has no such guest | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: no, the volume has 5 GiB, and is \
-         not made smaller | g11 Running(Run(1)) | n1 11 | v7 5 g11",
+        "w1e1s1 attach_new v7 g11 | settle | w2e1s1 build v7 g11 | settle | w3e1s1 grow 5 v7 g11 | settle | w4e1s1 grow 4 v7 g11",
+        "w1e1s1: no, this node has no such guest | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: no, the volume has 5 GiB, and \
+         cannot shrink | g11 Running(Run(1)) | n1 11 | v7 5 g11",
     );
 }
 
 #[test]
 fn volume_is_exported_only_when_unattached() {
     check(
-        "w1e1s1 build v7 g11 | settle | w2e1s1 lend v7 | settle | w3e1s1 detach v7 g11 | settle | w4e1s1 lend v7 | settle | crash \
-         | w4e1s1 lend v7 | settle | refuse lend 2 | w5e1s1 reclaim v7 | settle | w6e1s1 attach v7 g11 | settle | w7e1s1 reclaim v7",
+        "w1e1s1 build v7 g11 | settle | w2e1s1 export v7 | settle | w3e1s1 detach v7 g11 | settle | w4e1s1 export v7 | settle | crash \
+         | w4e1s1 export v7 | settle | refuse export 2 | w5e1s1 unexport v7 | settle | w6e1s1 attach v7 g11 | settle | w7e1s1 unexport v7",
         &format!(
             "w1e1s1: Running 1 | w2e1s1: no, {IN_USE} | w3e1s1: Running 1 | w4e1s1: Absent | w4e1s1: Absent | w5e1s1: Absent \
              | w6e1s1: Running 1 | w7e1s1: Absent | g11 Running(Run(1)) | n1 11 | v7 1 g11"
@@ -292,7 +301,7 @@ fn volume_is_exported_only_when_unattached() {
 #[test]
 fn failed_volume_attach_or_detach_changes_nothing() {
     check(
-        "w1e1s1 build g11 | settle | late attach 3 | w2e1s1 bring v7 g11 | settle | w3e1s1 attach v8 g11",
+        "w1e1s1 build g11 | settle | late attach 3 | w2e1s1 attach_new v7 g11 | settle | w3e1s1 attach v8 g11",
         "w1e1s1: Running 1 | w2e1s1: no, no attach | w3e1s1: no, no such data | g11 Running(Run(1)) | n1 11",
     );
     check(
@@ -301,7 +310,7 @@ fn failed_volume_attach_or_detach_changes_nothing() {
     );
     // A mandatory action is retried until it succeeds.
     check(
-        "w1e1s1 build v7 g11 | settle | refuse detach 4 | refuse erase 2 | w2e1s1 retract v7 g11 | settle | w2e1s1 retract v7 g11",
+        "w1e1s1 build v7 g11 | settle | refuse detach 4 | refuse erase 2 | w2e1s1 detach_erase v7 g11 | settle | w2e1s1 detach_erase v7 g11",
         "w1e1s1: Running 1 | w2e1s1: unknown, it could not be removed yet: no detach | w2e1s1: Running 1 | g11 Running(Run(1)) \
          | n1 11",
     );
@@ -313,7 +322,7 @@ fn failed_volume_attach_or_detach_changes_nothing() {
 fn stalled_guest_is_reported_until_it_resumes() {
     check(
         "w1e1s1 build g11 | settle | stalls g11 | frees g11 | stalls g11 | ends g11",
-        "w1e1s1: Running 1 | report g11 run 1: no room | report g11 run 1: | report g11 run 1: no room \
+        "w1e1s1: Running 1 | report g11 run 1: no space | report g11 run 1: | report g11 run 1: no space \
          | report g11 run 1: the guest powered itself off | g11 Stopped | n1 11",
     );
 }
@@ -392,7 +401,7 @@ fn stale_epoch_is_rejected() {
     );
     check(
         "w1e1s2 destroy g11 | settle | w1e1s1 build g11",
-        "w1e1s2: Absent | w1e1s1: no, a later step of this work was begun here: this order has been overtaken",
+        "w1e1s2: Absent | w1e1s1: no, a later step of this operation has begun on this node: this command is superseded",
     );
 }
 
@@ -405,7 +414,7 @@ fn full_log_refusal_applies_to_duplicate_commands() {
     // The sender has since rescheduled the guest. This also holds after a crash, once the log has accepted any other
     // append.
     check(
-        "full | w1e1s1 build g11 | settle | room | w1e1s1 build g11 | w2e1s1 build g12 | settle | crash | w1e1s1 build g11",
+        "full | w1e1s1 build g11 | settle | space | w1e1s1 build g11 | w2e1s1 build g12 | settle | crash | w1e1s1 build g11",
         &format!("w1e1s1: {full} | w1e1s1: {full} | w2e1s1: Running 2 | w1e1s1: {full} | g12 Running(Run(2)) | n1 12"),
     );
 }
@@ -413,7 +422,7 @@ fn full_log_refusal_applies_to_duplicate_commands() {
 #[test]
 fn earlier_cell_generation_is_rejected() {
     let [first, adopted] = RESTORED;
-    let stale_generation = "unknown, this node has served generation 1 of the cell, and this order is of generation 0: it comes from a \
+    let stale_generation = "unknown, this node has served generation 1 of the cell, and this command is of generation 0: it comes from a \
                   control plane that the cell has left, or from one that was restored from a backup without knowing of that";
     // An old operation with any epoch, an operation unknown to this node, and a description are all refused, even after
     // a crash. Existing guests stay.
@@ -457,7 +466,7 @@ fn connected_coordinator_pins_its_generation() {
     world.crash();
     world.settle();
     assert_eq!(world.core.state().generation(), crate::Generation(2));
-    let sent = world.send(command(1, RESTORED[0], 1, 11, Action::Build(spec(11))));
+    let sent = world.send(command(1, RESTORED[0], 1, 11, Action::Guest(GuestAction::Build(spec(11)))));
     world.settle();
     assert!(matches!(world.answers[&sent], Err(Refusal::Unknown(_))), "{:?}", world.answers[&sent]);
 }
@@ -467,7 +476,7 @@ fn duplicate_address_on_a_node_is_rejected() {
     let mut world = World::new();
     world.settle();
     let build = |world: &mut World, number: u128, like: u128| {
-        let mut command = command(number, 1, 1, number, Action::Build(spec(number)));
+        let mut command = command(number, 1, 1, number, Action::Guest(GuestAction::Build(spec(number))));
         let port = driver::PortState {
             mac: port_at(like, 1, "").value.mac.clone(),
             ..(*port_at(number, 1, "").value).clone()
@@ -489,11 +498,11 @@ fn operation_below_the_floor_is_rejected() {
     // The fourth number is the floor.
     check(
         "w7e1s1f7 build g11 | settle | w5e1s1 start g11",
-        "w7e1s1f7: Running 1 | w5e1s1: no, the work has ended: it began at 5, and all before 7 has | g11 Running(Run(1)) | n1 11",
+        "w7e1s1f7: Running 1 | w5e1s1: no, the operation has ended: it began at 5, and all operations before 7 have ended | g11 Running(Run(1)) | n1 11",
     );
     check(
         "w5e1s1f5 build g11 | settle | w7e1s1f7 stop g11 | settle | crash | w5e1s1 build g11",
-        "w5e1s1f5: Running 1 | w7e1s1f7: Stopped | w5e1s1: no, the work has ended: it began at 5, and all before 7 has \
+        "w5e1s1f5: Running 1 | w7e1s1f7: Stopped | w5e1s1: no, the operation has ended: it began at 5, and all operations before 7 have ended \
          | g11 Stopped | n1 11",
     );
 }
@@ -543,7 +552,7 @@ fn guests_that_end_by_themselves_are_reported() {
     );
     // Until the cell acknowledges it, even after a crash.
     check(
-        "deaf | w1e1s1 build g11 | settle | ends g11 | crash",
+        "unacknowledged | w1e1s1 build g11 | settle | ends g11 | crash",
         "w1e1s1: Running 1 | report g11 run 1: the guest powered itself off | report g11 run 1: the guest powered itself off \
          | g11 Stopped | n1 11",
     );
@@ -558,7 +567,7 @@ fn guests_that_end_by_themselves_are_reported() {
     );
     check(
         "w1e1s1 build g11 | settle | dies g11 | crash",
-        "w1e1s1: Running 1 | report g11 run 1: it ended while the agent of its node was away | g11 Stopped | n1 11",
+        "w1e1s1: Running 1 | report g11 run 1: it ended while the agent of its node was down | g11 Stopped | n1 11",
     );
 }
 
@@ -607,40 +616,40 @@ fn cause_is_reported_for_the_run_it_ended() {
     let mut world = World::new();
     world.acknowledge = false;
     world.settle();
-    world.send(command(1, 1, 1, 11, Action::Build(spec(11))));
+    world.send(command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))));
     world.settle();
     world.ends(11);
     world.settle();
     // The next run has its number in the log, and has not begun.
-    world.send(command(2, 1, 1, 11, Action::Start));
+    world.send(command(2, 1, 1, 11, Action::Guest(GuestAction::Start)));
     world.steps(1);
-    let notes = world.core.reports().into_iter().map(|note| (note.power_state, note.run.0, note.cause));
-    assert_eq!(notes.collect::<Vec<_>>(), [(PowerState::Stopped, 1, "the guest powered itself off".to_owned())]);
+    let reports = world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause));
+    assert_eq!(reports.collect::<Vec<_>>(), [(PowerState::Stopped, 1, "the guest powered itself off".to_owned())]);
     world.settle();
-    let notes = world.core.reports().into_iter().map(|note| (note.power_state, note.run.0, note.cause));
-    assert_eq!(notes.collect::<Vec<_>>(), [(PowerState::Running, 2, String::new())]);
+    let reports = world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause));
+    assert_eq!(reports.collect::<Vec<_>>(), [(PowerState::Running, 2, String::new())]);
 }
 
 #[test]
 fn unknown_guest_is_left_running() {
     check(
-        "stranger g99 | crash | w1e1s1 build g11",
+        "unmanaged g99 | crash | w1e1s1 build g11",
         "w1e1s1: Running 71 | g11 Running(Run(71)) | g99 Running(Run(70)) | n1 11",
     );
-    check("stranger g99 | crash | w1e1s1 destroy g99", "w1e1s1: Absent");
+    check("unmanaged g99 | crash | w1e1s1 destroy g99", "w1e1s1: Absent");
 }
 
 #[test]
 fn full_log_refuses_a_start_and_delays_an_end() {
     // Permanently: a duplicate of the command gets the same answer after space is freed. Another operation is served.
     check(
-        "full | w1e1s1 build g11 | settle | room | w1e1s1 build g11 | settle | w2e1s1 build g11",
+        "full | w1e1s1 build g11 | settle | space | w1e1s1 build g11 | settle | w2e1s1 build g11",
         "w1e1s1: no, the node's disk is full: its log cannot be written | w1e1s1: no, the node's disk is full: its log cannot \
          be written | w2e1s1: Running 2 | g11 Running(Run(2)) | n1 11",
     );
     // It is built, but that is not reported before it is logged.
     check(
-        "w1e1s1 build g11 | steps 4 | full | steps 3 | room | settle | w1e1s1 build g11",
+        "w1e1s1 build g11 | steps 4 | full | steps 3 | space | settle | w1e1s1 build g11",
         "w1e1s1: unknown, the node's disk is full: its log cannot be written | w1e1s1: Running 1 | g11 Running(Run(1)) | n1 11",
     );
 }
@@ -650,11 +659,12 @@ fn reports_mark_known_and_unknown_guests() {
     let mut world = World::new();
     world.machine.guests.insert(guest(99), ObservedState::Paused(driver::Run(4)));
     world.settle();
-    world.send(command(1, 1, 1, 11, Action::Build(spec(11))));
+    world.send(command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))));
     world.settle();
-    let notes = world.core.reports().into_iter().map(|note| (note.guest, note.power_state, note.run.0, note.known));
+    let reports =
+        world.core.reports().into_iter().map(|report| (report.guest, report.power_state, report.run.0, report.known));
     assert_eq!(
-        notes.collect::<Vec<_>>(),
+        reports.collect::<Vec<_>>(),
         [(guest(11), PowerState::Running, 5, true), (guest(99), PowerState::Paused, 4, false)]
     );
 }

@@ -8,7 +8,7 @@ use driver::Volume;
 use proptest::prelude::*;
 
 use super::model::{World, command, destroy, disk, guest, nic, spec, volume};
-use crate::{Action, Answer, Command, PowerState, Refusal};
+use crate::{Action, Answer, Command, GuestAction, PortAction, PowerState, Refusal, VolumeAction};
 
 #[derive(Clone, Copy, Debug)]
 enum Crash {
@@ -54,14 +54,14 @@ fn play(world: &mut World, commands: &[Command], crashes: &[usize], kind: Crash)
 }
 
 fn scenario() -> Vec<Command> {
-    let build = |number| Action::Build(spec(number));
+    let build = |number| Action::Guest(GuestAction::Build(spec(number)));
     vec![
         command(1, 1, 1, 11, build(11)),
         command(2, 1, 2, 12, build(12)),
-        command(3, 1, 1, 11, Action::Stop(None)),
-        command(4, 1, 1, 11, Action::Start),
-        command(5, 1, 1, 12, Action::Reboot(None)),
-        command(6, 1, 1, 12, Action::Pause),
+        command(3, 1, 1, 11, Action::Guest(GuestAction::Stop(None))),
+        command(4, 1, 1, 11, Action::Guest(GuestAction::Start)),
+        command(5, 1, 1, 12, Action::Guest(GuestAction::Reboot(None))),
+        command(6, 1, 1, 12, Action::Guest(GuestAction::Pause)),
         command(7, 1, 1, 11, destroy(11, &[])),
     ]
 }
@@ -97,45 +97,46 @@ fn an_undone_build_leaves_nothing_wherever_it_crashes() {
         let mut world = World::new();
         let refused = driver::DriverError::Refused("no such image".into());
         world.machine.faults.insert("prepare", std::iter::repeat_n(refused, 3).collect());
-        let answers = play(&mut world, &[command(1, 1, 1, 11, Action::Build(spec(11)))], &[at], kind);
+        let answers =
+            play(&mut world, &[command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11))))], &[at], kind);
         assert_eq!(answers, [Err(Refusal::No("no such image".into()))], "crash at {at}, {kind:?}");
         assert!(world.machine.guests.is_empty() && world.machine.networks.is_empty(), "crash at {at}, {kind:?}");
     }
 }
 
 fn attach(number: u128, fresh: bool) -> Action {
-    Action::Attach(disk(number, fresh).into())
+    Action::Volume(VolumeAction::Attach(disk(number, fresh).into()))
 }
 
 fn detach(number: u128, erase: bool) -> Action {
-    Action::Detach {
+    Action::Volume(VolumeAction::Detach {
         volume: volume(number),
         grace: (!erase).then_some(Duration::from_secs(1)),
         erase,
         attachment_epoch: 0,
-    }
+    })
 }
 
 fn copy(from: u128, to: u128) -> Action {
-    Action::Copy { from: disk(from, true).location(), to: disk(to, true).into() }
+    Action::Volume(VolumeAction::Copy { from: disk(from, true).location(), to: disk(to, true).into() })
 }
 
 /// Volume 7 changes guests and stays, 8 is deleted with its guest, 9 is deleted. 5 and 6 are copies of 7.
 fn volume_scenario() -> Vec<Command> {
     vec![
-        command(1, 1, 1, 11, Action::Build(spec(11))),
-        command(2, 1, 2, 12, Action::Build(spec(12))),
+        command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))),
+        command(2, 1, 2, 12, Action::Guest(GuestAction::Build(spec(12)))),
         command(3, 1, 1, 11, attach(7, true)),
-        command(4, 1, 1, 11, Action::Grow { volume: disk(7, true).location(), gib: 5 }),
+        command(4, 1, 1, 11, Action::Volume(VolumeAction::Grow { volume: disk(7, true).location(), gib: 5 })),
         command(5, 1, 1, 11, attach(9, true)),
         command(14, 1, 1, 11, copy(7, 5)),
         command(6, 1, 1, 11, detach(7, false)),
         command(15, 1, 1, 7, copy(7, 6)),
         command(7, 1, 1, 12, attach(7, false)),
         command(8, 1, 1, 12, attach(8, true)),
-        command(9, 1, 1, 12, Action::Reboot(None)),
+        command(9, 1, 1, 12, Action::Guest(GuestAction::Reboot(None))),
         command(10, 1, 1, 11, detach(9, false)),
-        command(11, 1, 1, 9, Action::Erase { pool: None }),
+        command(11, 1, 1, 9, Action::Volume(VolumeAction::Erase(disk(9, true).location()))),
         command(12, 1, 1, 12, destroy(12, &[8])),
         command(13, 1, 1, 11, attach(7, false)),
     ]
@@ -162,12 +163,16 @@ fn volume_attachments_survive_any_crash() {
 #[test]
 fn pool_volume_follows_its_epoch_after_any_crash() {
     let attach = |attachment_epoch, fresh| {
-        Action::Attach(Volume { pool: Some("p".into()), attachment_epoch, ..disk(7, fresh) }.into())
+        Action::Volume(VolumeAction::Attach(
+            Volume { pool: Some("p".into()), attachment_epoch, ..disk(7, fresh) }.into(),
+        ))
     };
-    let detach = |attachment_epoch| Action::Detach { volume: volume(7), grace: None, erase: false, attachment_epoch };
+    let detach = |attachment_epoch| {
+        Action::Volume(VolumeAction::Detach { volume: volume(7), grace: None, erase: false, attachment_epoch })
+    };
     let scenario = [
-        command(1, 1, 1, 11, Action::Build(spec(11))),
-        command(2, 1, 2, 12, Action::Build(spec(12))),
+        command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))),
+        command(2, 1, 2, 12, Action::Guest(GuestAction::Build(spec(12)))),
         command(3, 1, 1, 11, attach(1, true)),
         command(4, 1, 1, 12, attach(2, false)),
         // By the time the first guest's old detach arrives, it has the volume attached again.
@@ -188,7 +193,8 @@ fn pool_volume_follows_its_epoch_after_any_crash() {
 
 #[test]
 fn an_undone_first_attach_leaves_nothing_wherever_it_crashes() {
-    let commands = [command(1, 1, 1, 11, Action::Build(spec(11))), command(2, 1, 1, 11, attach(7, true))];
+    let commands =
+        [command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))), command(2, 1, 1, 11, attach(7, true))];
     for (at, kind) in (1..40).flat_map(|at| [(at, Crash::Kill), (at, Crash::Torn), (at, Crash::Power)]) {
         let mut world = World::new();
         // Twice the number of attempts: the next process may retry from the start.
@@ -202,22 +208,26 @@ fn an_undone_first_attach_leaves_nothing_wherever_it_crashes() {
 }
 
 fn plug(number: u128) -> Action {
-    Action::Plug(nic(number).into())
+    Action::Port(PortAction::Plug(nic(number).into()))
 }
 
 fn unplug(number: u128) -> Action {
-    Action::Unplug { port: nic(number).port, network: nic(number).network, grace: Some(Duration::from_secs(1)) }
+    Action::Port(PortAction::Unplug {
+        port: nic(number).port,
+        network: nic(number).network,
+        grace: Some(Duration::from_secs(1)),
+    })
 }
 
 #[test]
 fn nic_attachments_survive_any_crash() {
     let scenario = [
-        command(1, 1, 1, 11, Action::Build(spec(11))),
-        command(2, 1, 2, 12, Action::Build(spec(12))),
+        command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))),
+        command(2, 1, 2, 12, Action::Guest(GuestAction::Build(spec(12)))),
         command(3, 1, 1, 11, plug(31)),
         command(4, 1, 1, 11, plug(13)),
         command(5, 1, 1, 12, plug(32)),
-        command(6, 1, 1, 11, Action::Reboot(None)),
+        command(6, 1, 1, 11, Action::Guest(GuestAction::Reboot(None))),
         command(7, 1, 1, 11, unplug(31)),
         command(8, 1, 1, 12, unplug(32)),
         command(9, 1, 1, 12, plug(31)),
@@ -245,7 +255,7 @@ fn nic_attachments_survive_any_crash() {
 fn attach_racing_a_removal_leaves_nothing() {
     for (steps, faults) in (0..30).flat_map(|steps| [(steps, 0), (steps, 2), (steps, 9)]) {
         let mut world = World::new();
-        play(&mut world, &[command(1, 1, 1, 11, Action::Build(spec(11)))], &[], Crash::Kill);
+        play(&mut world, &[command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11))))], &[], Crash::Kill);
         for call in ["attach", "detach", "erase"] {
             let fault = driver::DriverError::Failed("fault".into());
             world.machine.late.insert(call, std::iter::repeat_n(fault, faults).collect());
@@ -273,11 +283,11 @@ proptest! {
         let mut world = World::new();
         world.resume = resume;
         let commands = [
-            command(1, 1, 1, 11, Action::Build(spec(11))),
-            command(2, 1, 1, 11, Action::Stop(None)),
-            command(3, 1, 1, 11, Action::Start),
-            command(4, 1, 1, 11, Action::Snapshot(crate::ImageId::from_uuid(world::ids::uuid::Uuid::from_u128(5)))),
-            command(5, 1, 1, 11, Action::Reboot(None)),
+            command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))),
+            command(2, 1, 1, 11, Action::Guest(GuestAction::Stop(None))),
+            command(3, 1, 1, 11, Action::Guest(GuestAction::Start)),
+            command(4, 1, 1, 11, Action::Guest(GuestAction::Snapshot(driver::ImageId::from_uuid(world::ids::uuid::Uuid::from_u128(5))))),
+            command(5, 1, 1, 11, Action::Guest(GuestAction::Reboot(None))),
             command(6, 1, 1, 11, destroy(11, &[])),
         ];
         let answers = play(&mut world, &commands, &crashes, kind);
@@ -333,7 +343,7 @@ proptest! {
         world.shuffle = Some(seed);
         for (call, refused, times) in faults {
             let call = [
-                "network", "no network", "prepare", "run", "absent", "stop", "attach", "detach", "erase", "plug", "unplug",
+                "network", "no_network", "prepare", "run", "absent", "stop", "attach", "detach", "erase", "plug", "unplug",
             ][call];
             let error = if refused { driver::DriverError::Refused } else { driver::DriverError::Failed };
             world.machine.faults.insert(call, std::iter::repeat_n(error("fault".into()), times).collect());
@@ -342,10 +352,10 @@ proptest! {
         let lane = |number: u32, stays: bool| {
             let (operation, number) = (u128::from(number) * 10, u128::from(number));
             let mut commands = vec![
-                command(operation, 1, 1 + u32::try_from(number).unwrap(), number, Action::Build(spec(number))),
+                command(operation, 1, 1 + u32::try_from(number).unwrap(), number, Action::Guest(GuestAction::Build(spec(number)))),
                 command(operation + 1, 1, 1, number, attach(7, false)),
                 command(operation + 2, 1, 1, number, attach(100 + number, true)),
-                command(operation + 3, 1, 1, number, Action::Reboot(None)),
+                command(operation + 3, 1, 1, number, Action::Guest(GuestAction::Reboot(None))),
                 command(operation + 4, 1, 1, number, detach(7, false)),
                 command(operation + 6, 1, 1, number, plug(30 + number)),
                 command(operation + 7, 1, 1, number, unplug(30 + number)),

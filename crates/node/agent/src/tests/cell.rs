@@ -144,7 +144,7 @@ impl Cell {
             boot_id: "b1".into(),
             resume_after_boot: false,
             release: "test".into(),
-            driver: self.machine.driver(name),
+            driver: driver::Driver::new(self.machine.driver(name)),
             peers: Arc::new(OnePeer(control.local(identity(Role::Agent, name)))),
             directory: coordinator(),
             named: Arc::new(|| Box::pin(std::future::ready(()))),

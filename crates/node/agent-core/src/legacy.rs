@@ -4,12 +4,11 @@
 
 #![expect(clippy::needless_update, reason = "attributes added later must not require changes here")]
 
+use node_spec::message::{Result, decode_error};
 use proto::agent::state::v1 as first;
 use proto::agent::v1 as message;
 
-use super::{CodecError, Result};
-
-pub(super) fn guest(spec: first::GuestSpec) -> message::GuestSpec {
+pub(crate) fn guest(spec: first::GuestSpec) -> message::GuestSpec {
     let format = match spec.image_format() {
         // The very first release supported two formats.
         first::ImageFormat::Unspecified if spec.image_qcow2 => message::ImageFormat::Qcow2,
@@ -53,7 +52,7 @@ pub(super) fn guest(spec: first::GuestSpec) -> message::GuestSpec {
     }
 }
 
-pub(super) fn network(network: first::Network) -> message::NetworkState {
+pub(crate) fn network(network: first::Network) -> message::NetworkState {
     let interface = |interface: first::RouterInterface| message::RouterInterface {
         router: interface.router,
         address: interface.address,
@@ -86,7 +85,7 @@ fn subnet(subnet: first::Subnet) -> message::SubnetState {
     }
 }
 
-pub(super) fn port(port: first::Port) -> Result<message::PortState> {
+pub(crate) fn port(port: first::Port) -> Result<message::PortState> {
     let document = |file: first::Document| message::MetadataFile { path: file.path, content: file.content };
     Ok(message::PortState {
         id: port.id,
@@ -116,7 +115,7 @@ fn rule(rule: first::Rule) -> Result<message::Rule> {
         Ok(From::Udp) => Some(To::Udp(ports)),
         Ok(From::Icmp) => Some(To::Icmp(icmp)),
         Ok(From::Number) => Some(To::Number(rule.first)),
-        Ok(From::Unspecified) | Err(_) => return Err(CodecError("a rule without a protocol".into())),
+        Ok(From::Unspecified) | Err(_) => return Err(decode_error("a rule without a protocol")),
     };
     let remote = rule.remote.map(|remote| match remote {
         first::rule::Remote::Prefix(prefix) => message::rule::Remote::Prefix(prefix),
@@ -125,7 +124,7 @@ fn rule(rule: first::Rule) -> Result<message::Rule> {
     Ok(message::Rule { egress: rule.egress, ipv6: rule.ipv6, protocol, remote, ..message::Rule::default() })
 }
 
-pub(super) fn group(group: first::Group) -> message::GroupState {
+pub(crate) fn group(group: first::Group) -> message::GroupState {
     let first::Group { id, revision, hosts_v4, hosts_v6, ranges } = group;
     message::GroupState { id, revision, hosts_v4, hosts_v6, ranges, ..message::GroupState::default() }
 }

@@ -1,0 +1,78 @@
+//! The decision on an admitted command: the rules of its action, and conflicts with other subjects on the node.
+
+use driver::{NetworkId, Nic, PortState, Versioned, Volume, VolumeId};
+
+use crate::action::rules::{Decision, PortChecks};
+use crate::command::Command;
+use crate::core::Core;
+use crate::ids::{Subject, SubjectId};
+
+impl Core {
+    /// Decides a command, as far as possible without the driver.
+    pub(crate) fn decide(&self, command: &Command) -> Decision {
+        let (rules, context) = (command.action.rules(), self.context(command.subject));
+        rules.decide_placement(&context).or_else(|| self.volume_conflict(command)).unwrap_or_else(|| {
+            let misdescribed = &|nics: &[Nic]| self.misdescribed(command, nics);
+            rules.decide(&context, PortChecks { address_conflict: self.address_conflict(command), misdescribed })
+        })
+    }
+
+    /// Decides a command that claims a volume of another guest or action.
+    fn volume_conflict(&self, command: &Command) -> Option<Decision> {
+        let (rules, subject) = (command.action.rules(), command.subject.id());
+        let (claimed, plan) = (rules.claimed_volumes(), rules.plan());
+        if let Some(reason) = claimed.iter().find_map(|volume| self.in_use(*volume, subject)) {
+            // An action that insists is not refused permanently: the other guest may release the volume. A read-only
+            // action must be resent to the guest that has it.
+            return Some(if plan.insists || plan.reads_volume {
+                Decision::Later(reason)
+            } else {
+                Decision::Refused(reason)
+            });
+        }
+        let volume = claimed.iter().find(|volume| {
+            let mut others = self.actions.iter().filter(|(id, _)| **id != subject);
+            others.any(|(_, running)| running.action.rules().claimed_volumes().contains(volume))
+        })?;
+        Some(Decision::Later(format!("another action is in progress on the volume {volume}")))
+    }
+
+    /// Why `subject` cannot claim `volume`, if another guest of this node has it.
+    fn in_use(&self, volume: VolumeId, subject: SubjectId) -> Option<String> {
+        let is_local = |volumes: &[Volume]| volumes.iter().find(|it| it.id == volume).is_some_and(Volume::is_local);
+        let mut others = self.state.guests.iter().filter(|(id, _)| SubjectId::from(**id) != subject);
+        let (id, holder) = others.find(|(_, other)| is_local(&other.spec.volumes))?;
+        Some(format!("the volume {volume} is in use by the guest {id} ({}) of this node", holder.spec.name))
+    }
+
+    /// Why a command's ports cannot be on this node, if another guest has one of their addresses.
+    fn address_conflict(&self, command: &Command) -> Option<String> {
+        let (network, address, holder) =
+            self.state.described.address_conflict(command.subject.guest()?, &command.ports)?;
+        let known = self.state.guests.get(&holder).map_or("", |guest| guest.spec.name.as_str());
+        Some(format!("{address} is in use on network {network} by the guest {holder} ({known}) of this node"))
+    }
+
+    /// Why a command's descriptions are invalid: they omit a network or port of its NICs, or include another guest's
+    /// port.
+    fn misdescribed(&self, command: &Command, nics: &[Nic]) -> Option<String> {
+        let described = &self.state.described;
+        let given = |id: &NetworkId| {
+            command.networks.iter().any(|given| given.value.id == *id) || described.networks.contains_key(id)
+        };
+        let plugged = |nic: &Nic| {
+            let named = |given: &Versioned<PortState>| given.value.id == nic.port && given.value.network == nic.network;
+            command.ports.iter().any(named) || described.has_port(nic.network, nic.port)
+        };
+        let reason = if !nics.iter().all(|nic| given(&nic.network)) {
+            "a network of the guest was not described to this node"
+        } else if !nics.iter().all(plugged) {
+            "a port of the guest was not described to this node"
+        } else if command.ports.iter().any(|given| Subject::Guest(given.value.guest) != command.subject) {
+            "the command describes a port of another guest"
+        } else {
+            return None;
+        };
+        Some(reason.to_owned())
+    }
+}
