@@ -42,8 +42,8 @@ pub(crate) async fn open(
     let (mut parts, _) = request.into_parts();
     let Ok(socket) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
         return match console.servers.ticket_console_type(&query.token, console.world.wall()).await {
-            Ok(Some(ConsoleType::Screen)) => assets::document(POLICY, PAGE.replace("SEAT", "screen")),
-            Ok(Some(ConsoleType::Serial)) => assets::document(POLICY, PAGE.replace("SEAT", "serial")),
+            Ok(Some(ConsoleType::Screen)) => assets::document(POLICY, PAGE.replace("CONSOLE_TYPE", "screen")),
+            Ok(Some(ConsoleType::Serial)) => assets::document(POLICY, PAGE.replace("CONSOLE_TYPE", "serial")),
             Ok(None) => used_up(),
             Err(error) => unavailable(&error),
         };

@@ -1,4 +1,4 @@
-// Makes what browsers load, and the list of others' licences that go with it. Argument: where to [default: ../assets].
+// Builds the bundles and the list of third-party licences. Argument: the output directory [default: ../assets].
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { build } from "esbuild";

@@ -1,46 +1,47 @@
-// What is around every page, and which page an address means.
+// The layout around every page, and the routing table.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { address, go } from "./lib/address";
-import { asRefusal } from "./lib/http";
+import { asApiError } from "./lib/http";
 import { isLive } from "./lib/live";
-import { useAnswer } from "./lib/load";
+import { useFetch } from "./lib/load";
 import { isOperator, logIn, logOut, me, myProjects } from "./lib/session";
 import { useShared } from "./lib/shared";
+import { Capacity } from "./pages/capacity";
 import { Events } from "./pages/events";
 import { Images } from "./pages/images";
 import { NetworkPage } from "./pages/network";
 import { Networks } from "./pages/networks";
 import { NewServer } from "./pages/new-server";
-import { Now } from "./pages/now";
 import { OperationPage, Operations } from "./pages/operations";
+import { Overview } from "./pages/overview";
 import { Project } from "./pages/project";
 import { RequestPage } from "./pages/request";
-import { Room } from "./pages/room";
 import { ServerPage } from "./pages/server";
 import { Servers } from "./pages/servers";
 import { Volumes } from "./pages/volumes";
 import { JobDialog } from "./parts/jobs";
-import { Notices, tell } from "./parts/notices";
+import { Notices, notify } from "./parts/notices";
 import { Page } from "./parts/page";
 import { State } from "./parts/values";
 
-interface Place {
-  /** In the menu, if it is there. */
+interface Route {
+  /** The menu label, if the page is in the menu. */
   name?: string;
   isForOperators?: boolean;
   page: (id: string | undefined, part: string | undefined) => ComponentChildren;
 }
 
-/** By the first word of the path. The same paths stand in `src/assets.rs`. */
-const PLACES: Record<string, Place> = {
-  "": { name: "Now", page: () => <Now /> },
+/** Keyed by the first path segment. `src/assets.rs` lists the same paths. */
+const ROUTES: Record<string, Route> = {
+  "": { name: "Overview", page: () => <Overview /> },
   servers: {
     name: "Servers",
     page: (id, part) => (id === "new" ? <NewServer /> : id ? <ServerPage key={id} id={id} part={part} /> : <Servers />),
   },
-  room: { name: "Room", isForOperators: true, page: () => <Room /> },
+  // compatibility: the released URL of the capacity page.
+  room: { name: "Capacity", isForOperators: true, page: () => <Capacity /> },
   operations: {
     name: "Operations",
     isForOperators: true,
@@ -54,7 +55,7 @@ const PLACES: Record<string, Place> = {
   project: { name: "Project", page: () => <Project /> },
 };
 
-const Instead = ({ title, command, children }: { title: string; command: string; children: ComponentChildren }) => (
+const MessagePage = ({ title, command, children }: { title: string; command: string; children: ComponentChildren }) => (
   <Page title={title} command={command}>
     <p class="note">{children}</p>
   </Page>
@@ -62,42 +63,41 @@ const Instead = ({ title, command, children }: { title: string; command: string;
 
 function pageAt(path: string): ComponentChildren {
   const [, first = "", id, part] = path.split("/");
-  const place = Object.hasOwn(PLACES, first) ? PLACES[first] : undefined;
-  // Ids go into paths of the APIs and into commands.
-  if (!place || !/^[\w-]*$/.test(id ?? "")) {
+  const route = Object.hasOwn(ROUTES, first) ? ROUTES[first] : undefined;
+  // Ids are interpolated into API paths and shell commands.
+  if (!route || !/^[\w-]*$/.test(id ?? "")) {
     return (
-      <Instead title="No such page" command="openstack server list">
-        Check the address, or <a href="/">begin anew</a>.
-      </Instead>
+      <MessagePage title="No such page" command="openstack server list">
+        Check the address, or <a href="/">go to the overview</a>.
+      </MessagePage>
     );
   }
   if (!me().project) {
     return (
-      <Instead title="No project" command="openstack role add --user USER --project PROJECT member">
+      <MessagePage title="No project" command="openstack role add --user USER --project PROJECT member">
         You have no role in any project. Ask an administrator for one, and log in again.
-      </Instead>
+      </MessagePage>
     );
   }
-  if (place.isForOperators && !isOperator()) {
+  if (route.isForOperators && !isOperator()) {
     return (
-      <Instead title="For operators" command="mainstay console login">
-        This page is about the whole cell. Operators get an address on a control host, with the command below.
-      </Instead>
+      <MessagePage title="For operators" command="mainstay console login">
+        This page needs operator access. Get a login URL on a control host with the command below.
+      </MessagePage>
     );
   }
-  return place.page(id, part);
+  return route.page(id, part);
 }
 
-const failed = (error: unknown) => tell(asRefusal(error).message, true);
+const failed = (error: unknown) => notify(asApiError(error).message, true);
 
-function Who() {
+function Account() {
   const { user, project, operator, is_credential } = me();
   const projects =
-    useAnswer(is_credential ? undefined : user.id, ["project", "role assignment", "membership"], myProjects).value ??
-    [];
+    useFetch(is_credential ? undefined : user.id, ["project", "role assignment", "membership"], myProjects).value ?? [];
   const live = useShared(isLive);
   return (
-    <div class="who">
+    <div class="account">
       {projects.length > 1 ? (
         <select
           aria-label="Project"
@@ -136,20 +136,20 @@ export function Frame() {
   const { pathname, searchParams } = useShared(address);
   const [main, isFirst] = [useRef<HTMLElement>(null), useRef(true)];
   useEffect(() => {
-    // As after the load of a document: a screen reader begins at the new page.
+    // As after a document load, a screen reader starts at the new page.
     if (!isFirst.current) main.current?.focus({ preventScroll: true });
     isFirst.current = false;
     scrollTo(0, 0);
     document.querySelector(".side [aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
   }, [pathname, searchParams.get("after")]);
-  const menu = Object.entries(PLACES).filter(
+  const menu = Object.entries(ROUTES).filter(
     ([, { name, isForOperators }]) => name && (isOperator() || !isForOperators),
   );
   return (
     <div class="frame">
       <header class="side">
         <button type="button" class="skip" onClick={() => main.current?.focus()}>
-          Skip to the page
+          Skip to content
         </button>
         <a class="brand" href="/">
           <img src="/console/icon.svg" alt="" /> Mainstay
@@ -161,7 +161,7 @@ export function Frame() {
             </a>
           ))}
         </nav>
-        <Who />
+        <Account />
       </header>
       <main ref={main} tabIndex={-1}>
         {pageAt(pathname)}

@@ -1,10 +1,10 @@
-// Finds out who is there, and draws the page.
+// Loads the session and renders the page.
 
 import { render } from "preact";
 import { Frame } from "./frame";
 import { go } from "./lib/address";
-import { asRefusal } from "./lib/http";
-import { farewell, logIn, refresh, session } from "./lib/session";
+import { asApiError } from "./lib/http";
+import { logIn, logoutReason, refresh, session } from "./lib/session";
 import { useShared } from "./lib/shared";
 import { Login } from "./pages/login";
 import "./parts/failures";
@@ -14,24 +14,24 @@ import "./style/controls.css";
 import "./style/data.css";
 
 function App() {
-  const who = useShared(session);
-  if (who === undefined) return null;
-  // Nothing that was loaded for one person, project or role stays for another.
-  return who ? <Frame key={JSON.stringify(who)} /> : <Login />;
+  const current = useShared(session);
+  if (current === undefined) return null;
+  // The key discards all loaded data when the user, project or roles change.
+  return current ? <Frame key={JSON.stringify(current)} /> : <Login />;
 }
 
-async function arrive(): Promise<void> {
+async function start(): Promise<void> {
   const ticket = new URLSearchParams(location.hash.slice(1)).get("ticket");
   if (!ticket) return refresh();
   go(location.pathname + location.search, "replace");
   await logIn({ ticket: ticket.trim() }).catch((error) => {
-    farewell.value = asRefusal(error).message;
+    logoutReason.value = asApiError(error).message;
     session.value = null;
   });
 }
 
-void arrive();
-addEventListener("hashchange", arrive);
+void start();
+addEventListener("hashchange", start);
 addEventListener("keydown", (event) => {
   const search = document.getElementById("search");
   if (event.key === "/" && search && !(event.target as Element).closest("input, textarea, select, dialog")) {

@@ -2,17 +2,17 @@
 
 // @ts-expect-error the package has no types
 import RFB from "@novnc/novnc";
-import { OVER, say, socketAddress } from "./ticket";
+import { CLOSED_TEXT, say, socketAddress } from "./ticket";
 
-const place = document.getElementById("guest") as HTMLElement;
-const screen = new RFB(place, socketAddress(), { wsProtocols: ["binary"] });
+const container = document.getElementById("guest") as HTMLElement;
+const screen = new RFB(container, socketAddress(), { wsProtocols: ["binary"] });
 screen.scaleViewport = true;
 screen.background = "#000";
 screen.addEventListener("connect", () => {
   say("");
   screen.focus();
 });
-screen.addEventListener("disconnect", () => say(OVER));
+screen.addEventListener("disconnect", () => say(CLOSED_TEXT));
 
 const keys = document.getElementById("keys") as HTMLButtonElement;
 keys.hidden = false;

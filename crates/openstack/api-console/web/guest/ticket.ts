@@ -1,4 +1,4 @@
-/** The address behind which the guest is. The ticket in it is good once, so it does not stay in the page's own address. */
+/** The console's WebSocket URL. Its ticket is single-use, so it is removed from the page's URL. */
 export function socketAddress(): string {
   const address = new URL(location.href);
   address.protocol = address.protocol === "http:" ? "ws:" : "wss:";
@@ -10,18 +10,18 @@ export function socketAddress(): string {
   return address.href;
 }
 
-/** The guest gets every key, Tab too. Within the server's page, this one gives the keyboard back. */
+/** The guest receives every key, including Tab. In an embedded console, Shift+Esc returns the focus. */
 function leave(event: KeyboardEvent): void {
   if (event.key !== "Escape" || !event.shiftKey) return;
   event.stopPropagation();
   parent.document.querySelector("main")?.focus();
 }
 
-/** Says how the connection is; nothing while it is there. */
+/** Shows the connection state; empty while connected. */
 export function say(text: string): void {
   const line = document.getElementById("state") as HTMLElement;
   line.textContent = text;
   line.hidden = text === "";
 }
 
-export const OVER = "The connection has ended. Connect again, with a new address.";
+export const CLOSED_TEXT = "The connection has ended. Connect again, with a new URL.";

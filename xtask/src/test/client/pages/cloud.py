@@ -1,4 +1,4 @@
-"""A running cell, as its administrator's programs and its operator's commands see it."""
+"""A running cell, accessed through the admin API and operator commands."""
 
 import http.client
 import json
@@ -82,7 +82,7 @@ class Cloud:
 
     @contextmanager
     def connected(self) -> Iterator[None]:
-        """Fake nodes cannot encrypt, so their networks end at each unless that is switched off."""
+        """Fake nodes cannot encrypt, so their networks are node-local unless encryption is off."""
         self.operator("config", "set", "network.encryption", "off")
         yield
         self.operator("config", "unset", "network.encryption")
@@ -105,9 +105,9 @@ class Cloud:
 
     def tenant(self, user: str, project: str) -> Api:
         """A new member of a new project."""
-        made = self.admin("POST", "/identity/v3/projects", {"project": {"name": project}})["project"]["id"]
-        who = self.admin("POST", "/identity/v3/users", {"user": {"name": user, "password": PASSWORD}})["user"]["id"]
-        self.admin("PUT", self.grant(who, made, "member"))
+        project_id = self.admin("POST", "/identity/v3/projects", {"project": {"name": project}})["project"]["id"]
+        user_id = self.admin("POST", "/identity/v3/users", {"user": {"name": user, "password": PASSWORD}})["user"]["id"]
+        self.admin("PUT", self.grant(user_id, project_id, "member"))
         return Api(self, user, PASSWORD, project)
 
     def agent(self) -> int:

@@ -1,4 +1,4 @@
-"""Somebody with a browser, who finds things by what they say."""
+"""A browser user that finds elements by their text."""
 
 import time
 from functools import partial
@@ -14,14 +14,14 @@ from selenium.webdriver.remote.webelement import WebElement
 import chromium
 from chromium import until
 
-# Runs before each page: it notes what would show a fault or an attack.
+# Runs before each page, and records script errors and injections.
 WATCH = """
     window.faults = [];
     addEventListener('error', (it) => faults.push(it.message));
     addEventListener('unhandledrejection', (it) => faults.push(`${it.reason?.stack ?? it.reason}`));
     addEventListener('securitypolicyviolation', (it) => faults.push(`${it.violatedDirective} ${it.sample}`));
     window.alert = () => faults.push('a script of a user has run');"""
-# What is offered with these words. In a dialog, a menu or a row, only that counts.
+# Finds an element by its text, within the open dialog, menu or given row.
 FIND = """
     const [words, kinds, row] = arguments;
     const rows = [...document.querySelectorAll('tr')].filter((it) => it.textContent.includes(row));
@@ -34,7 +34,7 @@ FIND = """
 class Person:
     def __init__(self, cloud: Cloud, pictures: Path) -> None:
         self.cloud, self.pictures, self.url = cloud, pictures, cloud.url
-        # The authority of the cell is not one that browsers know.
+        # Browsers do not trust the cell's CA.
         self.driver = chromium.start(pictures, ["ignore-certificate-errors"])
         self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
         self.screen(1440)
@@ -136,7 +136,7 @@ class Person:
         until(f"the choice {value!r}", offered).click()
 
     def does(self, label: str, values: dict[str, str] | None = None, row: str = "") -> None:
-        """A job that asks first."""
+        """Runs a job that opens a dialog."""
         self.presses(label, row=row)
         until("a dialog", lambda: self.script("return !!document.querySelector('dialog[open]')"))
         self.fills(values or {})
@@ -159,15 +159,15 @@ class Person:
         self.driver.switch_to.default_content()
         assert self.driver.switch_to.active_element.tag_name == "main", "the keyboard does not get out of the console"
 
-    def asks_nothing(self) -> None:
-        """The page comes to rest, for longer than any of its timers."""
+    def is_idle(self) -> None:
+        """Waits until the page makes no requests for longer than any of its timers."""
 
         def rests() -> bool:
             self.script("performance.clearResourceTimings()")
             time.sleep(5)
             return not self.script("return performance.getEntriesByType('resource').length")
 
-        until("a page that asks nothing", rests, 12)
+        until("a page without requests", rests, 12)
 
     def is_in_state(self, state: str) -> None:
         source = "return document.querySelector('.heading .state')?.textContent"

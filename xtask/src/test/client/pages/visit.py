@@ -3,21 +3,21 @@
 import sys
 from pathlib import Path
 
-import breaks
-import crowd
-import days
-import looks
+import failover
+import scale
+import tasks
+import layout
 from cloud import Cloud
 from person import Person
 
 PARTS = {
-    "looks": looks.nothing_and_three,
-    "tenant": days.tenant,
-    "passcode": days.second_factor,
-    "operator": days.operator,
-    "breaks": breaks.run,
-    "hostile": looks.hostile,
-    "crowd": crowd.run,
+    "layout": layout.empty_and_populated,
+    "tenant": tasks.tenant,
+    "passcode": tasks.second_factor,
+    "operator": tasks.operator,
+    "failover": failover.run,
+    "hostile": layout.hostile,
+    "scale": scale.run,
 }
 
 binary, home, pictures, *wanted = sys.argv[1:]

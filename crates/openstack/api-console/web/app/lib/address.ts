@@ -1,4 +1,4 @@
-// The address of the page. All that a page shows follows from it, so it can be shared.
+// The page's URL. It determines the whole view, so it can be shared.
 
 import { withQuery } from "./http";
 import { Shared, useShared } from "./shared";
@@ -10,13 +10,13 @@ export function go(to: string, how: "push" | "replace" = "push"): void {
   address.value = new URL(location.href);
 }
 
-/** The parameters of the address, and what changes some of them. Lists begin anew then, unless `after` is among them. */
+/** The query parameters and their setter, which resets pagination unless it sets `after`. */
 export function useQuery(): [Record<string, string | undefined>, (changed: Record<string, string>) => void] {
   const query = Object.fromEntries(useShared(address).searchParams);
   return [query, (changed) => go(here({ after: "", ...changed }), "replace")];
 }
 
-/** This address, with other parameters. */
+/** The current URL with changed parameters. */
 export const here = (changed: Record<string, string>) =>
   withQuery(location.pathname, { ...Object.fromEntries(address.value.searchParams), ...changed });
 

@@ -1,4 +1,4 @@
-// What coordinators answer, as far as pages show it. The messages are those of proto/mainstay/operator.
+// The fields of coordinator responses that pages use. The messages are defined in proto/mainstay/operator.
 
 export interface Status {
   cell: string;
@@ -76,7 +76,7 @@ export interface Trace {
   }[];
 }
 
-export interface Refused {
+export interface HostRefusal {
   reason: string;
   count: number;
   hosts: string[];
@@ -93,7 +93,7 @@ export interface Why {
   hints: string[];
   required_traits: string[];
   forbidden_traits: string[];
-  decisions: { at_us: number; policy: string; weighed: number; candidates: Candidate[]; refusals: Refused[] }[];
+  decisions: { at_us: number; policy: string; weighed: number; candidates: Candidate[]; refusals: HostRefusal[] }[];
 }
 
 export interface WhyNot {
@@ -103,7 +103,7 @@ export interface WhyNot {
 export interface Fit {
   fit: number;
   placed: Record<string, number>;
-  refusals: Refused[];
+  refusals: HostRefusal[];
 }
 
 export interface Reach {
@@ -114,6 +114,6 @@ export interface Reach {
   hosts: string[];
 }
 
-/** What the status and the nodes are made of. */
-export const OF_NODES = ["liveness", "node", "fence", "claim of capacity", "resource provider"];
-export const OF_OPERATIONS = ["operation", "journal entry", "liveness"];
+/** The change topics that affect the status and the nodes. */
+export const NODE_TOPICS = ["liveness", "node", "fence", "claim of capacity", "resource provider"];
+export const OPERATION_TOPICS = ["operation", "journal entry", "liveness"];

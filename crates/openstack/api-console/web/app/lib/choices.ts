@@ -1,31 +1,31 @@
-// What can be chosen in forms: each list is searched, and short.
+// Options of select fields: short, searchable lists.
 
 import type { CellNode } from "./cell";
+import { escapeRegExp, gib, size } from "./format";
 import { cell, compute, get, image, network, volume } from "./http";
-import type { Flavor, Image, KeyPair, Named, Network, Volume } from "./openstack";
+import type { Flavor, Image, KeyPair, NamedResource, Network, Volume } from "./openstack";
 import { isOperator, me } from "./session";
-import { gib, literally, size } from "./words";
 
 export const CHOICES_MAX = 50;
 
-/** Up to one more than are shown, so that it is known whether there are more. */
-export type Choices = (search: string) => Promise<Named[]>;
+/** Returns up to one more than are shown, to detect truncation. */
+export type Choices = (search: string) => Promise<NamedResource[]>;
 
 const limit = CHOICES_MAX + 1;
-const matching = (all: Named[], search: string) =>
+const matching = (all: NamedResource[], search: string) =>
   all.filter(({ name }) => name.toLowerCase().includes(search.toLowerCase())).slice(0, limit);
-const named = ({ id, name }: Named) => ({ id, name: name || id });
+const named = ({ id, name }: NamedResource) => ({ id, name: name || id });
 
-/** What makes the compute API find servers by a text: their name or an address. */
+/** The compute API's filter for a search text: a name or an address. */
 export function serverSearch(typed: string): Record<string, string> {
   const text = typed.trim();
-  if (/^\d+\.\d+\.[\d.]*$/.test(text)) return { ip: `^${literally(text)}` };
-  return /^[\da-f]{4}:[\da-f]*:[\da-f:]*$/i.test(text) ? { ip6: `^${text}` } : { name: literally(text) };
+  if (/^\d+\.\d+\.[\d.]*$/.test(text)) return { ip: `^${escapeRegExp(text)}` };
+  return /^[\da-f]{4}:[\da-f]*:[\da-f:]*$/i.test(text) ? { ip6: `^${text}` } : { name: escapeRegExp(text) };
 }
 
 export const servers: Choices = async (search) => {
   const path = compute("servers", { limit, all_tenants: isOperator(), ...serverSearch(search) });
-  return (await get<{ servers: Named[] }>(path)).servers;
+  return (await get<{ servers: NamedResource[] }>(path)).servers;
 };
 
 export const flavors: Choices = async (search) => {
@@ -57,7 +57,7 @@ export const externalNetworks = networksThat(() => true, { "router:external": tr
 
 export const securityGroups: Choices = async (search) => {
   const path = network("security-groups", { project_id: me().project?.id, limit: 1000 });
-  return matching((await get<{ security_groups: Named[] }>(path)).security_groups.map(named), search);
+  return matching((await get<{ security_groups: NamedResource[] }>(path)).security_groups.map(named), search);
 };
 
 export const keys: Choices = async (search) => {
@@ -69,8 +69,8 @@ export const keys: Choices = async (search) => {
 export const freeVolumesOf =
   (project: string): Choices =>
   async (search) => {
-    const whose = isOperator() && { all_tenants: true, project_id: project };
-    const path = volume("volumes/detail", { status: "available", "name~": search, limit, ...whose });
+    const scope = isOperator() && { all_tenants: true, project_id: project };
+    const path = volume("volumes/detail", { status: "available", "name~": search, limit, ...scope });
     return (await get<{ volumes: Volume[] }>(path)).volumes.map((it) => ({
       id: it.id,
       name: `${it.name || it.id} · ${gib(it.size)}`,

@@ -1,17 +1,17 @@
-// Requests to the cell, and what it says when it refuses.
+// HTTP requests to the cell, and their errors.
 
 import { Shared } from "./shared";
 
-export const MARK = { "X-Mainstay-Console": "1" };
-/** A request that got no answer is sent again after each of these pauses: another API process may take it. */
-const PAUSES_MS = [100, 500, 1500, 3000];
-const NO_ANSWER = [502, 503, 504];
-const ANSWER_WITHIN_MS = 70_000;
+export const CSRF_HEADER = { "X-Mainstay-Console": "1" };
+/** Delays between retries of a request without a response: another API process may serve it. */
+const RETRY_DELAYS_MS = [100, 500, 1500, 3000];
+const RETRY_STATUSES = [502, 503, 504];
+const TIMEOUT_MS = 70_000;
 
-/** Counts the answers which said that the login has ended. */
-export const turnedAway = new Shared(0);
+/** Counts 401 responses, which mean that the session has expired. */
+export const unauthorized = new Shared(0);
 
-/** The ids of the last requests of this tab that may go on after their answer. */
+/** The ids of this tab's recent requests that may still be running. */
 export const accepted = new Shared(new Set<string | null>());
 const ACCEPTED_MAX = 500;
 
@@ -19,9 +19,9 @@ function remember(request: string | null): void {
   accepted.value = new Set([...accepted.value, request].slice(-ACCEPTED_MAX));
 }
 
-export class Refusal extends Error {
+export class ApiError extends Error {
   constructor(
-    /** 0: there was no answer. */
+    /** 0 if there was no response. */
     readonly status: number,
     message: string,
     readonly request = "",
@@ -30,35 +30,35 @@ export class Refusal extends Error {
     super(message);
   }
 
-  /** Whether the same request may succeed later. */
-  get passes(): boolean {
+  /** Whether a retry may succeed. */
+  get isRetryable(): boolean {
     return this.status === 0 || this.status >= 500;
   }
 
   get advice(): string {
     if (this.status === 0) return "Check your connection.";
     if (/quota|limit exceeded|exceeds/i.test(this.message))
-      return "Delete what you do not need, or ask an administrator for more.";
+      return "Delete unused resources, or ask an administrator for more.";
     if (/[.] [A-Z`]/.test(this.message)) return "";
     if (this.status >= 500)
-      return `Try again. If it stays so, tell an operator${this.request && ` of ${this.request}`}.`;
+      return `Try again. If the error persists, contact an operator${this.request && ` about ${this.request}`}.`;
     return ADVICE[this.status] ?? "";
   }
 }
 
 const ADVICE: Record<number, string> = {
-  400: "Correct that, and try again.",
-  403: "Ask an administrator for the role that this needs.",
+  400: "Correct the input and try again.",
+  403: "Ask an administrator for the required role.",
   404: "It may have been deleted, or belong to another project.",
-  409: "Wait for what is under way, or change what is in the way.",
+  409: "Wait for the running operation, or resolve the conflict.",
 };
 
-export function asRefusal(error: unknown): Refusal {
-  return error instanceof Refusal ? error : new Refusal(0, "The cell does not answer.");
+export function asApiError(error: unknown): ApiError {
+  return error instanceof ApiError ? error : new ApiError(0, "The cell is not responding.");
 }
 
-/** Each family of APIs wraps its sentence in its own way. */
-function sentence(text: string): string | undefined {
+/** Each API wraps its error message differently. */
+function errorMessage(text: string): string | undefined {
   try {
     const body = JSON.parse(text);
     return body.message ?? Object.values<{ message?: string }>(body)[0]?.message;
@@ -69,9 +69,9 @@ function sentence(text: string): string | undefined {
   }
 }
 
-export async function refusalOf(response: Response): Promise<Refusal> {
-  const message = sentence(await response.text()) ?? `The cell answers ${response.status}.`;
-  return new Refusal(response.status, message, response.headers.get("x-openstack-request-id") ?? "", response.headers);
+export async function errorOf(response: Response): Promise<ApiError> {
+  const message = errorMessage(await response.text()) ?? `The cell responded with ${response.status}.`;
+  return new ApiError(response.status, message, response.headers.get("x-openstack-request-id") ?? "", response.headers);
 }
 
 export const pause = (ms: number) => new Promise((done) => setTimeout(done, ms));
@@ -79,7 +79,7 @@ export const pause = (ms: number) => new Promise((done) => setTimeout(done, ms))
 export async function send<T>(method: string, path: string, body?: unknown): Promise<T> {
   const isFile = body instanceof Blob;
   const headers = {
-    ...MARK,
+    ...CSRF_HEADER,
     Accept: "application/json",
     "Content-Type": isFile ? "application/octet-stream" : "application/json",
     "OpenStack-API-Version": path.includes("/api/volume/") ? "volume 3.60" : "compute 2.96",
@@ -87,18 +87,18 @@ export async function send<T>(method: string, path: string, body?: unknown): Pro
   };
   const payload = isFile || body === undefined ? body : JSON.stringify(body);
   for (let attempt = 0; ; attempt++) {
-    const signal = isFile ? null : AbortSignal.timeout(ANSWER_WITHIN_MS);
+    const signal = isFile ? null : AbortSignal.timeout(TIMEOUT_MS);
     const response = await fetch(path, { method, headers, body: payload ?? null, signal }).catch(() => undefined);
-    const again = isFile ? undefined : PAUSES_MS[attempt];
-    if (again && (!response || NO_ANSWER.includes(response.status))) {
+    const again = isFile ? undefined : RETRY_DELAYS_MS[attempt];
+    if (again && (!response || RETRY_STATUSES.includes(response.status))) {
       await pause(again);
       continue;
     }
-    if (!response) throw asRefusal(undefined);
-    // The attempt before has done it.
+    if (!response) throw asApiError(undefined);
+    // The previous attempt succeeded.
     if (method === "DELETE" && attempt > 0 && response.status === 404) return undefined as T;
-    if (response.status === 401 && path !== "/console/session") turnedAway.value++;
-    if (!response.ok) throw await refusalOf(response);
+    if (response.status === 401 && path !== "/console/session") unauthorized.value++;
+    if (!response.ok) throw await errorOf(response);
     if (method !== "GET") remember(response.headers.get("x-openstack-request-id"));
     const text = await response.text();
     return (text ? JSON.parse(text) : undefined) as T;
@@ -107,7 +107,7 @@ export async function send<T>(method: string, path: string, body?: unknown): Pro
 
 type Parameters = Record<string, string | number | boolean | null | undefined>;
 
-/** `path`, with those of the parameters that say something. */
+/** `path` with the non-empty parameters. */
 export function withQuery(path: string, parameters: Parameters = {}): string {
   const given = Object.entries(parameters).filter(([, value]) => value);
   const query = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();

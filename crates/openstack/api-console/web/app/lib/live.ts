@@ -1,6 +1,6 @@
-// The one stream of this tab. It is closed while the tab is hidden.
+// This tab's change stream. It is closed while the tab is hidden.
 
-import { MARK, pause } from "./http";
+import { CSRF_HEADER, pause } from "./http";
 import { refresh, session } from "./session";
 import { Shared } from "./shared";
 
@@ -11,55 +11,58 @@ export interface CellEvent {
   data: { name?: string; state?: string; request_id?: string; host?: string; fault?: string };
 }
 
-interface News {
+interface StreamMessage {
   changed: string[];
   events: CellEvent[];
   missed: number;
 }
 
 /** The cell sends a line every 15 seconds at least. */
-const SILENT_MS = 25_000;
+const IDLE_TIMEOUT_MS = 25_000;
 const PAUSE_MS_MAX = 3000;
-export const EVENTS_KEPT = 500;
-/** Among the changes: anything may have changed. */
+export const EVENTS_MAX = 500;
+/** The topic that invalidates all data. */
 export const EVERYTHING = "*";
 
-/** The kinds of things that the last message named. */
+/** The topics in the last message. */
 export const changes = new Shared<string[]>([]);
-/** `undefined`: the first connection is being made. */
+/** `undefined` during the first connection attempt. */
 export const isLive = new Shared<boolean | undefined>(undefined);
-/** Since this tab was opened, the newest first. */
-export const heard = new Shared({ events: [] as (CellEvent & { number: number })[], hasGaps: false });
+/** Events since this tab was opened, newest first. */
+export const eventLog = new Shared({ events: [] as (CellEvent & { number: number })[], hasGaps: false });
 
 let count = 0;
 let following: AbortController | undefined;
 
-function take({ changed, events, missed }: News): void {
+function apply({ changed, events, missed }: StreamMessage): void {
   if (changed.length) changes.value = changed;
   if (!events.length) return;
   const numbered = events.map((event) => ({ ...event, number: count++ })).reverse();
-  const { events: before, hasGaps } = heard.value;
-  heard.value = { events: [...numbered, ...before].slice(0, EVENTS_KEPT), hasGaps: hasGaps || missed > 0 };
+  const { events: before, hasGaps } = eventLog.value;
+  eventLog.value = { events: [...numbered, ...before].slice(0, EVENTS_MAX), hasGaps: hasGaps || missed > 0 };
 }
 
-/** Listens until the stream ends; whether it had begun. */
+/** Reads the stream to its end. Returns whether it had started. */
 async function listen(wanted: AbortSignal): Promise<boolean> {
   const silent = new AbortController();
-  const wait = () => setTimeout(() => silent.abort(), SILENT_MS);
+  const wait = () => setTimeout(() => silent.abort(), IDLE_TIMEOUT_MS);
   let [timer, hasBegun, rest] = [wait(), false, ""];
   try {
-    const response = await fetch("/console/live", { headers: MARK, signal: AbortSignal.any([wanted, silent.signal]) });
+    const response = await fetch("/console/live", {
+      headers: CSRF_HEADER,
+      signal: AbortSignal.any([wanted, silent.signal]),
+    });
     const reader = response.ok ? response.body?.pipeThrough(new TextDecoderStream()).getReader() : undefined;
-    for (let piece = await reader?.read(); piece?.value; piece = await reader?.read()) {
+    for (let chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) {
       clearTimeout(timer);
       timer = wait();
       if (!hasBegun) [hasBegun, isLive.value, changes.value] = [true, true, [EVERYTHING]];
-      const lines = (rest + piece.value).split("\n");
+      const lines = (rest + chunk.value).split("\n");
       rest = lines.pop() ?? "";
-      for (const line of lines) take(JSON.parse(line));
+      for (const line of lines) apply(JSON.parse(line));
     }
   } catch {
-    // A stream that breaks has ended like any other.
+    // A broken stream is treated as ended.
   }
   clearTimeout(timer);
   return hasBegun;
@@ -69,27 +72,27 @@ async function follow(wanted: AbortSignal): Promise<void> {
   for (let failures = 0; ; ) {
     failures = (await listen(wanted)) ? 0 : failures + 1;
     if (wanted.aborted) return;
-    heard.value = { ...heard.value, hasGaps: true };
+    eventLog.value = { ...eventLog.value, hasGaps: true };
     if (failures) isLive.value = false;
-    // It also ends with the login.
+    // The stream also ends when the session expires.
     void refresh();
     await pause(Math.min(50 * 2 ** failures, PAUSE_MS_MAX) * (1 + Math.random()));
   }
 }
 
-function followIfSeen(): void {
+function followIfVisible(): void {
   following?.abort();
   following = new AbortController();
   if (session.value && !document.hidden) void follow(following.signal);
 }
 
 session.listen(() => {
-  heard.value = { events: [], hasGaps: false };
-  followIfSeen();
+  eventLog.value = { events: [], hasGaps: false };
+  followIfVisible();
 });
 document.addEventListener("visibilitychange", () => {
-  if (document.hidden) heard.value = { ...heard.value, hasGaps: true };
-  // Another tab may have logged in as somebody else.
+  if (document.hidden) eventLog.value = { ...eventLog.value, hasGaps: true };
+  // Another tab may have logged in as another user.
   else if (session.value !== undefined) void refresh();
-  followIfSeen();
+  followIfVisible();
 });

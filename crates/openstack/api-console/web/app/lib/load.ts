@@ -1,23 +1,23 @@
-// What a part of a page shows: asked for at once, and again whenever the stream says that it may have changed.
+// Data loading: fetches immediately, and again whenever the stream reports a relevant change.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { asRefusal, get, pause, type Refusal } from "./http";
+import { type ApiError, asApiError, get, pause } from "./http";
 import { changes, EVERYTHING } from "./live";
 
-/** After an answer, the next question waits so many times as long as that took: a busy cell is not kept busier by those who watch it. */
-const RESTS = 2;
-const REST_MS_MAX = 5000;
+/** The next request waits this multiple of the last one's duration, so that open tabs do not overload a busy cell. */
+const DELAY_FACTOR = 2;
+const DELAY_MS_MAX = 5000;
 const AFTER_FAILURE_MS = 3000;
-const UNSTORED_MS = 3000;
-const UNSTORED_MS_MAX = 30_000;
+const POLL_MS = 3000;
+const POLL_MS_MAX = 30_000;
 
-export interface Loaded<T> {
-  /** While another question is under way, the answer to the one before. */
+export interface LoadState<T> {
+  /** The previous response while a request is in flight. */
   value: T | undefined;
-  error: Refusal | undefined;
-  /** The question that `value` answers. */
+  error: ApiError | undefined;
+  /** The key that `value` belongs to. */
   key: string | undefined;
-  isBehind: boolean;
+  isStale: boolean;
   reload: () => void;
 }
 
@@ -26,67 +26,68 @@ function concerns(changed: string[], topics: string[]): boolean {
   return changed.includes(EVERYTHING) || topics.some((topic) => changed.includes(topic) || isEach(topic));
 }
 
-/** What `ask` answers. `key` names the question; without one nothing is asked. `topics`: the kinds of things that the answer is made of. */
-export function useAnswer<T>(key: string | undefined, topics: string[], ask: () => Promise<T>): Loaded<T> {
-  const [state, setState] = useState<{ value?: T; error?: Refusal; key?: string }>({});
-  const asking = useRef({ key, ask, isDue: false, isAsking: false, isGone: false, wake: () => {} }).current;
-  asking.ask = ask;
+/** The result of `fetcher`. `key` identifies the query, and `undefined` disables it. A change in `topics` refetches it. */
+export function useFetch<T>(key: string | undefined, topics: string[], fetcher: () => Promise<T>): LoadState<T> {
+  const [state, setState] = useState<{ value?: T; error?: ApiError; key?: string }>({});
+  const loader = useRef({ key, fetcher, isDue: false, isFetching: false, isGone: false, wake: () => {} }).current;
+  loader.fetcher = fetcher;
 
-  // One question at a time, and then the newest: keys that are typed meanwhile are passed over.
+  // One request at a time, then the newest: intermediate keys are skipped.
   async function reload(): Promise<void> {
-    asking.isDue = true;
-    if (asking.isAsking) return;
-    asking.isAsking = true;
-    while (asking.isDue && asking.key !== undefined && !asking.isGone) {
-      asking.isDue = false;
-      const [asked, began] = [asking.key, performance.now()];
+    loader.isDue = true;
+    if (loader.isFetching) return;
+    loader.isFetching = true;
+    while (loader.isDue && loader.key !== undefined && !loader.isGone) {
+      loader.isDue = false;
+      const [requested, began] = [loader.key, performance.now()];
       let rest = AFTER_FAILURE_MS;
       try {
-        setState({ value: await asking.ask(), key: asked });
-        rest = Math.min((performance.now() - began) * RESTS, REST_MS_MAX);
+        setState({ value: await loader.fetcher(), key: requested });
+        rest = Math.min((performance.now() - began) * DELAY_FACTOR, DELAY_MS_MAX);
       } catch (failure) {
-        const error = asRefusal(failure);
-        setState((before) => ({ ...(error.passes && before.key === asked && before), error, key: asked }));
-        if (error.passes) asking.isDue ||= !document.hidden;
+        const error = asApiError(failure);
+        setState((before) => ({ ...(error.isRetryable && before.key === requested && before), error, key: requested }));
+        if (error.isRetryable) loader.isDue ||= !document.hidden;
         else rest = 0;
       }
-      if (asked === asking.key) await Promise.race([pause(rest), new Promise<void>((wake) => (asking.wake = wake))]);
+      if (requested === loader.key)
+        await Promise.race([pause(rest), new Promise<void>((wake) => (loader.wake = wake))]);
     }
-    asking.isAsking = false;
+    loader.isFetching = false;
   }
 
   useLayoutEffect(() => {
-    Object.assign(asking, { key, isGone: false }).wake();
+    Object.assign(loader, { key, isGone: false }).wake();
     void reload();
     const leave = changes.listen(() => concerns(changes.value, topics) && reload());
     return () => {
-      asking.isGone = true;
+      loader.isGone = true;
       leave();
     };
   }, [key, topics.join()]);
 
   const { value, error } = key === undefined ? ({} as typeof state) : state;
-  return { value, error, key: state.key, isBehind: state.key !== key, reload };
+  return { value, error, key: state.key, isStale: state.key !== key, reload };
 }
 
-/** What a `GET` of `path` answers. */
+/** The response to a `GET` of `path`. */
 export const useGet = <T>(path: string | undefined, topics: string[]) =>
-  useAnswer(path, topics, () => get<T>(path ?? ""));
+  useFetch(path, topics, () => get<T>(path ?? ""));
 
 /**
- * Failed attempts and the health of processes are not in the store, so no stream tells of them. They are asked for while some are `shown`,
- * and ever more seldom while that stays the same.
+ * Failed attempts and process health are not in the store, so the stream does not report them. They are polled while some are `shown`,
+ * with backoff while that is unchanged.
  */
-export function useUnstored(loaded: Loaded<unknown>, shown: string): void {
+export function usePolling(loaded: LoadState<unknown>, shown: string): void {
   useEffect(() => {
     let timer: number | undefined;
-    function askAfter(ms: number): void {
+    function pollAfter(ms: number): void {
       timer = window.setTimeout(() => {
         if (!document.hidden) loaded.reload();
-        askAfter(Math.min(2 * ms, UNSTORED_MS_MAX));
+        pollAfter(Math.min(2 * ms, POLL_MS_MAX));
       }, ms);
     }
-    if (shown) askAfter(UNSTORED_MS);
+    if (shown) pollAfter(POLL_MS);
     return () => clearTimeout(timer);
   }, [shown]);
 }

@@ -1,24 +1,24 @@
-// What the OpenStack APIs answer, as far as pages show it.
+// The fields of OpenStack API responses that pages use.
 
-export interface Named {
+export interface NamedResource {
   id: string;
   name: string;
 }
 
-export interface Flavor extends Named {
+export interface Flavor extends NamedResource {
   vcpus: number;
   ram: number;
   disk: number;
 }
 
-export interface Server extends Named {
+export interface Server extends NamedResource {
   status: string;
   tenant_id: string;
   created: string;
   key_name: string | null;
   locked: boolean;
   image: { id: string } | "";
-  flavor: Omit<Flavor, keyof Named> & { original_name: string };
+  flavor: Omit<Flavor, keyof NamedResource> & { original_name: string };
   fault?: { message: string };
   security_groups?: { name: string }[];
   addresses: Record<string, { addr: string; version: number; "OS-EXT-IPS:type": "fixed" | "floating" }[]>;
@@ -37,7 +37,7 @@ export interface Action {
   events?: { event: string; start_time: string; finish_time: string | null; result: string; details?: string | null }[];
 }
 
-export interface Volume extends Named {
+export interface Volume extends NamedResource {
   status: string;
   size: number;
   created_at: string;
@@ -45,7 +45,7 @@ export interface Volume extends Named {
   "os-vol-tenant-attr:tenant_id": string;
 }
 
-export interface Image extends Named {
+export interface Image extends NamedResource {
   status: string;
   size: number | null;
   disk_format: string | null;
@@ -54,7 +54,7 @@ export interface Image extends Named {
   created_at: string;
 }
 
-export interface Network extends Named {
+export interface Network extends NamedResource {
   project_id: string;
   shared: boolean;
   mtu: number;
@@ -62,14 +62,14 @@ export interface Network extends Named {
   "router:external": boolean;
 }
 
-export interface Subnet extends Named {
+export interface Subnet extends NamedResource {
   network_id: string;
   cidr: string;
   gateway_ip: string | null;
   enable_dhcp: boolean;
 }
 
-export interface Port extends Named {
+export interface Port extends NamedResource {
   device_id: string;
   device_owner: string;
   mac_address: string;
@@ -88,12 +88,12 @@ export interface Rule {
   remote_group_id: string | null;
 }
 
-export interface SecurityGroup extends Named {
+export interface SecurityGroup extends NamedResource {
   project_id: string;
   security_group_rules: Rule[];
 }
 
-export interface Router extends Named {
+export interface Router extends NamedResource {
   status: string;
   external_gateway_info: { network_id: string } | null;
 }
@@ -110,7 +110,7 @@ export interface KeyPair {
   fingerprint: string;
 }
 
-/** Floating addresses first, then IPv4: the first one is the one to log in at. */
+/** Floating IPs first, then IPv4: the first address is the best for SSH. */
 export function addressesOf(server: Server) {
   const all = Object.entries(server.addresses).flatMap(([network, list]) =>
     list.map((it) => ({

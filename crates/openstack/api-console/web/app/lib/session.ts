@@ -1,12 +1,12 @@
-// Who is logged in. The token itself is in a cookie that no script can read.
+// The login session. Its token is in an HttpOnly cookie.
 
-import { asRefusal, get, identity, post, remove, turnedAway } from "./http";
-import type { Named } from "./openstack";
+import { asApiError, get, identity, post, remove, unauthorized } from "./http";
+import type { NamedResource } from "./openstack";
 import { Shared } from "./shared";
 
 export interface Session {
-  user: Named & { domain: string };
-  project: Named | null;
+  user: NamedResource & { domain: string };
+  project: NamedResource | null;
   roles: string[];
   operator: string | null;
   is_credential: boolean;
@@ -19,12 +19,12 @@ export type Login = { identity: object } | { project: string } | { ticket: strin
 const PATH = "/console/session";
 const LAST_PROJECT = "project";
 
-/** `undefined`: not known yet. `null`: nobody. */
+/** `undefined`: not loaded yet. `null`: logged out. */
 export const session = new Shared<Session | null | undefined>(undefined);
 /** Why the login form is shown. */
-export const farewell = new Shared("");
+export const logoutReason = new Shared("");
 
-/** For parts that are only drawn while somebody is logged in. */
+/** For components that render only during a session. */
 export const me = () => session.value as Session;
 export const isOperator = () => Boolean(session.value?.operator);
 export const mayChange = () => Boolean(session.value?.roles.includes("member"));
@@ -34,14 +34,14 @@ export async function refresh(): Promise<void> {
     const now = await get<Session>(PATH);
     if (JSON.stringify(now) !== JSON.stringify(session.value)) session.value = now;
   } catch (error) {
-    const refusal = asRefusal(error);
-    if (session.value && refusal.passes) return;
-    if (session.value || refusal.status !== 401) farewell.value = `${refusal.message} ${refusal.advice}`;
+    const apiError = asApiError(error);
+    if (session.value && apiError.isRetryable) return;
+    if (session.value || apiError.status !== 401) logoutReason.value = `${apiError.message} ${apiError.advice}`;
     session.value = null;
   }
 }
 
-export const myProjects = async () => (await get<{ projects: Named[] }>(identity("auth/projects"))).projects;
+export const myProjects = async () => (await get<{ projects: NamedResource[] }>(identity("auth/projects"))).projects;
 
 export async function logIn(login: Login): Promise<void> {
   const begun = await post<Session>(PATH, login);
@@ -51,13 +51,13 @@ export async function logIn(login: Login): Promise<void> {
     if (chosen) return logIn({ project: chosen.id });
   }
   if ("project" in login) localStorage.setItem(LAST_PROJECT, login.project);
-  farewell.value = "";
+  logoutReason.value = "";
   session.value = begun;
 }
 
 export async function logOut(): Promise<void> {
   session.value = await remove(PATH).then(() => null);
-  farewell.value = "";
+  logoutReason.value = "";
 }
 
-turnedAway.listen(refresh);
+unauthorized.listen(refresh);

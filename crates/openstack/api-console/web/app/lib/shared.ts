@@ -1,4 +1,4 @@
-// A value that several parts of the page show.
+// An observable value that several components share.
 
 import { useLayoutEffect, useState } from "preact/hooks";
 
@@ -19,14 +19,14 @@ export class Shared<T> {
     for (const listener of [...this.#listeners]) listener();
   }
 
-  /** Calls `listener` after each change, until what is returned is called. */
+  /** Calls `listener` after each change. Returns the unsubscribe function. */
   listen(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 }
 
-/** Its value; the caller is drawn again when that changes. */
+/** Returns the value, and rerenders the caller when it changes. */
 export function useShared<T>(shared: Shared<T>): T {
   const [, draw] = useState(() => shared.value);
   useLayoutEffect(() => {

@@ -1,26 +1,26 @@
-// What happens, as it happens.
+// Live events.
 
 import { useQuery } from "../lib/address";
+import { micros } from "../lib/format";
 import { compute, get, withQuery } from "../lib/http";
-import { type CellEvent, heard } from "../lib/live";
-import { useAnswer } from "../lib/load";
-import type { Action, Named } from "../lib/openstack";
+import { type CellEvent, eventLog } from "../lib/live";
+import { useFetch } from "../lib/load";
+import type { Action, NamedResource } from "../lib/openstack";
 import { isOperator } from "../lib/session";
 import { useShared } from "../lib/shared";
-import { micros } from "../lib/words";
 import { Page, Section, When } from "../parts/page";
-import { finds, PagedHere, Search, Table } from "../parts/table";
+import { ClientPaged, matches, Search, Table } from "../parts/table";
 import { Ago, State } from "../parts/values";
 import { actionWord, Result } from "./server/history";
 
-const SERVERS_ASKED = 10;
+const SERVERS_MAX = 10;
 const EARLIER_MAX = 20;
 
 const isOfServer = ({ type }: CellEvent) => type.startsWith("compute.instance.");
 const pathOf = (server: string, request: string) =>
   isOperator() ? `/requests/${request}` : withQuery(`/servers/${server}/history`, { request });
 
-function Kind({ event }: { event: CellEvent }) {
+function EventType({ event }: { event: CellEvent }) {
   const { type, subject, data } = event;
   const name = (
     <code class={type.endsWith(".error") ? "bad" : undefined}>{type.replace("compute.instance.", "server.")}</code>
@@ -28,15 +28,15 @@ function Kind({ event }: { event: CellEvent }) {
   return data.request_id ? <a href={pathOf(subject, data.request_id)}>{name}</a> : name;
 }
 
-/** The cell keeps no events. What it keeps of the past are the requests of each server. */
+/** The cell stores no events, so history comes from the servers' action lists. */
 async function earlier() {
-  const { servers } = await get<{ servers: Named[] }>(
-    compute("servers", { limit: SERVERS_ASKED, all_tenants: isOperator() }),
+  const { servers } = await get<{ servers: NamedResource[] }>(
+    compute("servers", { limit: SERVERS_MAX, all_tenants: isOperator() }),
   );
-  const of = async (server: Named) => {
+  const of = async (server: NamedResource) => {
     const path = compute(`servers/${server.id}/os-instance-actions`, { limit: EARLIER_MAX });
-    const told = await get<{ instanceActions: Action[] }>(path).catch(() => undefined);
-    return (told?.instanceActions ?? []).map((action) => ({ ...action, server, at: micros(action.start_time) }));
+    const result = await get<{ instanceActions: Action[] }>(path).catch(() => undefined);
+    return (result?.instanceActions ?? []).map((action) => ({ ...action, server, at: micros(action.start_time) }));
   };
   return (await Promise.all(servers.map(of)))
     .flat()
@@ -45,23 +45,23 @@ async function earlier() {
 }
 
 export function Events() {
-  const [[{ q }], { events, hasGaps }] = [useQuery(), useShared(heard)];
-  const before = useAnswer("earlier", [], earlier);
+  const [[{ q }], { events, hasGaps }] = [useQuery(), useShared(eventLog)];
+  const before = useFetch("earlier", [], earlier);
   const shown = events.filter(({ type, subject, data }) =>
-    finds(q, type, type.replace("compute.instance.", "server."), subject, data.name, data.request_id, data.host),
+    matches(q, type, type.replace("compute.instance.", "server."), subject, data.name, data.request_id, data.host),
   );
   return (
     <Page title="Events" command={isOperator() ? "mainstay events watch" : "openstack server event list SERVER"}>
       <Section title="Since this tab was opened" actions={<Search label="Type, name or id" />}>
-        <PagedHere
+        <ClientPaged
           label="Events"
           rows={shown}
           id={(it) => `${it.number}`}
-          empty={q ? "No event fits this search." : "Nothing has happened yet. It shows here as soon as it does."}
+          empty={q ? "No event matches this search." : "No events yet. New ones appear here immediately."}
           columns={[
-            { name: "Event", cell: (event) => <Kind event={event} /> },
+            { name: "Event", cell: (event) => <EventType event={event} /> },
             {
-              name: "About",
+              name: "Resource",
               kind: "name",
               cell: (it) =>
                 isOfServer(it) ? (
@@ -83,19 +83,19 @@ export function Events() {
         />
         {hasGaps && (
           <p>
-            <small>Some may be missing: this tab was hidden or cut off, or they came too fast.</small>
+            <small>Some events may be missing: this tab was hidden or disconnected, or they arrived too fast.</small>
           </p>
         )}
       </Section>
-      <Section title="Last requests of the newest servers">
+      <Section title="Recent requests of the newest servers">
         <When loaded={before}>
           {(rows) => (
             <Table
-              label="Last requests"
-              rows={rows.filter((it) => finds(q, it.action, it.server.name, it.server.id, it.request_id))}
-              question={q}
+              label="Recent requests"
+              rows={rows.filter((it) => matches(q, it.action, it.server.name, it.server.id, it.request_id))}
+              queryKey={q}
               id={(it) => it.request_id + it.server.id}
-              empty="There are none."
+              empty="No requests."
               columns={[
                 {
                   name: "Request",

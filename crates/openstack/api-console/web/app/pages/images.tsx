@@ -1,30 +1,30 @@
-// What servers start from.
+// The image list.
 
 import { go, useQuery } from "../lib/address";
-import { get, image, post, Refusal, remove, send } from "../lib/http";
-import { useAnswer } from "../lib/load";
+import { bytes, capital, quoted } from "../lib/format";
+import { ApiError, get, image, post, remove, send } from "../lib/http";
+import { useFetch } from "../lib/load";
 import type { Image } from "../lib/openstack";
 import { isOperator, mayChange, me } from "../lib/session";
-import { bytes, capital, quoted } from "../lib/words";
 import { type Job, JobButton, JobMenu } from "../parts/jobs";
 import { Page, When } from "../parts/page";
-import { finds, PAGE_ROWS, Paged, pageAfter, Search } from "../parts/table";
+import { matches, PAGE_ROWS, Paged, pageAfter, Search } from "../parts/table";
 import { Ago, State } from "../parts/values";
 
-/** A format, where its mark is in a file, and the mark. */
-const MARKS = [
+/** Format, offset and magic number. */
+const MAGIC_NUMBERS = [
   ["qcow2", 0, "QFI\xfb"],
   ["vmdk", 0, "KDMV"],
   ["vhdx", 0, "vhdxfile"],
   ["iso", 0x8001, "CD001"],
 ] as const;
-const PACKED = ["\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"];
+const COMPRESSED = ["\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"];
 
 async function formatOf(file: File): Promise<string> {
   const head = new Uint8Array(await file.slice(0, 0x8010).arrayBuffer());
   const has = (at: number, mark: string) => [...mark].every((letter, more) => head[at + more] === letter.charCodeAt(0));
-  if (PACKED.some((mark) => has(0, mark))) throw new Refusal(400, "This file is compressed. Unpack it first.");
-  return MARKS.find(([, at, mark]) => has(at, mark))?.[0] ?? "raw";
+  if (COMPRESSED.some((mark) => has(0, mark))) throw new ApiError(400, "This file is compressed. Unpack it first.");
+  return MAGIC_NUMBERS.find(([, at, mark]) => has(at, mark))?.[0] ?? "raw";
 }
 
 const upload: Job = {
@@ -35,7 +35,7 @@ const upload: Job = {
       name: "file",
       label: "File",
       kind: "file",
-      hint: "A cloud image, such as qcow2 or raw. Keep this tab open until it is there.",
+      hint: "A cloud image, such as qcow2 or raw. Keep this tab open until the upload completes.",
     },
   ],
   command: ({ name }) => `openstack image create --disk-format qcow2 --file FILE -- ${quoted(name || "NAME")}`,
@@ -47,7 +47,7 @@ const upload: Job = {
       throw error;
     });
   },
-  done: "The image is there.",
+  done: "The image is uploaded.",
 };
 
 const jobsOf = ({ id, name, status, owner }: Image): (Job | false)[] => [
@@ -60,20 +60,20 @@ const jobsOf = ({ id, name, status, owner }: Image): (Job | false)[] => [
   (isOperator() || owner === me().project?.id) && {
     label: "Delete",
     subject: name || id,
-    warning: "No new server can start from it. Those that have keep running.",
+    warning: "New servers cannot use this image. Existing ones keep running.",
     command: () => `openstack image delete ${id}`,
     run: () => remove(image(`images/${id}`)),
     done: "The image is deleted.",
   },
 ];
 
-/** The image API finds whole names only, so parts of names are looked for here. */
+/** The image API matches only full names, so substrings are matched here. */
 async function imagesWith(text: string, after: string | undefined): Promise<Image[]> {
   if (!text) return (await get<{ images: Image[] }>(image("images", pageAfter(after)))).images;
   const found: Image[] = [];
   for (let marker = after; ; ) {
     const { images, next } = await get<{ images: Image[]; next?: string }>(image("images", { limit: 1000, marker }));
-    found.push(...images.filter((it) => finds(text, it.name, it.id)));
+    found.push(...images.filter((it) => matches(text, it.name, it.id)));
     if (!next || found.length > PAGE_ROWS) return found;
     marker = images.at(-1)?.id;
   }
@@ -81,7 +81,7 @@ async function imagesWith(text: string, after: string | undefined): Promise<Imag
 
 export function Images() {
   const [{ q = "", after }] = useQuery();
-  const loaded = useAnswer(`${after} ${q}`, ["image"], () => imagesWith(q, after));
+  const loaded = useFetch(`${after} ${q}`, ["image"], () => imagesWith(q, after));
   return (
     <Page
       title="Images"
@@ -98,8 +98,10 @@ export function Images() {
               label="Images"
               rows={rows}
               id={(it) => it.id}
-              question={loaded.key}
-              empty={q ? "No image fits this search." : "There are no images yet. Upload a distribution's cloud image."}
+              queryKey={loaded.key}
+              empty={
+                q ? "No image matches this search." : "There are no images yet. Upload a distribution's cloud image."
+              }
               columns={[
                 { name: "Name", kind: "name", cell: ({ id, name }) => <bdi>{name || id}</bdi> },
                 { name: "State", cell: (it) => <State state={it.status} /> },

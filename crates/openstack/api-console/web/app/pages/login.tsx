@@ -1,12 +1,12 @@
-// The way in.
+// The login form.
 
 import { useEffect, useState } from "preact/hooks";
-import { asRefusal, Refusal } from "../lib/http";
-import { farewell, logIn } from "../lib/session";
+import { ApiError, asApiError } from "../lib/http";
+import { logIn, logoutReason } from "../lib/session";
 import { useShared } from "../lib/shared";
 import { type Field, Fields, initially, type Values } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
-import { Problem, Sentence } from "../parts/page";
+import { Message, Problem } from "../parts/page";
 
 const BY_PASSWORD: Field[] = [
   { name: "user", label: "User", autocomplete: "username" },
@@ -15,42 +15,46 @@ const BY_PASSWORD: Field[] = [
 ];
 const PASSCODE: Field = { name: "passcode", label: "Passcode", autocomplete: "one-time-code" };
 const BY_CREDENTIAL: Field[] = [
-  { name: "id", label: "Credential's id" },
+  { name: "id", label: "Credential id" },
   { name: "secret", label: "Secret", kind: "password" },
 ];
 
-function proofs(
+function authMethods(
   { user = "", password, domain = "", passcode, id = "", secret = "" }: Values,
   isCredential: boolean,
 ): object {
   if (isCredential)
     return { methods: ["application_credential"], application_credential: { id: id.trim(), secret: secret.trim() } };
-  const who = { name: user.trim(), domain: { name: domain.trim() } };
-  const second = passcode && { totp: { user: { ...who, passcode: passcode.replace(/\s/g, "") } } };
-  return { methods: second ? ["password", "totp"] : ["password"], password: { user: { ...who, password } }, ...second };
+  const account = { name: user.trim(), domain: { name: domain.trim() } };
+  const second = passcode && { totp: { user: { ...account, passcode: passcode.replace(/\s/g, "") } } };
+  return {
+    methods: second ? ["password", "totp"] : ["password"],
+    password: { user: { ...account, password } },
+    ...second,
+  };
 }
 
 export function Login() {
   const [values, setValues] = useState(() => initially(BY_PASSWORD));
   const [isCredential, setCredential] = useState(false);
   const [needsPasscode, setPasscode] = useState(false);
-  const why = useShared(farewell);
+  const why = useShared(logoutReason);
   useEffect(() => {
     document.title = "Log in · Mainstay";
   }, []);
   const { submit, isBusy, error } = useSubmit(() =>
-    logIn({ identity: proofs(values, isCredential) }).catch((failure) => {
-      const refusal = asRefusal(failure);
-      if (refusal.status !== 401) throw refusal;
-      if (refusal.headers.has("openstack-auth-receipt")) {
+    logIn({ identity: authMethods(values, isCredential) }).catch((failure) => {
+      const apiError = asApiError(failure);
+      if (apiError.status !== 401) throw apiError;
+      if (apiError.headers.has("openstack-auth-receipt")) {
         setPasscode(true);
-        throw new Refusal(401, "You need a passcode too. Enter the one that your device shows.");
+        throw new ApiError(401, "A passcode is required. Enter the one that your device shows.");
       }
-      if (refusal.message.includes("expired"))
-        throw new Refusal(401, "Your password has expired. Set a new one: `openstack user password set`");
-      throw new Refusal(
+      if (apiError.message.includes("expired"))
+        throw new ApiError(401, "Your password has expired. Set a new one: `openstack user password set`");
+      throw new ApiError(
         401,
-        `That is not accepted. Check the ${isCredential ? "id and the secret" : "name, the password and the domain"}.`,
+        `Login failed. Check the ${isCredential ? "id and the secret" : "name, the password and the domain"}.`,
       );
     }),
   );
@@ -63,7 +67,7 @@ export function Login() {
         </h1>
         {why && !error && (
           <p class="note" role="alert">
-            <Sentence text={why} />
+            <Message text={why} />
           </p>
         )}
         <Fields
@@ -80,7 +84,7 @@ export function Login() {
         </button>
       </form>
       <p>
-        Operators get an address from <code>mainstay console login</code>
+        Operators get a login URL from <code>mainstay console login</code>
       </p>
     </main>
   );

@@ -1,4 +1,4 @@
-// One network, and who is on it.
+// One network, with its subnets and ports.
 
 import { useQuery } from "../lib/address";
 import { network } from "../lib/http";
@@ -31,7 +31,7 @@ export function NetworkPage({ id }: { id: string }) {
               label="Subnets"
               rows={rows}
               id={(it) => it.id}
-              empty="It has none, so servers get no address on it."
+              empty="This network has no subnets, so its servers get no address."
               columns={[
                 { name: "Name", kind: "name", cell: (it) => <bdi>{it.name || it.id}</bdi> },
                 { name: "Addresses", cell: (it) => <code>{it.cidr}</code> },
@@ -42,24 +42,24 @@ export function NetworkPage({ id }: { id: string }) {
           )}
         </When>
       </Section>
-      <Section title="Who is on it">
+      <Section title="Ports">
         <When loaded={ports}>
           {({ ports: rows }) => (
             <Paged
               label="Ports"
               rows={rows}
               id={(it) => it.id}
-              question={ports.key}
-              empty="Nobody yet."
+              queryKey={ports.key}
+              empty="No ports yet."
               columns={[
                 {
-                  name: "Of",
+                  name: "Device",
                   kind: "name",
                   cell: (it) =>
                     it.device_owner.startsWith("compute:") ? (
                       <Name kind="server" id={it.device_id} />
                     ) : (
-                      <bdi>{it.name || it.device_owner || "nobody"}</bdi>
+                      <bdi>{it.name || it.device_owner || "unbound"}</bdi>
                     ),
                 },
                 { name: "Address", cell: (it) => <code>{it.fixed_ips[0]?.ip_address}</code> },

@@ -1,10 +1,10 @@
-// Who reaches whom, and the things that decide it.
+// Reachability, and the network resources that determine it.
 
 import { useQuery } from "../lib/address";
 import { Page, Tabs } from "../parts/page";
 import { SecurityGroups } from "./networks/groups";
 import { FloatingIps, NetworkList, Routers } from "./networks/lists";
-import { Reaching, reachCommand } from "./networks/reach";
+import { Reachability, reachCommand } from "./networks/reach";
 
 const PARTS = {
   "": ["Networks", "openstack network list"],
@@ -16,17 +16,17 @@ const PARTS = {
 export function Networks() {
   const [query] = useQuery();
   const part = (Object.hasOwn(PARTS, query.show ?? "") ? (query.show ?? "") : "") as keyof typeof PARTS;
-  const kept = new URLSearchParams(
+  const retained = new URLSearchParams(
     Object.entries(query).filter(([name]) => ["from", "to", "port", "kind"].includes(name)) as string[][],
   );
   const tabs = Object.entries(PARTS).map(([show, [name]]) => [
     name,
-    `/networks?${[show && `show=${show}`, `${kept}`].filter(Boolean).join("&")}`,
+    `/networks?${[show && `show=${show}`, `${retained}`].filter(Boolean).join("&")}`,
   ]);
   return (
     <Page title="Networks" command={[reachCommand(query), PARTS[part][1]].filter(Boolean).join("; ")}>
-      <Reaching />
-      <Tabs label="Kinds of things" tabs={tabs} current={PARTS[part][0]} />
+      <Reachability />
+      <Tabs label="Resource types" tabs={tabs} current={PARTS[part][0]} />
       {part === "groups" ? (
         <SecurityGroups />
       ) : part === "routers" ? (

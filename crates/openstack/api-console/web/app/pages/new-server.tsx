@@ -1,14 +1,14 @@
-// A form for servers, which says whether they fit before it is sent.
+// The server creation form, with a capacity and quota check.
 
 import { useState } from "preact/hooks";
 import { go, useQuery } from "../lib/address";
 import type { Fit } from "../lib/cell";
 import * as choices from "../lib/choices";
+import { count, number, option, quoted } from "../lib/format";
 import { cell, compute, post } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Flavor } from "../lib/openstack";
 import { isOperator, me } from "../lib/session";
-import { count, number, option, quoted } from "../lib/words";
 import { type Field, Fields, Input } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
 import { Page, Problem, Section, When } from "../parts/page";
@@ -19,13 +19,13 @@ const COUNT_MAX = 20;
 const FIELDS: Field[] = [
   { name: "name", label: "Name" },
   { name: "image", label: "Image", choices: choices.images, topics: ["image"] },
-  { name: "flavor", label: "Size", choices: choices.flavors, topics: ["flavor"] },
+  { name: "flavor", label: "Flavor", choices: choices.flavors, topics: ["flavor"] },
   { name: "network", label: "Network", choices: choices.networks, topics: ["network"] },
   {
     name: "group",
     label: "Security group",
     choices: choices.securityGroups,
-    optional: "The default one",
+    optional: "Default",
     topics: ["security group"],
   },
   {
@@ -40,7 +40,7 @@ const FIELDS: Field[] = [
       </>
     ),
   },
-  { name: "count", label: "How many", kind: "number", initial: "1", max: COUNT_MAX },
+  { name: "count", label: "Count", kind: "number", initial: "1", max: COUNT_MAX },
 ];
 const USER_DATA: Field = {
   name: "data",
@@ -55,7 +55,7 @@ const base64 = (text: string) =>
 
 export function NewServer() {
   const [query, change] = useQuery();
-  // It may have secrets, and so stays out of the address. Nor can somebody's link bring a script along.
+  // User data stays out of the URL: it may contain secrets, and a link must not inject a script.
   const [data, setData] = useState("");
   const { name = "", image, flavor, network, group, key } = query;
   const wanted = Math.min(Math.max(Math.floor(Number(query.count)) || 1, 1), COUNT_MAX);
@@ -113,8 +113,8 @@ function Fits({ flavor, image, wanted }: { flavor: string | undefined; image: st
   const size = useGet<{ flavor: Flavor }>(flavor ? compute(`flavors/${encodeURIComponent(flavor)}`) : undefined, [
     "flavor",
   ]).value?.flavor;
-  const question = cell("what-if", { flavor, image, count: wanted, project: me().project?.id });
-  const room = useGet<Fit>(flavor ? question : undefined, ["server", "liveness", "node"]);
+  const whatIf = cell("what-if", { flavor, image, count: wanted, project: me().project?.id });
+  const capacity = useGet<Fit>(flavor ? whatIf : undefined, ["server", "liveness", "node"]);
   const { instances, cores, ram } = quota.value ?? {};
   const after = [[instances, 1] as const, [cores, size?.vcpus] as const, [ram, size?.ram] as const].flatMap(
     ([amount, each = 0]) => (amount ? [{ ...amount, used: amount.used + each * wanted }] : []),
@@ -123,22 +123,22 @@ function Fits({ flavor, image, wanted }: { flavor: string | undefined; image: st
   return (
     <Section title={wanted > 1 ? "Will they fit?" : "Will it fit?"}>
       <div role="status">
-        <When loaded={room}>
+        <When loaded={capacity}>
           {({ fit, placed, refusals }) => (
             <>
               <ul class="concerns">
                 {fit >= wanted ? (
-                  <li class="good">The cell has room{isOperator() && ` on ${Object.keys(placed).join(", ")}`}.</li>
+                  <li class="good">The cell has capacity{isOperator() && ` on ${Object.keys(placed).join(", ")}`}.</li>
                 ) : (
                   <li class="bad">
-                    The cell has room for{" "}
+                    The cell has capacity for{" "}
                     {fit ? `only ${number(fit)} of ${count(wanted, "server")}` : "none of this size"}. Choose a smaller
                     size{fit ? ", or fewer" : ""}.
                   </li>
                 )}
                 {over.length > 0 && (
                   <li class="bad">
-                    Over the project's quota: {over.join(", ")}. Choose less, delete servers, or ask an administrator
+                    Over the project's quota: {over.join(", ")}. Request less, delete servers, or ask an administrator
                     for more.
                   </li>
                 )}
@@ -149,7 +149,7 @@ function Fits({ flavor, image, wanted }: { flavor: string | undefined; image: st
           )}
         </When>
       </div>
-      <h3>The quota afterwards</h3>
+      <h3>Quota after creation</h3>
       <When loaded={quota}>{() => <Meters amounts={after} />}</When>
     </Section>
   );

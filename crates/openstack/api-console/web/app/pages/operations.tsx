@@ -1,20 +1,20 @@
 // Operations in flight, and one with its journal.
 
 import { useQuery } from "../lib/address";
-import { type JournalLine, OF_OPERATIONS, type Operation } from "../lib/cell";
+import { type JournalLine, OPERATION_TOPICS, type Operation } from "../lib/cell";
+import { capital, count, isId, span } from "../lib/format";
 import { cell, post } from "../lib/http";
-import { useGet, useUnstored } from "../lib/load";
-import { capital, count, isId, span } from "../lib/words";
+import { useGet, usePolling } from "../lib/load";
 import { type Job, JobButton } from "../parts/jobs";
 import { Facts, Page, Section, When } from "../parts/page";
-import { type Column, finds, PagedHere, Search, Table } from "../parts/table";
+import { ClientPaged, type Column, matches, Search, Table } from "../parts/table";
 import { Ago, Name, State } from "../parts/values";
 
-const attempts = (works: Operation[] = []) => works.map((work) => `${work.id} ${work.step} ${work.failures}`).join();
+const attempts = (operations: Operation[] = []) => operations.map((it) => `${it.id} ${it.step} ${it.failures}`).join();
 
 export function useOperations() {
-  const loaded = useGet<{ works: Operation[] }>(cell("operations"), OF_OPERATIONS);
-  useUnstored(loaded, attempts(loaded.value?.works));
+  const loaded = useGet<{ works: Operation[] }>(cell("operations"), OPERATION_TOPICS);
+  usePolling(loaded, attempts(loaded.value?.works));
   return loaded;
 }
 
@@ -31,14 +31,14 @@ function Progress({ of }: { of: Operation }) {
 const retry = ({ id, kind }: Operation): Job => ({
   label: "Retry",
   subject: kindWord(kind),
-  command: () => `mainstay work retry ${id}`,
+  command: () => `mainstay operation retry ${id}`,
   run: () => post(cell("retry", { id })),
-  done: "It is being tried again.",
+  done: "The operation is being retried.",
 });
 
 export const OPERATION_COLUMNS: Column<Operation>[] = [
   { name: "Operation", cell: (it) => <a href={`/operations/${it.id}`}>{kindWord(it.kind)}</a> },
-  { name: "Of", kind: "wide", cell: (it) => <Subject of={it} /> },
+  { name: "Resource", kind: "wide", cell: (it) => <Subject of={it} /> },
   {
     name: "Step",
     kind: "text wide",
@@ -52,30 +52,28 @@ export const OPERATION_COLUMNS: Column<Operation>[] = [
     ),
   },
   { name: "State", cell: (it) => <Progress of={it} /> },
-  { name: "For", kind: "number", cell: (it) => <Ago at={it.accepted_us} bare /> },
+  { name: "Age", kind: "number", cell: (it) => <Ago at={it.accepted_us} bare /> },
   { name: "Actions", kind: "tools wide", cell: (it) => it.failures > 0 && <JobButton job={retry(it)} look="quiet" /> },
 ];
 
 export function Operations() {
   const [[{ q }], loaded] = [useQuery(), useOperations()];
-  const empty = q
-    ? "No operation fits this search."
-    : "Nothing is under way. Most operations are over within a second.";
+  const empty = q ? "No operation matches this search." : "No operations are running. Most finish within a second.";
   return (
-    <Page title="Operations" command="mainstay work list">
+    <Page title="Operations" command="mainstay operation list">
       <div class="card">
         <search>
           <Search label="Kind, step, error or id" />
         </search>
         <When loaded={loaded}>
           {({ works }) => (
-            <PagedHere
+            <ClientPaged
               label="Operations"
               id={(it) => it.id}
               columns={OPERATION_COLUMNS}
               empty={empty}
               rows={works.filter((it) =>
-                finds(q, kindWord(it.kind), it.step, it.error, it.id, it.subject, it.request_id),
+                matches(q, kindWord(it.kind), it.step, it.error, it.id, it.subject, it.request_id),
               )}
             />
           )}
@@ -86,42 +84,41 @@ export function Operations() {
 }
 
 export function OperationPage({ id }: { id: string }) {
-  const loaded = useGet<{ work: Operation; journal: JournalLine[] }>(cell("operation", { id }), OF_OPERATIONS);
-  const work = loaded.value?.work;
-  useUnstored(loaded, attempts(work && [work]));
-  const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay work show ${id}` };
+  const loaded = useGet<{ work: Operation; journal: JournalLine[] }>(cell("operation", { id }), OPERATION_TOPICS);
+  const operation = loaded.value?.work;
+  usePolling(loaded, attempts(operation && [operation]));
+  const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay operation show ${id}` };
   if (loaded.error?.status === 422) {
     return (
-      <Page title="This operation is over" {...frame}>
+      <Page title="This operation has ended" {...frame}>
         <p class="note">
-          Its journal has gone with it. What came of it is in its server's history, and under{" "}
-          <a href="/events">Events</a>.
+          Its journal has been deleted. The result is in its server's history, and under <a href="/events">Events</a>.
         </p>
       </Page>
     );
   }
   return (
     <Page
-      title={work ? kindWord(work.kind) : "Operation"}
+      title={operation ? kindWord(operation.kind) : "Operation"}
       {...frame}
-      beside={work && <Progress of={work} />}
-      actions={work && <JobButton job={retry(work)} />}
+      beside={operation && <Progress of={operation} />}
+      actions={operation && <JobButton job={retry(operation)} />}
     >
       <When loaded={loaded}>
         {({ work: it, journal }) => (
           <>
             {it.error && (
               <p class="note bad">
-                <bdi>{capital(it.error)}</bdi>. It is tried again by itself. Once the cause is gone, Retry saves the
+                <bdi>{capital(it.error)}</bdi>. It is retried automatically. Once the cause is fixed, Retry skips the
                 wait.
               </p>
             )}
-            <Section title="What it is">
+            <Section title="Details">
               <Facts
                 facts={[
-                  ["Of", <Subject key="of" of={it} />],
+                  ["Resource", <Subject key="of" of={it} />],
                   ["Step", stepOf(it)],
-                  ["Given up because", it.abort],
+                  ["Abort reason", it.abort],
                   ["Accepted", <Ago key="at" at={it.accepted_us} />],
                   ["Coordinator", it.owner + (it.taken_from && `, taken over from ${it.taken_from}`)],
                   [
@@ -144,7 +141,7 @@ export function OperationPage({ id }: { id: string }) {
                 columns={[
                   { name: "Step", kind: "name", cell: (line) => line.step_name || line.step },
                   {
-                    name: "What happened",
+                    name: "Event",
                     kind: "text",
                     cell: (line) => (
                       <>

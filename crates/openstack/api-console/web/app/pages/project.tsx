@@ -1,18 +1,18 @@
-// The project: its quota, its members, and what one's own tools need.
+// The project: quota, members and client configuration.
 
+import { quoted } from "../lib/format";
 import { compute, identity, post, remove } from "../lib/http";
 import { useGet } from "../lib/load";
-import type { KeyPair, Named } from "../lib/openstack";
+import type { KeyPair, NamedResource } from "../lib/openstack";
 import { me } from "../lib/session";
-import { quoted } from "../lib/words";
 import { type Job, JobButton } from "../parts/jobs";
 import { Page, Section, When } from "../parts/page";
 import { Meters, useQuota } from "../parts/quota";
-import { PagedHere, Table } from "../parts/table";
+import { ClientPaged, Table } from "../parts/table";
 
 const AUTHORITY = "mainstay.crt";
 
-/** Values are written as JSON, which is YAML whatever is in them. */
+/** Values are written as JSON, which is always valid YAML. */
 function saveClouds(auth: Record<string, string>, kind: string): void {
   const { public_url, region } = me();
   const lines = (values: object, indent: string) =>
@@ -41,19 +41,19 @@ const withCredential: Job = {
   fields: [
     {
       name: "name",
-      label: "Name of the credential",
+      label: "Credential name",
       hint: "For scripts. It has your roles in this project until you delete it, and is in this file only.",
     },
   ],
   command: ({ name }) => `openstack application credential create -- ${quoted(name || "NAME")}`,
   async run({ name = "" }) {
     const path = identity(`users/${me().user.id}/application_credentials`);
-    const { application_credential: made } = await post<{ application_credential: { id: string; secret: string } }>(
+    const { application_credential: created } = await post<{ application_credential: { id: string; secret: string } }>(
       path,
       { application_credential: { name: name.trim() } },
     );
     saveClouds(
-      { application_credential_id: made.id, application_credential_secret: made.secret },
+      { application_credential_id: created.id, application_credential_secret: created.secret },
       "v3applicationcredential",
     );
   },
@@ -75,7 +75,7 @@ const addKey: Job = {
 const removeKey = ({ name }: KeyPair): Job => ({
   label: "Remove",
   subject: name,
-  warning: "Servers that have this key keep it. New ones cannot get it.",
+  warning: "Existing servers keep this key. New servers cannot use it.",
   command: () => `openstack keypair delete -- ${quoted(name)}`,
   run: () => remove(compute(`os-keypairs/${encodeURIComponent(name)}`)),
   done: "The key is removed.",
@@ -84,7 +84,7 @@ const removeKey = ({ name }: KeyPair): Job => ({
 function Members() {
   const { project, user, roles } = me();
   const path = identity("role_assignments", { "scope.project.id": project?.id, include_names: true, effective: true });
-  const loaded = useGet<{ role_assignments: { user: Named; role: Named }[] }>(path, [
+  const loaded = useGet<{ role_assignments: { user: NamedResource; role: NamedResource }[] }>(path, [
     "role assignment",
     "membership",
     "user",
@@ -92,13 +92,13 @@ function Members() {
   const isHidden = loaded.error?.status === 403;
   const members = new Map(isHidden ? [[user.id, { ...user, roles: new Set(roles) }]] : []) as Map<
     string,
-    Named & { roles: Set<string> }
+    NamedResource & { roles: Set<string> }
   >;
   for (const { user: member, role } of loaded.value?.role_assignments ?? []) {
     members.set(member.id, { ...member, roles: (members.get(member.id)?.roles ?? new Set<string>()).add(role.name) });
   }
   const table = () => (
-    <PagedHere
+    <ClientPaged
       label="Members"
       rows={[...members.values()]}
       id={(it) => it.id}
@@ -134,7 +134,7 @@ export function Project() {
       beside={<code>{project?.id}</code>}
       command="openstack quota show --usage; openstack keypair list"
     >
-      <Section title="Quota and use">
+      <Section title="Quota and usage">
         <When loaded={quota}>{(it) => <Meters amounts={Object.values(it)} />}</When>
       </Section>
       <div class="halves">
@@ -167,7 +167,7 @@ export function Project() {
           </When>
         </Section>
       </div>
-      <Section title="For your tools">
+      <Section title="Client configuration">
         <p>
           Put <code>clouds.yaml</code> and the certificate into one directory, and run{" "}
           <code>openstack --os-cloud mainstay server list</code> there. Terraform and Ansible read the same file.

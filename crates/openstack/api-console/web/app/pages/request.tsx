@@ -1,25 +1,25 @@
-// The path of one request through all processes.
+// The trace of one request across all processes.
 
-import { OF_OPERATIONS, type Span, type Trace } from "../lib/cell";
+import { OPERATION_TOPICS, type Span, type Trace } from "../lib/cell";
 import { cell } from "../lib/http";
 import { useGet } from "../lib/load";
 import { Empty, Page, Section, When } from "../parts/page";
 import { Name } from "../parts/values";
-import { type Stretch, Waterfall } from "../parts/waterfall";
+import { type TimelineBar, Waterfall } from "../parts/waterfall";
 import { actionWord } from "./server/history";
 
 const SHOWN_MAX = 500;
 
-/** Each span below the one that it is part of. One whose parent is forgotten stands at the top. */
-function nested(spans: Span[]): Stretch[] {
+/** Nests each span under its parent. A span whose parent has expired becomes a root. */
+function nested(spans: Span[]): TimelineBar[] {
   const known = new Set(spans.map(({ id }) => id));
-  const below = (parent: number, depth: number): Stretch[] =>
+  const below = (parent: number, depth: number): TimelineBar[] =>
     spans
       .filter((it) => (known.has(it.parent) ? it.parent : 0) === parent)
       .flatMap(({ id, name, process, start_us, took_us, error }) => [
         {
           name: name.replace(/^\/mainstay[\w.]*\.(\w+)Service\//, "call $1."),
-          place: process,
+          process,
           depth,
           start: start_us,
           took: took_us,
@@ -31,10 +31,10 @@ function nested(spans: Span[]): Stretch[] {
 }
 
 export function RequestPage({ id }: { id: string }) {
-  const loaded = useGet<Trace>(cell("trace", { subject: id }), OF_OPERATIONS);
+  const loaded = useGet<Trace>(cell("trace", { subject: id }), OPERATION_TOPICS);
   return (
     <Page
-      title="Path of a request"
+      title="Request trace"
       within={["Events", "/events"]}
       beside={<code>{id}</code>}
       command={`mainstay trace ${id}`}
@@ -42,11 +42,11 @@ export function RequestPage({ id }: { id: string }) {
       <When loaded={loaded}>
         {({ spans, actions, silent }) => (
           <>
-            {silent.length > 0 && <p class="note">Parts may be missing: {silent.join(", ")} did not answer.</p>}
+            {silent.length > 0 && <p class="note">Parts may be missing: {silent.join(", ")} did not respond.</p>}
             {actions.slice(0, 20).map(({ server, action, message, steps }) => (
               <Section
                 key={server}
-                title={`${actionWord(action)}, as it is on record`}
+                title={`${actionWord(action)}: recorded steps`}
                 actions={<Name kind="server" id={server} />}
               >
                 {message && (
@@ -56,7 +56,7 @@ export function RequestPage({ id }: { id: string }) {
                 )}
                 <Waterfall
                   label="Steps"
-                  stretches={steps.map((it) => ({
+                  bars={steps.map((it) => ({
                     name: it.undo ? `undo: ${it.name}` : it.name,
                     start: it.start_us,
                     took: it.took_us,
@@ -65,11 +65,11 @@ export function RequestPage({ id }: { id: string }) {
                 />
               </Section>
             ))}
-            <Section title="Through all processes">
+            <Section title="Full trace">
               {spans.length ? (
-                <Waterfall label="Spans" stretches={nested(spans.slice(0, SHOWN_MAX))} />
+                <Waterfall label="Spans" bars={nested(spans.slice(0, SHOWN_MAX))} />
               ) : (
-                <Empty>No process remembers it: they keep their recent past only.</Empty>
+                <Empty>The trace has expired: processes retain only recent spans.</Empty>
               )}
             </Section>
           </>

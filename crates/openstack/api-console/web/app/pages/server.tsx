@@ -1,11 +1,11 @@
 // One server.
 
 import { useQuery } from "../lib/address";
+import { formatReason, size } from "../lib/format";
 import { compute, get, volume, withQuery } from "../lib/http";
-import { useAnswer, useGet } from "../lib/load";
+import { useFetch, useGet } from "../lib/load";
 import { addressesOf, type Server, type Volume } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { plainly, size } from "../lib/words";
 import { JobButton, JobMenu } from "../parts/jobs";
 import { Facts, Page, Problem, Section, Tabs, When } from "../parts/page";
 import { Table } from "../parts/table";
@@ -20,12 +20,12 @@ const PARTS: Record<string, string> = { "": "Overview", history: "History", log:
 
 export function ServerPage({ id, part = "" }: { id: string; part?: string | undefined }) {
   const loaded = useGet<{ server: Server }>(compute(`servers/${id}`), [`server/${id}`, "floating IP"]);
-  const [{ seat }] = useQuery();
+  const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
   const server = loaded.value?.server;
   const commands: Record<string, string> = {
     history: `openstack server event list ${id}`,
     log: `openstack console log show ${id}`,
-    console: `openstack console url show --${seat === "screen" ? "novnc" : "serial"} ${id}`,
+    console: `openstack console url show --${consoleType === "screen" ? "novnc" : "serial"} ${id}`,
   };
   const command = commands[part] ?? `openstack server show ${id}${isOperator() ? `; mainstay why ${id}` : ""}`;
   if (!server) {
@@ -34,7 +34,7 @@ export function ServerPage({ id, part = "" }: { id: string; part?: string | unde
       <Page title={isGone ? "No such server" : "Server"} within={["Servers", "/servers"]} command={command}>
         {isGone ? (
           <p class="note">
-            It was deleted, or belongs to another project. <a href="/servers">See the servers that there are.</a>
+            It was deleted, or belongs to another project. <a href="/servers">List all servers.</a>
           </p>
         ) : (
           <When loaded={loaded}>{() => null}</When>
@@ -67,8 +67,8 @@ export function ServerPage({ id, part = "" }: { id: string; part?: string | unde
       <Problem error={loaded.error} />
       {server.fault && (
         <p class="note bad">
-          <bdi>{plainly(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>, then
-          reboot it or make it anew.
+          <bdi>{formatReason(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>,
+          then reboot it or recreate it.
         </p>
       )}
       <Tabs
@@ -100,7 +100,7 @@ async function volumesOf(id: string): Promise<Volume[]> {
 
 function Overview({ server }: { server: Server }) {
   const { id, flavor, image, "OS-EXT-SRV-ATTR:host": node } = server;
-  const volumes = useAnswer(id, [`server/${id}`, "volume", "attachment of a volume"], () => volumesOf(id));
+  const volumes = useFetch(id, [`server/${id}`, "volume", "attachment of a volume"], () => volumesOf(id));
   const addresses = addressesOf(server).map((it) => (
     <div key={it.address}>
       <code>{it.address}</code>{" "}
@@ -113,14 +113,14 @@ function Overview({ server }: { server: Server }) {
     <>
       <div class="halves">
         <Section
-          title="What it is"
-          actions={addresses.length > 0 && <a href={withQuery("/networks", { to: id })}>Who reaches it?</a>}
+          title="Details"
+          actions={addresses.length > 0 && <a href={withQuery("/networks", { to: id })}>Check reachability</a>}
         >
           <Facts
             facts={[
               ["Addresses", addresses.length ? addresses : "None"],
               [
-                "Size",
+                "Flavor",
                 <>
                   <bdi>{flavor.original_name}</bdi> <small>{size(flavor)}</small>
                 </>,

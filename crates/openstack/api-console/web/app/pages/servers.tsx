@@ -2,11 +2,11 @@
 
 import { useQuery } from "../lib/address";
 import { serverSearch } from "../lib/choices";
-import { asRefusal, compute, get } from "../lib/http";
-import { useAnswer } from "../lib/load";
+import { isId, option } from "../lib/format";
+import { asApiError, compute, get } from "../lib/http";
+import { useFetch } from "../lib/load";
 import { addressesOf, type Server } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { isId, option } from "../lib/words";
 import { JobMenu } from "../parts/jobs";
 import { Page, When } from "../parts/page";
 import { type Column, Paged, pageAfter, Search } from "../parts/table";
@@ -27,7 +27,7 @@ export const serverColumns = (): (Column<Server> | false)[] => [
   },
   { name: "State", cell: (server) => <ServerState server={server} /> },
   { name: "Address", kind: "wide", cell: (server) => <code>{addressesOf(server)[0]?.address ?? "–"}</code> },
-  { name: "Size", kind: "wider", cell: (server) => <bdi>{server.flavor.original_name}</bdi> },
+  { name: "Flavor", kind: "wider", cell: (server) => <bdi>{server.flavor.original_name}</bdi> },
   isOperator() && { name: "Node", kind: "wide", cell: (server) => server["OS-EXT-SRV-ATTR:host"] },
   isOperator() && { name: "Project", kind: "wider", cell: (server) => <Name kind="project" id={server.tenant_id} /> },
   { name: "Age", kind: "number wide", cell: (server) => <Ago at={server.created} bare /> },
@@ -42,7 +42,7 @@ async function withId(id: string): Promise<{ servers: Server[] }> {
   try {
     return { servers: [(await get<{ server: Server }>(compute(`servers/${id.toLowerCase()}`))).server] };
   } catch (error) {
-    if (asRefusal(error).status === 404) return { servers: [] };
+    if (asApiError(error).status === 404) return { servers: [] };
     throw error;
   }
 }
@@ -57,11 +57,11 @@ export function Servers() {
     host: node,
     all_tenants: isOperator(),
   });
-  const loaded = useAnswer(path, ["server", "floating IP"], () =>
+  const loaded = useFetch(path, ["server", "floating IP"], () =>
     isId(q.trim()) ? withId(q.trim()) : get<{ servers: Server[] }>(path),
   );
   const filters = Object.entries({ ...search, status, host: node }).map(([name, value]) => option(name, value));
-  const empty = q || status || node ? "No server fits this search." : "There are no servers yet.";
+  const empty = q || status || node ? "No server matches this search." : "There are no servers yet.";
   return (
     <Page
       title="Servers"
@@ -98,7 +98,7 @@ export function Servers() {
               label="Servers"
               rows={servers}
               id={(it) => it.id}
-              question={loaded.key}
+              queryKey={loaded.key}
               columns={serverColumns()}
               empty={empty}
             />

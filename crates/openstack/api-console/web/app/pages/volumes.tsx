@@ -1,12 +1,12 @@
-// Volumes, and the servers that have them.
+// Volumes and their attachments.
 
 import { useQuery } from "../lib/address";
 import * as choices from "../lib/choices";
+import { gib, option, quoted } from "../lib/format";
 import { compute, post, remove, volume } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Volume } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { gib, option, quoted } from "../lib/words";
 import { type Job, JobButton, JobMenu } from "../parts/jobs";
 import { Page, When } from "../parts/page";
 import { type Column, Paged, pageAfter, Search } from "../parts/table";
@@ -20,7 +20,7 @@ const create: Job = {
   ],
   command: ({ name, size }) => `openstack volume create${option("size", size)} -- ${quoted(name || "NAME")}`,
   run: ({ name = "", size }) => post(volume("volumes"), { volume: { name: name.trim(), size: Number(size) } }),
-  done: "The volume is made.",
+  done: "The volume is created.",
 };
 
 function jobsOf({ id, name, status, size, attachments: [attachment] }: Volume): (Job | false)[] {
@@ -29,14 +29,14 @@ function jobsOf({ id, name, status, size, attachments: [attachment] }: Volume): 
     isFree && {
       label: "Attach",
       subject,
-      fields: [{ name: "server", label: "To the server", choices: choices.servers }],
+      fields: [{ name: "server", label: "Server", choices: choices.servers }],
       command: ({ server }) => `openstack server add volume ${server} ${id}`,
       run: ({ server }) =>
         post(compute(`servers/${server}/os-volume_attachments`), { volumeAttachment: { volumeId: id } }),
       done: `${subject} is being attached.`,
     },
     (isFree || status === "in-use") && {
-      label: "Grow",
+      label: "Extend",
       subject,
       fields: [
         {
@@ -44,18 +44,18 @@ function jobsOf({ id, name, status, size, attachments: [attachment] }: Volume): 
           label: "New size in GiB",
           kind: "number",
           initial: `${size * 2}`,
-          hint: `It has ${gib(size)}, and cannot shrink again.`,
+          hint: `Currently ${gib(size)}. A volume cannot shrink.`,
         },
       ],
       command: (values) => `openstack volume set${option("size", values.size)} ${id}`,
       run: (values) => post(volume(`volumes/${id}/action`), { "os-extend": { new_size: Number(values.size) } }),
-      done: `${subject} is growing.`,
+      done: `${subject} is being extended.`,
     },
     attachment
       ? {
           label: "Detach",
           subject,
-          warning: "Unmount it in the server first, or what was written last may be lost.",
+          warning: "Unmount it in the server first, or recent writes may be lost.",
           command: () => `openstack server remove volume ${attachment.server_id} ${id}`,
           run: () => remove(compute(`servers/${attachment.server_id}/os-volume_attachments/${id}`)),
           done: `${subject} is being detached.`,
@@ -63,7 +63,7 @@ function jobsOf({ id, name, status, size, attachments: [attachment] }: Volume): 
       : {
           label: "Delete",
           subject,
-          warning: "All that is on this volume will be gone for good.",
+          warning: "All data on this volume will be permanently deleted.",
           command: () => `openstack volume delete ${id}`,
           run: () => remove(volume(`volumes/${id}`)),
           done: `${subject} is being deleted.`,
@@ -71,7 +71,7 @@ function jobsOf({ id, name, status, size, attachments: [attachment] }: Volume): 
   ];
 }
 
-/** Of all volumes, or of those of one server. */
+/** The columns for all volumes, or for those of one server. */
 export const volumeColumns = (server?: string): (Column<Volume> | false)[] => [
   { name: "Name", kind: "name", cell: ({ id, name }) => <bdi>{name || id}</bdi> },
   { name: "State", cell: (it) => <State state={it.status} /> },
@@ -98,7 +98,7 @@ export function Volumes() {
   const path = volume("volumes/detail", { ...pageAfter(after), "name~": q.trim(), all_tenants: isOperator() });
   const loaded = useGet<{ volumes: Volume[] }>(path, ["volume", "attachment of a volume", "server"]);
   const empty = q
-    ? "No volume has this in its name."
+    ? "No volume matches this search."
     : "There are no volumes yet. A volume is a disk that outlives its server.";
   return (
     <Page
@@ -116,7 +116,7 @@ export function Volumes() {
               label="Volumes"
               rows={volumes}
               id={(it) => it.id}
-              question={loaded.key}
+              queryKey={loaded.key}
               columns={volumeColumns()}
               empty={empty}
             />

@@ -3,18 +3,18 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useState } from "preact/hooks";
 import { CHOICES_MAX, type Choices } from "../lib/choices";
-import { useAnswer } from "../lib/load";
+import { useFetch } from "../lib/load";
 import { Problem } from "./page";
 
 export interface Field {
   name: string;
   label: string;
   kind?: "text" | "password" | "number" | "lines" | "file";
-  /** With these it is a choice. */
+  /** Makes the field a select. */
   choices?: Choices;
-  /** The kinds of things that the choices are made of. */
+  /** The change topics that refresh the options. */
   topics?: string[];
-  /** It may stay empty; for a choice, this is what that is called. */
+  /** The field may be empty. For a select, the label of the empty option. */
   optional?: string | true;
   initial?: string;
   hint?: ComponentChildren;
@@ -62,17 +62,17 @@ export function Input(props: InputProps) {
   );
 }
 
-/** A short list, and a search if there is more than that. */
+/** A short list, with a search field if it is truncated. */
 function Choice({ field, value = "", onChange, choices, common }: InputProps & { choices: Choices; common: object }) {
   const [search, setSearch] = useState("");
-  const { value: found, error, key } = useAnswer(search, field.topics ?? [], () => choices(search));
+  const { value: found, error, key } = useFetch(search, field.topics ?? [], () => choices(search));
   const shown = found?.slice(0, CHOICES_MAX) ?? [];
   const isListed = shown.some(({ id }) => id === value);
   useEffect(() => {
     const wantsFirst = key ? !isListed : !value && !field.optional;
     if (shown[0] && wantsFirst) onChange(shown[0].id);
   }, [key, shown[0]?.id]);
-  const nothing = typeof field.optional === "string" ? field.optional : found && !shown.length && "There is none";
+  const nothing = typeof field.optional === "string" ? field.optional : found && !shown.length && "None available";
   return (
     <>
       {(search || (found?.length ?? 0) > CHOICES_MAX) && (
@@ -100,7 +100,7 @@ function Choice({ field, value = "", onChange, choices, common }: InputProps & {
 
 export type Values = Record<string, string | undefined>;
 
-/** Fields whose values the caller keeps. */
+/** Controlled fields: the caller owns the values. */
 export function Fields(props: {
   fields: Field[];
   values: Values;

@@ -1,23 +1,23 @@
-// Things that a person has the cell do. Those with fields or a warning ask first, in a dialog.
+// User actions. Those with fields or a warning open a dialog first.
 
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { asRefusal, type Refusal } from "../lib/http";
+import { type ApiError, asApiError } from "../lib/http";
 import { Shared, useShared } from "../lib/shared";
 import { type Field, Fields, initially, type Values } from "./fields";
-import { tell } from "./notices";
+import { notify } from "./notices";
 import { Command, Problem } from "./page";
 
 export interface Job {
-  /** On its button. */
+  /** The button's label. */
   label: string;
-  /** What it is done to. */
+  /** The name of the affected resource. */
   subject?: string;
   fields?: Field[];
-  /** What is lost by it. */
+  /** The consequence of a destructive action. */
   warning?: string;
   command: (values: Values) => string;
   run: (values: Values, file?: File) => Promise<unknown>;
-  /** What is said when the cell has accepted it. */
+  /** The notification after the cell has accepted it. */
   done: string;
 }
 
@@ -28,10 +28,10 @@ function begin(job: Job): void {
     open.value = job;
     return;
   }
-  const failed = ({ message, advice }: Refusal) => tell(`${message} ${advice}`, true);
+  const failed = ({ message, advice }: ApiError) => notify(`${message} ${advice}`, true);
   job.run({}).then(
-    () => tell(job.done),
-    (error) => failed(asRefusal(error)),
+    () => notify(job.done),
+    (error) => failed(asApiError(error)),
   );
 }
 
@@ -45,13 +45,13 @@ export function JobButton({ job, look = "" }: { job: Job; look?: "" | "primary" 
   );
 }
 
-/** Jobs behind one button. */
+/** A dropdown menu of jobs. */
 export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subject: string; look?: "quiet" }) {
   const [id, list] = [useId(), useRef<HTMLDivElement>(null)];
   // A list has fifty of these, and few are ever opened.
   const [wasOpened, setOpened] = useState(false);
   const offered = jobs.filter((job) => job !== false);
-  const place = ({ currentTarget: button }: { currentTarget: HTMLElement }) => {
+  const position = ({ currentTarget: button }: { currentTarget: HTMLElement }) => {
     const { right, top, bottom } = button.getBoundingClientRect();
     setOpened(true);
     const isAbove = bottom > innerHeight * 0.6;
@@ -69,7 +69,7 @@ export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subjec
   if (!offered.length) return null;
   return (
     <>
-      <button type="button" class={`more ${look ?? ""}`} popovertarget={id} onClick={place}>
+      <button type="button" class={`more ${look ?? ""}`} popovertarget={id} onClick={position}>
         {look ? <span aria-hidden="true">···</span> : "More"}
         <span class="unseen"> actions for {subject}</span>
       </button>
@@ -85,22 +85,22 @@ export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subjec
   );
 }
 
-/** What sends a form once at a time, and keeps why it was refused. */
+/** Submits a form, one request at a time, and holds its error. */
 export function useSubmit(run: () => Promise<unknown>) {
-  const [state, setState] = useState<{ isBusy: boolean; error?: Refusal }>({ isBusy: false });
+  const [state, setState] = useState<{ isBusy: boolean; error?: ApiError }>({ isBusy: false });
   const submit = (event: Event) => {
     event.preventDefault();
     if (state.isBusy) return;
     setState({ isBusy: true });
     run().then(
       () => setState({ isBusy: false }),
-      (error) => setState({ isBusy: false, error: asRefusal(error) }),
+      (error) => setState({ isBusy: false, error: asApiError(error) }),
     );
   };
   return { ...state, submit };
 }
 
-function Asking({ job }: { job: Job }) {
+function JobForm({ job }: { job: Job }) {
   const [dialog, file] = [useRef<HTMLDialogElement>(null), useRef<File | undefined>(undefined)];
   const [values, setValues] = useState(() => initially(job.fields ?? []));
   useLayoutEffect(() => dialog.current?.showModal(), []);
@@ -109,7 +109,7 @@ function Asking({ job }: { job: Job }) {
     job
       .run(values, file.current)
       .then(close)
-      .then(() => tell(job.done)),
+      .then(() => notify(job.done)),
   );
   const change = (changed: Values, chosen?: File) => {
     file.current = chosen ?? file.current;
@@ -154,5 +154,5 @@ export function JobDialog() {
     },
     [],
   );
-  return job ? <Asking key={job} job={job} /> : null;
+  return job ? <JobForm key={job} job={job} /> : null;
 }

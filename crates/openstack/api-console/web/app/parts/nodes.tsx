@@ -1,9 +1,9 @@
-// Nodes, and how full they are.
+// Nodes and their utilization.
 
-import { type CellNode, OF_NODES } from "../lib/cell";
+import { type CellNode, NODE_TOPICS } from "../lib/cell";
+import { gib, mib, number } from "../lib/format";
 import { cell, withQuery } from "../lib/http";
 import { useGet } from "../lib/load";
-import { gib, mib, number } from "../lib/words";
 import type { Column } from "./table";
 import { type Amount, Meter, State, share } from "./values";
 
@@ -13,9 +13,9 @@ const CLASSES = [
   ["DISK_GB", "Disk", gib],
 ] as const;
 
-export const useNodes = () => useGet<{ nodes: CellNode[] }>(cell("nodes"), OF_NODES);
+export const useNodes = () => useGet<{ nodes: CellNode[] }>(cell("nodes"), NODE_TOPICS);
 
-/** What these nodes have together. */
+/** The total usage and capacity of these nodes. */
 export function amountsOf(nodes: CellNode[]): Amount[] {
   return CLASSES.map(([kind, name, shown]) => {
     const all = nodes.flatMap((node) => node.amounts.filter((it) => it.class === kind));
@@ -24,8 +24,8 @@ export function amountsOf(nodes: CellNode[]): Amount[] {
   });
 }
 
-/** Those that need a look first, then the fullest. */
-export function byConcern(nodes: CellNode[]): CellNode[] {
+/** Down and disabled nodes first, then the fullest. */
+export function byUrgency(nodes: CellNode[]): CellNode[] {
   const concern = (node: CellNode) =>
     (node.up ? 0 : 4) + (node.disabled ? 2 : 0) + Math.max(...amountsOf([node]).map(share));
   const weighed = nodes.map((node) => ({ node, concern: concern(node) }));

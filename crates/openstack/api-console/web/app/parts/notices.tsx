@@ -1,16 +1,16 @@
-// What has come of something that the person did.
+// Notifications about the user's actions.
 
 import { Shared, useShared } from "../lib/shared";
 
 const SHOWN_MS = 5000;
 const notice = new Shared<{ text: string; isBad: boolean } | undefined>(undefined);
 
-/** Bad news stays until it is dismissed. */
-export function tell(text: string, isBad = false): void {
+/** Errors stay until they are dismissed. */
+export function notify(text: string, isBad = false): void {
   if (!text) return;
-  const told = { text, isBad };
-  notice.value = told;
-  if (!isBad) setTimeout(() => notice.value === told && dismiss(), SHOWN_MS);
+  const result = { text, isBad };
+  notice.value = result;
+  if (!isBad) setTimeout(() => notice.value === result && dismiss(), SHOWN_MS);
 }
 
 function dismiss(): void {
@@ -18,12 +18,12 @@ function dismiss(): void {
 }
 
 export function Notices() {
-  const told = useShared(notice);
+  const result = useShared(notice);
   return (
     <div class="notices" role="status">
-      {told && (
-        <p class={told.isBad ? "bad" : ""}>
-          <bdi>{told.text}</bdi>
+      {result && (
+        <p class={result.isBad ? "bad" : ""}>
+          <bdi>{result.text}</bdi>
           <button type="button" class="quiet" onClick={dismiss}>
             Dismiss
           </button>

@@ -1,14 +1,14 @@
-// What every page is made of: a heading, sections, and the command that does the same.
+// Page building blocks: heading, sections and the equivalent command.
 
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import type { Refusal } from "../lib/http";
-import type { Loaded } from "../lib/load";
-import { tell } from "./notices";
+import type { ApiError } from "../lib/http";
+import type { LoadState } from "../lib/load";
+import { notify } from "./notices";
 
 interface PageProps {
   title: string;
-  /** The page above this one. */
+  /** The parent page. */
   within?: [name: string, address: string];
   beside?: ComponentChildren;
   actions?: ComponentChildren;
@@ -43,8 +43,8 @@ export function Page({ title, within, beside, actions, command, children }: Page
 export function Command({ text }: { text: string }) {
   const copy = () =>
     navigator.clipboard.writeText(text).then(
-      () => tell("Copied."),
-      () => tell("Select the text to copy it."),
+      () => notify("Copied."),
+      () => notify("Select the text to copy it."),
     );
   return (
     <div class="command">
@@ -98,18 +98,18 @@ export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   );
 }
 
-/** A sentence of the cell, in which commands stand between backticks. */
-export function Sentence({ text }: { text: string }) {
+/** A message from the cell, with commands in backticks. */
+export function Message({ text }: { text: string }) {
   return <>{text.split("`").map((part, at) => (at % 2 ? <code key={part}>{part}</code> : part))}</>;
 }
 
-export function Problem({ error }: { error: Refusal | undefined }) {
+export function Problem({ error }: { error: ApiError | undefined }) {
   if (!error) return null;
   const end = /[.?!]$/.test(error.message) ? "" : ".";
   return (
     <p class="note bad" role="alert">
       <bdi>
-        <Sentence text={error.message} />
+        <Message text={error.message} />
       </bdi>
       {end} {error.advice}
     </p>
@@ -118,8 +118,8 @@ export function Problem({ error }: { error: Refusal | undefined }) {
 
 export const Empty = ({ children }: { children: ComponentChildren }) => <p class="empty">{children}</p>;
 
-/** Draws an answer once it is there, and says so if it cannot be had. */
-export function When<T>({ loaded, children }: { loaded: Loaded<T>; children: (value: T) => ComponentChildren }) {
+/** Renders loaded data, or the loading or error state. */
+export function When<T>({ loaded, children }: { loaded: LoadState<T>; children: (value: T) => ComponentChildren }) {
   return (
     <>
       <Problem error={loaded.error} />

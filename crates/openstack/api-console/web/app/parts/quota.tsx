@@ -1,12 +1,12 @@
-// What a project may have, and has.
+// A project's quota and usage.
 
+import { gib, mib } from "../lib/format";
 import { compute, get, network, volume } from "../lib/http";
-import { useAnswer } from "../lib/load";
+import { useFetch } from "../lib/load";
 import { me } from "../lib/session";
-import { gib, mib } from "../lib/words";
 import { type Amount, Meter } from "./values";
 
-type Uses = Record<string, { limit: number; in_use?: number; used?: number; reserved: number } | undefined>;
+type Usages = Record<string, { limit: number; in_use?: number; used?: number; reserved: number } | undefined>;
 
 const SHOWN = {
   instances: ["Servers"],
@@ -25,13 +25,13 @@ export type Quota = Record<keyof typeof SHOWN, Amount>;
 
 export function useQuota() {
   const project = me().project?.id;
-  return useAnswer(project, TOPICS, async () => {
+  return useFetch(project, TOPICS, async () => {
     const answers = await Promise.all([
-      get<{ quota_set: Uses }>(compute(`os-quota-sets/${project}/detail`)).then((it) => it.quota_set),
-      get<{ quota_set: Uses }>(volume(`os-quota-sets/${project}`, { usage: true })).then((it) => it.quota_set),
-      get<{ quota: Uses }>(network(`quotas/${project}/details`)).then((it) => it.quota),
+      get<{ quota_set: Usages }>(compute(`os-quota-sets/${project}/detail`)).then((it) => it.quota_set),
+      get<{ quota_set: Usages }>(volume(`os-quota-sets/${project}`, { usage: true })).then((it) => it.quota_set),
+      get<{ quota: Usages }>(network(`quotas/${project}/details`)).then((it) => it.quota),
     ]);
-    const uses: Uses = Object.assign({}, ...answers);
+    const uses: Usages = Object.assign({}, ...answers);
     const amounts = Object.entries(SHOWN).map(([key, [name, shown]]) => {
       const { limit = -1, in_use = 0, used = 0, reserved = 0 } = uses[key] ?? {};
       return [key, { name, shown, limit, used: in_use + used + reserved }];

@@ -1,4 +1,4 @@
-// Lists of things, a page at a time.
+// Paginated tables.
 
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
@@ -10,7 +10,7 @@ export const PAGE_ROWS = 50;
 export interface Column<T> {
   name: string;
   cell: (row: T) => ComponentChildren;
-  /** `name`: takes what room there is. `wide`, `wider`: left out on phones, and on tablets too. `tools`: has no heading to see. */
+  /** `name`: fills the free width. `wide`, `wider`: hidden on phones, and on tablets too. `tools`: has no visible heading. */
   kind?: `${"name" | "number" | "tools" | "text" | "half"}${"" | " wide" | " wider"}` | "wide" | "wider";
 }
 
@@ -19,14 +19,14 @@ interface TableProps<T> {
   rows: T[];
   columns: (Column<T> | false)[];
   id: (row: T) => string;
-  /** Names what the rows answer. Rows that come while it stays the same light up. */
-  question?: string | undefined;
+  /** Identifies the query. Rows that appear while it is unchanged are highlighted. */
+  queryKey?: string | undefined;
   empty: ComponentChildren;
 }
 
-export function Table<T>({ label, rows, columns, id, question, empty }: TableProps<T>) {
-  const first = useRef({ question, ids: new Set(rows.map(id)) });
-  if (first.current.question !== question) first.current = { question, ids: new Set(rows.map(id)) };
+export function Table<T>({ label, rows, columns, id, queryKey, empty }: TableProps<T>) {
+  const first = useRef({ queryKey, ids: new Set(rows.map(id)) });
+  if (first.current.queryKey !== queryKey) first.current = { queryKey, ids: new Set(rows.map(id)) };
   if (!rows.length) return <Empty>{empty}</Empty>;
   const shown = columns.filter((column) => column !== false);
   return (
@@ -55,7 +55,7 @@ export function Table<T>({ label, rows, columns, id, question, empty }: TablePro
   );
 }
 
-/** A table of rows that were asked for with one more than a page has, and the way to the next page. */
+/** One page and its navigation. `rows` has one extra row if there is a next page. */
 export function Paged<T>(props: TableProps<T>) {
   const [{ after }] = useQuery();
   const last = props.rows.length > PAGE_ROWS ? props.rows[PAGE_ROWS - 1] : undefined;
@@ -76,17 +76,17 @@ export function Paged<T>(props: TableProps<T>) {
   );
 }
 
-/** The same of rows that are all at hand. */
-export function PagedHere<T>(props: TableProps<T>) {
+/** Client-side pagination. */
+export function ClientPaged<T>(props: TableProps<T>) {
   const [query] = useQuery();
   const start = props.rows.findIndex((row) => props.id(row) === query.after) + 1;
-  return <Paged {...props} question={JSON.stringify(query)} rows={props.rows.slice(start, start + PAGE_ROWS + 1)} />;
+  return <Paged {...props} queryKey={JSON.stringify(query)} rows={props.rows.slice(start, start + PAGE_ROWS + 1)} />;
 }
 
-/** What an API is asked for one page. */
+/** The query parameters for one page. */
 export const pageAfter = (marker: string | undefined) => ({ limit: PAGE_ROWS + 1, marker });
 
-/** Searches as one types; the text is the parameter `q` of the address. The key `/` leads here. */
+/** Incremental search, bound to the URL parameter `q`. The key `/` focuses it. */
 export function Search({ label }: { label: string }) {
   const [{ q = "" }, change] = useQuery();
   return (
@@ -103,5 +103,5 @@ export function Search({ label }: { label: string }) {
   );
 }
 
-export const finds = (search: string | undefined, ...texts: (string | null | undefined)[]) =>
+export const matches = (search: string | undefined, ...texts: (string | null | undefined)[]) =>
   texts.some((text) => (text ?? "").toLowerCase().includes((search ?? "").trim().toLowerCase()));

@@ -1,11 +1,11 @@
-// Single values: states, times, amounts, and names of things of which only the id is at hand.
+// Single values: states, times, amounts, and names resolved from ids.
 
 import { useEffect, useRef, useState } from "preact/hooks";
+import { age, capital, micros, number } from "../lib/format";
 import { compute, get, identity, image, network } from "../lib/http";
-import { useAnswer } from "../lib/load";
-import type { Named, Server } from "../lib/openstack";
+import { useFetch } from "../lib/load";
+import type { NamedResource, Server } from "../lib/openstack";
 import { Shared } from "../lib/shared";
-import { age, capital, micros, number } from "../lib/words";
 
 export type Tone = "good" | "busy" | "idle" | "warn" | "bad";
 
@@ -23,7 +23,7 @@ const WORDS: Record<string, string> = {
 };
 export const stateWord = (state: string) => WORDS[state] ?? capital(state.toLowerCase().replace(/[_-]/g, " "));
 
-/** A state in a word and a colour. It lights up when it changes. */
+/** A coloured state label, highlighted when it changes. */
 export function State({ state, tone }: { state: string; tone?: Tone | undefined }) {
   const first = useRef({ state, hasChanged: false }).current;
   first.hasChanged ||= first.state !== state;
@@ -43,7 +43,7 @@ export function ServerState({ server }: { server: Server }) {
 const seconds = new Shared(0);
 setInterval(() => document.hidden || seconds.value++, 1000);
 
-/** How long ago something was; `bare`: without that word. */
+/** Relative time. `bare` omits "ago". */
 export function Ago({ at, bare }: { at: string | number; bare?: boolean }) {
   const then = typeof at === "string" ? micros(at) : at;
   const text = () => age(Date.now() * 1000 - then);
@@ -61,7 +61,7 @@ export function Ago({ at, bare }: { at: string | number; bare?: boolean }) {
 export interface Amount {
   name: string;
   used: number;
-  /** Below 0: none. */
+  /** Negative: unlimited. */
   limit: number;
   shown?: ((value: number) => string) | undefined;
 }
@@ -92,26 +92,26 @@ const PATHS = {
   image: (id: string) => image(`images/${id}`),
   network: (id: string) => network(`networks/${id}`),
 };
-const KEPT_MS = 30_000;
+const CACHE_MS = 30_000;
 const names = new Map<string, Promise<string | undefined>>();
 
 function nameOf(kind: keyof typeof PATHS, id: string): Promise<string | undefined> {
   const path = PATHS[kind](id);
   const known = names.get(path);
   if (known) return known;
-  const asked = get<Named & Record<string, Named>>(path).then(
+  const requested = get<NamedResource & Record<string, NamedResource>>(path).then(
     (it) => (kind === "image" ? it : it[kind])?.name,
     () => undefined,
   );
-  names.set(path, asked);
-  setTimeout(() => names.delete(path), KEPT_MS);
-  return asked;
+  names.set(path, requested);
+  setTimeout(() => names.delete(path), CACHE_MS);
+  return requested;
 }
 
-/** The name of a thing, or the beginning of its id if it has none or is not to be seen. */
+/** A resource's name, or its id prefix if it is unnamed or not visible. */
 export function Name({ kind, id }: { kind: keyof typeof PATHS; id: string }) {
-  const { value, isBehind } = useAnswer(id, [], () => nameOf(kind, id));
-  if (isBehind || !value) return <code title={id}>{id.slice(0, 8)}</code>;
+  const { value, isStale } = useFetch(id, [], () => nameOf(kind, id));
+  if (isStale || !value) return <code title={id}>{id.slice(0, 8)}</code>;
   return kind === "server" || kind === "network" ? (
     <a href={`/${kind}s/${id}`}>
       <bdi>{value}</bdi>

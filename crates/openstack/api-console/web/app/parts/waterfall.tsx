@@ -1,11 +1,11 @@
-// What happened when, as bars on one line of time.
+// A timeline of bars.
 
-import { span } from "../lib/words";
+import { span } from "../lib/format";
 
-export interface Stretch {
+export interface TimelineBar {
   name: string;
-  /** Where it ran. */
-  place?: string;
+  /** The process that ran it. */
+  process?: string;
   depth?: number;
   start: number;
   took: number;
@@ -14,16 +14,16 @@ export interface Stretch {
 
 const DEPTH_MAX = 6;
 
-export function Waterfall({ stretches, label }: { stretches: Stretch[]; label: string }) {
-  const begin = Math.min(...stretches.map(({ start }) => start));
-  const whole = Math.max(...stretches.map(({ start, took }) => start + took - begin), 1);
+export function Waterfall({ bars, label }: { bars: TimelineBar[]; label: string }) {
+  const begin = Math.min(...bars.map(({ start }) => start));
+  const whole = Math.max(...bars.map(({ start, took }) => start + took - begin), 1);
   const percent = (part: number) => `${(part / whole) * 100}%`;
   return (
     <ol class="waterfall" aria-label={label}>
-      {stretches.map(({ name, place, depth = 0, start, took, error }) => (
-        <li key={`${name} ${start} ${place}`} class={error ? "bad" : undefined}>
+      {bars.map(({ name, process, depth = 0, start, took, error }) => (
+        <li key={`${name} ${start} ${process}`} class={error ? "bad" : undefined}>
           <span style={{ paddingLeft: `${Math.min(depth, DEPTH_MAX) * 0.75}rem` }}>
-            {name} <small>{place}</small>
+            {name} <small>{process}</small>
           </span>
           <span class="track" title={`from ${span(start - begin)}`}>
             <i style={{ left: percent(start - begin), width: percent(took) }} />

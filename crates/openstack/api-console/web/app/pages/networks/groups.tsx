@@ -1,12 +1,12 @@
-// Security groups, and their rules in words.
+// Security groups and their rules.
 
 import { here, useQuery } from "../../lib/address";
 import * as choices from "../../lib/choices";
+import { option, quoted } from "../../lib/format";
 import { network, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { Rule, SecurityGroup } from "../../lib/openstack";
 import { isOperator, mayChange } from "../../lib/session";
-import { option, quoted } from "../../lib/words";
 import { type Job, JobButton } from "../../parts/jobs";
 import { Empty, Section, When } from "../../parts/page";
 import { Table } from "../../parts/table";
@@ -19,10 +19,10 @@ const create: Job = {
   fields: [{ name: "name", label: "Name" }],
   command: ({ name = "" }) => `openstack security group create -- ${quoted(name || "NAME")}`,
   run: ({ name = "" }) => post(network("security-groups"), { security_group: { name: name.trim() } }),
-  done: "The security group is made.",
+  done: "The security group is created.",
 };
 
-function letIn(group: SecurityGroup): Job {
+function addRule(group: SecurityGroup): Job {
   const ends = (ports = "") =>
     ports
       .trim()
@@ -30,7 +30,7 @@ function letIn(group: SecurityGroup): Job {
       .filter(Boolean);
   const version = (from = "") => (from.includes(":") ? "IPv6" : "IPv4");
   return {
-    label: "Let in",
+    label: "Add rule",
     subject: group.name,
     fields: [
       { name: "protocol", label: "Protocol", choices: choices.among({ tcp: "TCP", udp: "UDP", icmp: "Ping (ICMP)" }) },
@@ -39,13 +39,13 @@ function letIn(group: SecurityGroup): Job {
         label: "Port",
         initial: "22",
         optional: true,
-        hint: "One, a range like 8000-8100, or empty for all. Pings have none.",
+        hint: "A port, a range like 8000-8100, or empty for all. Ignored for ICMP.",
       },
       {
         name: "from",
         label: "From",
         initial: "0.0.0.0/0",
-        hint: "A range of addresses. 0.0.0.0/0 is everybody, ::/0 the same for IPv6.",
+        hint: "A CIDR. 0.0.0.0/0 is any IPv4 address, ::/0 any IPv6 address.",
       },
     ],
     command: ({ protocol, ports, from }) =>
@@ -72,16 +72,16 @@ function letIn(group: SecurityGroup): Job {
   };
 }
 
-function what({ protocol, port_range_min: min, port_range_max: max, ethertype }: Rule): string {
+function describeRule({ protocol, port_range_min: min, port_range_max: max, ethertype }: Rule): string {
   const ports =
     min === null ? "" : protocol?.includes("icmp") ? ` type ${min}` : ` ${min}${max === min ? "" : `–${max}`}`;
-  return protocol ? `${protocol.toUpperCase()}${ports}${ethertype === "IPv6" ? ", IPv6" : ""}` : `All of ${ethertype}`;
+  return protocol ? `${protocol.toUpperCase()}${ports}${ethertype === "IPv6" ? ", IPv6" : ""}` : `All ${ethertype}`;
 }
 
 const removal = (rule: Rule): Job => ({
   label: "Remove",
-  subject: what(rule),
-  warning: "What only this rule lets pass is stopped at once.",
+  subject: describeRule(rule),
+  warning: "Traffic that only this rule allows is blocked immediately.",
   command: () => `openstack security group rule delete ${rule.id}`,
   run: () => remove(network(`security-group-rules/${rule.id}`)),
   done: "The rule is removed.",
@@ -94,7 +94,7 @@ export function SecurityGroups() {
     ["security group"],
   );
   const all = loaded.value?.security_groups ?? [];
-  const whom = (rule: Rule, own: string) => {
+  const remoteOf = (rule: Rule, own: string) => {
     if (!rule.remote_group_id) return rule.remote_ip_prefix ? <code>{rule.remote_ip_prefix}</code> : "anywhere";
     return rule.remote_group_id === own ? (
       "this group"
@@ -118,26 +118,26 @@ export function SecurityGroups() {
                         <Name kind="project" id={group.project_id} />
                       </small>
                     )}
-                    {mayChange() && <JobButton job={letIn(group)} />}
+                    {mayChange() && <JobButton job={addRule(group)} />}
                   </>
                 }
               >
                 <Table
                   label={`Rules of ${group.name}`}
                   id={(it) => it.id}
-                  empty="It has no rules, and lets nothing pass."
+                  empty="This group has no rules, and allows no traffic."
                   rows={group.security_group_rules.toSorted((one, other) =>
                     other.direction.localeCompare(one.direction),
                   )}
                   columns={[
-                    { name: "Lets pass", kind: "half", cell: what },
+                    { name: "Allows", kind: "half", cell: describeRule },
                     {
                       name: "Direction",
                       kind: "name",
                       cell: (rule) => (
                         <>
-                          {rule.direction === "ingress" ? "in from " : "out to "}
-                          {whom(rule, group.id)}
+                          {rule.direction === "ingress" ? "ingress from " : "egress to "}
+                          {remoteOf(rule, group.id)}
                         </>
                       ),
                     },

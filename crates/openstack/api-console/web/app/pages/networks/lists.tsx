@@ -1,21 +1,21 @@
 // Networks, routers and floating IPs.
 
 import { useQuery } from "../../lib/address";
+import { option, quoted } from "../../lib/format";
 import { get, network, post, remove } from "../../lib/http";
-import { useAnswer, useGet } from "../../lib/load";
+import { useFetch, useGet } from "../../lib/load";
 import type { FloatingIp, Network, Router, Subnet } from "../../lib/openstack";
 import { isOperator, mayChange, me } from "../../lib/session";
-import { option, quoted } from "../../lib/words";
 import { type Job, JobButton, JobMenu } from "../../parts/jobs";
 import { Section, When } from "../../parts/page";
 import { Paged, pageAfter } from "../../parts/table";
 import { Name, State } from "../../parts/values";
 
 async function createNetwork(name: string, cidr: string): Promise<void> {
-  const made = await post<{ network: Network }>(network("networks"), { network: { name } });
-  const subnet = { name, cidr, network_id: made.network.id, ip_version: cidr.includes(":") ? 6 : 4 };
+  const created = await post<{ network: Network }>(network("networks"), { network: { name } });
+  const subnet = { name, cidr, network_id: created.network.id, ip_version: cidr.includes(":") ? 6 : 4 };
   await post(network("subnets"), { subnet }).catch(async (error) => {
-    await remove(network(`networks/${made.network.id}`));
+    await remove(network(`networks/${created.network.id}`));
     throw error;
   });
 }
@@ -24,20 +24,20 @@ const create: Job = {
   label: "New network",
   fields: [
     { name: "name", label: "Name" },
-    { name: "cidr", label: "Range of addresses", initial: "10.0.0.0/24" },
+    { name: "cidr", label: "Subnet CIDR", initial: "10.0.0.0/24" },
   ],
   command: ({ name, cidr }) => {
     const word = quoted(name || "NAME");
     return `openstack network create -- ${word} && openstack subnet create --network=${word}${option("subnet-range", cidr)} -- ${word}`;
   },
   run: ({ name = "", cidr = "" }) => createNetwork(name.trim(), cidr.trim()),
-  done: "The network is made.",
+  done: "The network is created.",
 };
 
 const deletion = ({ id, name }: Network): Job => ({
   label: "Delete",
   subject: name || id,
-  warning: "The network and its subnets will be gone. No server may be on it.",
+  warning: "The network and its subnets will be deleted. It must have no servers.",
   command: () => `openstack network delete ${id}`,
   run: () => remove(network(`networks/${id}`)),
   done: "The network is deleted.",
@@ -45,8 +45,8 @@ const deletion = ({ id, name }: Network): Job => ({
 
 async function networksAfter(after: string | undefined) {
   const { networks } = await get<{ networks: Network[] }>(network("networks", pageAfter(after)));
-  const theirs = `${network("subnets")}?${networks.map(({ id }) => `network_id=${id}`).join("&")}`;
-  const subnets = networks.length ? (await get<{ subnets: Subnet[] }>(theirs)).subnets : [];
+  const subnetsPath = `${network("subnets")}?${networks.map(({ id }) => `network_id=${id}`).join("&")}`;
+  const subnets = networks.length ? (await get<{ subnets: Subnet[] }>(subnetsPath)).subnets : [];
   return networks.map((it) => ({
     ...it,
     ranges: subnets
@@ -58,7 +58,7 @@ async function networksAfter(after: string | undefined) {
 
 export function NetworkList() {
   const [{ after = "" }] = useQuery();
-  const loaded = useAnswer(after, ["network", "subnet"], () => networksAfter(after));
+  const loaded = useFetch(after, ["network", "subnet"], () => networksAfter(after));
   const isMine = (it: Network) => isOperator() || it.project_id === me().project?.id;
   return (
     <Section title="Networks" actions={mayChange() && <JobButton job={create} />}>
@@ -68,7 +68,7 @@ export function NetworkList() {
             label="Networks"
             rows={rows}
             id={(it) => it.id}
-            question={loaded.key}
+            queryKey={loaded.key}
             empty="There are no networks yet."
             columns={[
               {
@@ -124,19 +124,18 @@ export function Routers() {
             label="Routers"
             rows={routers}
             id={(it) => it.id}
-            question={loaded.key}
+            queryKey={loaded.key}
             empty={
               <>
-                There are none. <code>openstack router create</code> makes one.
+                No routers. Create one with <code>openstack router create</code>.
               </>
             }
             columns={[
               { name: "Name", kind: "name", cell: ({ id, name }) => <bdi>{name || id}</bdi> },
               { name: "State", cell: (it) => <State state={it.status} /> },
               {
-                name: "Leads out to",
-                cell: ({ external_gateway_info: out }) =>
-                  out ? <Name kind="network" id={out.network_id} /> : "nowhere",
+                name: "External gateway",
+                cell: ({ external_gateway_info: out }) => (out ? <Name kind="network" id={out.network_id} /> : "none"),
               },
             ]}
           />
@@ -149,7 +148,7 @@ export function Routers() {
 const release = ({ id, floating_ip_address: subject }: FloatingIp): Job => ({
   label: "Release",
   subject,
-  warning: "The address goes back to the pool, and another project may get it.",
+  warning: "The address returns to the pool, and another project may get it.",
   command: () => `openstack floating ip delete ${id}`,
   run: () => remove(network(`floatingips/${id}`)),
   done: "The address is released.",
@@ -166,18 +165,18 @@ export function FloatingIps() {
             label="Floating IPs"
             rows={floatingips}
             id={(it) => it.id}
-            question={loaded.key}
-            empty="There are none. Add one from a server's menu."
+            queryKey={loaded.key}
+            empty="No floating IPs. Add one from a server's menu."
             columns={[
               { name: "Address", cell: (it) => <code>{it.floating_ip_address}</code> },
               {
-                name: "Leads to",
+                name: "Associated with",
                 kind: "name",
                 cell: (it) =>
                   it.port_details?.device_id ? (
                     <Name kind="server" id={it.port_details.device_id} />
                   ) : (
-                    (it.fixed_ip_address ?? "nothing")
+                    (it.fixed_ip_address ?? "none")
                   ),
               },
               mayChange() && {

@@ -1,19 +1,19 @@
-// Whether one server reaches another, and what decides it.
+// Whether one server reaches another, and why.
 
 import { here, useQuery } from "../../lib/address";
 import type { Reach } from "../../lib/cell";
 import * as choices from "../../lib/choices";
+import { capital, option, quoted } from "../../lib/format";
 import { cell } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import { isOperator } from "../../lib/session";
-import { capital, option, quoted } from "../../lib/words";
 import { type Field, Fields, type Values } from "../../parts/fields";
 import { Section, When } from "../../parts/page";
 
 const FIELDS: Field[] = [
   { name: "from", label: "From", choices: choices.servers, optional: "Choose a server" },
   { name: "to", label: "To", choices: choices.servers, optional: "Choose a server" },
-  { name: "kind", label: "With", choices: choices.among({ tcp: "TCP", udp: "UDP" }), optional: "A ping" },
+  { name: "kind", label: "Protocol", choices: choices.among({ tcp: "TCP", udp: "UDP" }), optional: "Ping" },
 ];
 const PORT: Field = { name: "port", label: "Port", kind: "number", initial: "22", max: 65_535 };
 const TOPICS = ["server", "security group", "router", "network", "subnet", "port"];
@@ -21,13 +21,13 @@ const TOPICS = ["server", "security group", "router", "network", "subnet", "port
 const portOf = ({ kind, port }: Values) =>
   kind ? `${Math.min(Math.floor(Math.abs(Number(port))) || 22, 65_535)}` : undefined;
 
-export function reachCommand(asked: Values): string {
-  const { from, to, kind } = asked;
+export function reachCommand(requested: Values): string {
+  const { from, to, kind } = requested;
   if (!from || !to || !isOperator()) return "";
-  return `mainstay explain ${quoted(from)} ${quoted(to)}${option("port", portOf(asked))}${kind === "udp" ? " --udp" : ""}`;
+  return `mainstay explain ${quoted(from)} ${quoted(to)}${option("port", portOf(requested))}${kind === "udp" ? " --udp" : ""}`;
 }
 
-export function Reaching() {
+export function Reachability() {
   const [query, change] = useQuery();
   const { from, to, kind } = query;
   const loaded = useGet<Reach>(
@@ -35,16 +35,16 @@ export function Reaching() {
     TOPICS,
   );
   return (
-    <Section title="Who reaches whom?">
+    <Section title="Reachability">
       <div class="question">
         <Fields fields={kind ? [...FIELDS, PORT] : FIELDS} values={query} onChange={change} />
       </div>
-      <div role="status">{from && to && <When loaded={loaded}>{(reach) => <Answer reach={reach} />}</When>}</div>
+      <div role="status">{from && to && <When loaded={loaded}>{(reach) => <ReachResult reach={reach} />}</When>}</div>
     </Section>
   );
 }
 
-function Answer({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }) {
+function ReachResult({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }) {
   const reaches = tries.some((it) => it.reached);
   const lacksRule = tries.some((it) => it.because[0]?.startsWith("no rule"));
   return (
@@ -73,7 +73,8 @@ function Answer({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }
       </ul>
       {!reaches && lacksRule && (
         <p>
-          A rule in one of its <a href={here({ show: "groups", after: "" })}>security groups</a> would let it pass.
+          A rule in one of its <a href={here({ show: "groups", after: "" })}>security groups</a> would allow this
+          traffic.
         </p>
       )}
     </>

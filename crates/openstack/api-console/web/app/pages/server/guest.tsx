@@ -1,29 +1,29 @@
-// What a server prints, and its screen and serial port.
+// A server's log, screen and serial port.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { here, useQuery } from "../../lib/address";
-import { asRefusal, compute, post, type Refusal } from "../../lib/http";
-import { useAnswer } from "../../lib/load";
+import { type ApiError, asApiError, compute, post } from "../../lib/http";
+import { useFetch } from "../../lib/load";
 import type { Server } from "../../lib/openstack";
 import { Empty, Problem, Section, When } from "../../parts/page";
 
 const LINES = 1000;
-const FOR_TERMINALS =
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is taken out
+const CONTROL_SEQUENCES =
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern strips them
   /\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(\x07|\x1b\\)?|[ -/]*[0-~])|[\x00-\x08\x0b-\x1f\x7f\u202a-\u202e\u2066-\u2069]/g;
 
 export function Log({ id }: { id: string }) {
-  const ask = () =>
+  const fetchLog = () =>
     post<{ output: string }>(compute(`servers/${id}/action`), { "os-getConsoleOutput": { length: LINES } });
-  const loaded = useAnswer(id, [`server/${id}`], ask);
+  const loaded = useFetch(id, [`server/${id}`], fetchLog);
   const box = useRef<HTMLPreElement>(null);
   useLayoutEffect(() => box.current?.scrollTo(0, box.current.scrollHeight), [loaded.value?.output]);
   return (
     <Section
-      title="What it has printed"
+      title="Console log"
       actions={
         <button type="button" onClick={loaded.reload}>
-          Read again
+          Refresh
         </button>
       }
     >
@@ -32,7 +32,7 @@ export function Log({ id }: { id: string }) {
           output ? (
             // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard has to scroll it
             <pre ref={box} class="log" tabIndex={0}>
-              {output.replace(FOR_TERMINALS, "")}
+              {output.replace(CONTROL_SEQUENCES, "")}
             </pre>
           ) : (
             <Empty>Nothing yet.</Empty>
@@ -44,10 +44,10 @@ export function Log({ id }: { id: string }) {
 }
 
 export function Console({ server }: { server: Server }) {
-  const [{ seat }] = useQuery();
-  const isScreen = seat === "screen";
+  const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
+  const isScreen = consoleType === "screen";
   const [attempt, setAttempt] = useState(0);
-  const [state, setState] = useState<{ query?: string; error?: Refusal }>({});
+  const [state, setState] = useState<{ query?: string; error?: ApiError }>({});
   const runs = ["ACTIVE", "PAUSED", "RESCUE", "VERIFY_RESIZE", "REBOOT", "MIGRATING"].includes(server.status);
   useEffect(() => {
     let isWanted = runs;
@@ -57,18 +57,19 @@ export function Console({ server }: { server: Server }) {
       post<{ remote_console: { url: string } }>(compute(`servers/${server.id}/remote-consoles`), {
         remote_console,
       }).then(
-        (told) => isWanted && setState({ query: new URL(told.remote_console.url).search }),
-        (error) => isWanted && setState({ error: asRefusal(error) }),
+        (result) => isWanted && setState({ query: new URL(result.remote_console.url).search }),
+        (error) => isWanted && setState({ error: asApiError(error) }),
       );
     }
     return () => {
       isWanted = false;
     };
   }, [server.id, isScreen, attempt, runs]);
+  const otherConsole = here({ seat: isScreen ? "" : "screen" }); // compatibility
   const title = isScreen ? "Screen" : "Serial port";
   const actions = (
     <>
-      <a class="button" href={here({ seat: isScreen ? "" : "screen" })}>
+      <a class="button" href={otherConsole}>
         {isScreen ? "Serial port" : "Screen"}
       </a>
       <button type="button" onClick={() => setAttempt(attempt + 1)}>
@@ -79,7 +80,7 @@ export function Console({ server }: { server: Server }) {
   return (
     <Section title={title} actions={actions}>
       <Problem error={state.error} />
-      {!runs && <Empty>The server does not run. Start it to use its console.</Empty>}
+      {!runs && <Empty>The server is not running. Start it to use its console.</Empty>}
       {state.query && (
         <iframe key={state.query} title={`${title} of ${server.name}`} src={`/console${state.query}&within=page`} />
       )}

@@ -1,11 +1,11 @@
-// What was asked of a server, and the steps of each request in time.
+// A server's action list, and the timeline of each request.
 
 import { here, useQuery } from "../../lib/address";
+import { capital, formatReason, micros, span } from "../../lib/format";
 import { compute } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { Action } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import { capital, micros, plainly, span } from "../../lib/words";
 import { Empty, Section, When } from "../../parts/page";
 import { Paged, pageAfter } from "../../parts/table";
 import { Ago, State } from "../../parts/values";
@@ -14,7 +14,7 @@ import { Waterfall } from "../../parts/waterfall";
 export const actionWord = (action: string) =>
   capital(action.replace(/[A-Z]/g, " $&").replace(/[_-]/g, " ").toLowerCase());
 
-/** Its record is written when it is accepted, and when it has ended. */
+/** An action's record is written on acceptance and on completion. */
 const took = (it: Action) => micros(it.updated_at) - micros(it.start_time);
 
 export function Result({ of }: { of: Action }) {
@@ -26,21 +26,19 @@ function Steps({ id, request }: { id: string; request: string }) {
   const path = compute(`servers/${id}/os-instance-actions/${encodeURIComponent(request)}`);
   const loaded = useGet<{ instanceAction: Action }>(path, [`server/${id}`]);
   const action = loaded.value?.instanceAction;
-  const stretches = (action?.events ?? []).map(({ event, start_time, finish_time, result, details }) => ({
+  const bars = (action?.events ?? []).map(({ event, start_time, finish_time, result, details }) => ({
     name: event,
     start: micros(start_time),
     took: finish_time ? micros(finish_time) - micros(start_time) : 0,
-    error: result === "Error" ? plainly(details ?? "It failed") : "",
+    error: result === "Error" ? formatReason(details ?? "It failed") : "",
   }));
   return (
     <Section
       title={action ? `${actionWord(action.action)}, step by step` : "Steps"}
-      actions={isOperator() && <a href={`/requests/${request}`}>Through all processes</a>}
+      actions={isOperator() && <a href={`/requests/${request}`}>Full trace</a>}
     >
       <When loaded={loaded}>
-        {() =>
-          stretches.length ? <Waterfall label="Steps" stretches={stretches} /> : <Empty>No step has ended yet.</Empty>
-        }
+        {() => (bars.length ? <Waterfall label="Steps" bars={bars} /> : <Empty>No step has ended yet.</Empty>)}
       </When>
       <p>
         <small>
@@ -67,8 +65,8 @@ export function History({ id }: { id: string }) {
               label="Requests"
               rows={instanceActions}
               id={(it) => it.request_id}
-              question={loaded.key}
-              empty="None is remembered."
+              queryKey={loaded.key}
+              empty="No requests are recorded."
               columns={[
                 {
                   name: "Request",
@@ -83,7 +81,7 @@ export function History({ id }: { id: string }) {
                   name: "Result",
                   cell: (it) => <Result of={it} />,
                 },
-                { name: "Took", kind: "number wide", cell: (it) => (took(it) ? span(took(it)) : "") },
+                { name: "Duration", kind: "number wide", cell: (it) => (took(it) ? span(took(it)) : "") },
                 { name: "When", kind: "number", cell: (it) => <Ago at={it.start_time} /> },
               ]}
             />

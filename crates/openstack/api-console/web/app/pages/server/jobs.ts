@@ -1,22 +1,22 @@
-// What can be done to a server, as it is now.
+// The actions available for a server in its current state.
 
 import * as choices from "../../lib/choices";
-import { compute, get, network, post, Refusal, remove, send } from "../../lib/http";
+import { option, quoted } from "../../lib/format";
+import { ApiError, compute, get, network, post, remove, send } from "../../lib/http";
 import type { Port, Server } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import { option, quoted } from "../../lib/words";
 import type { Job } from "../../parts/jobs";
 
-/** Label, the states in which it is offered, the request, the words of the command, and what is said then. */
+/** Label, allowed states, request body, CLI subcommand and confirmation text. */
 const PLAIN: [string, string[], object, string, string][] = [
   ["Confirm resize", ["VERIFY_RESIZE"], { confirmResize: null }, "resize confirm", "keeps its new size"],
-  ["Revert resize", ["VERIFY_RESIZE"], { revertResize: null }, "resize revert", "goes back to its old size"],
+  ["Revert resize", ["VERIFY_RESIZE"], { revertResize: null }, "resize revert", "is reverting to its old size"],
   ["Start", ["SHUTOFF"], { "os-start": null }, "start", "is starting"],
   ["Stop", ["ACTIVE"], { "os-stop": null }, "stop", "is stopping"],
-  ["Unpause", ["PAUSED"], { unpause: null }, "unpause", "goes on"],
-  ["Resume", ["SUSPENDED"], { resume: null }, "resume", "goes on"],
-  ["Unshelve", ["SHELVED_OFFLOADED"], { unshelve: null }, "unshelve", "comes back"],
-  ["Unrescue", ["RESCUE"], { unrescue: null }, "unrescue", "starts from its own disk"],
+  ["Unpause", ["PAUSED"], { unpause: null }, "unpause", "is resuming"],
+  ["Resume", ["SUSPENDED"], { resume: null }, "resume", "is resuming"],
+  ["Unshelve", ["SHELVED_OFFLOADED"], { unshelve: null }, "unshelve", "is being unshelved"],
+  ["Unrescue", ["RESCUE"], { unrescue: null }, "unrescue", "is booting from its own disk"],
   ["Reboot", ["ACTIVE"], { reboot: { type: "SOFT" } }, "reboot", "is rebooting"],
   ["Hard reboot", ["ACTIVE", "PAUSED", "ERROR"], { reboot: { type: "HARD" } }, "reboot --hard", "is rebooting"],
   ["Pause", ["ACTIVE"], { pause: null }, "pause", "is pausing"],
@@ -26,18 +26,18 @@ const PLAIN: [string, string[], object, string, string][] = [
 
 async function addFloatingIp(server: Server, from: string | undefined): Promise<unknown> {
   const { ports } = await get<{ ports: Port[] }>(network("ports", { device_id: server.id }));
-  if (!ports[0]) throw new Refusal(409, "This server is on no network. Add it to one: `openstack server add network`");
+  if (!ports[0]) throw new ApiError(409, "This server is on no network. Add it to one: `openstack server add network`");
   return post(network("floatingips"), {
     floatingip: { floating_network_id: from, port_id: ports[0].id, project_id: server.tenant_id },
   });
 }
 
-/** The one that is wanted most comes first. */
+/** The most likely action comes first. */
 export function jobsOf(server: Server): Job[] {
   const { id, name: subject, status } = server;
-  const [path, rests] = [compute(`servers/${id}`), !server["OS-EXT-STS:task_state"]];
+  const [path, isIdle] = [compute(`servers/${id}`), !server["OS-EXT-STS:task_state"]];
   const act = (request: object) => post(`${path}/action`, request);
-  const isIn = (...states: string[]) => rests && states.includes(status);
+  const isIn = (...states: string[]) => isIdle && states.includes(status);
   const isSteady = isIn("ACTIVE", "SHUTOFF");
   const plain = PLAIN.filter(([, states]) => isIn(...states)).map(
     ([label, , request, words, done]): Job => ({
@@ -48,14 +48,14 @@ export function jobsOf(server: Server): Job[] {
       done: `${subject} ${done}.`,
     }),
   );
-  const asking: (Job | false)[] = [
+  const withDialog: (Job | false)[] = [
     isSteady && {
       label: "Resize",
       subject,
       fields: [
         {
           name: "flavor",
-          label: "New size",
+          label: "New flavor",
           choices: choices.flavors,
           hint: "The server restarts. Then you confirm the new size, or revert it.",
         },
@@ -82,21 +82,21 @@ export function jobsOf(server: Server): Job[] {
       done: `${subject} has a floating IP.`,
     },
     isSteady && {
-      label: "Make image",
+      label: "Create image",
       subject,
-      fields: [{ name: "name", label: "Name of the image", initial: subject }],
+      fields: [{ name: "name", label: "Image name", initial: subject }],
       command: ({ name }) => `openstack server image create${option("name", name)} ${id}`,
       run: ({ name = "" }) => act({ createImage: { name: name.trim() } }),
-      done: "The image is being made.",
+      done: "The image is being created.",
     },
     isOperator() &&
       isIn("ACTIVE", "PAUSED") && {
-        label: "Move live",
+        label: "Live migrate",
         subject,
         fields: [{ name: "host", label: "To", choices: choices.nodes, optional: "The best node" }],
         command: ({ host }) => `openstack server migrate --live-migration${option("host", host)} ${id}`,
         run: ({ host }) => act({ "os-migrateLive": { host: host || null, block_migration: "auto" } }),
-        done: `${subject} is moving.`,
+        done: `${subject} is migrating.`,
       },
     {
       label: "Rename",
@@ -109,11 +109,11 @@ export function jobsOf(server: Server): Job[] {
     {
       label: "Delete",
       subject,
-      warning: "The server and all that is on its own disk will be gone for good.",
+      warning: "The server and its local disk will be permanently deleted.",
       command: () => `openstack server delete ${id}`,
       run: () => remove(path),
       done: `${subject} is being deleted.`,
     },
   ];
-  return [...plain, ...asking.filter((job) => job !== false)];
+  return [...plain, ...withDialog.filter((job) => job !== false)];
 }

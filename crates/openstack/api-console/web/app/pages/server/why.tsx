@@ -1,25 +1,25 @@
-// Why a server is where it is, and why not elsewhere.
+// A server's placement decision, and the verdict for other nodes.
 
 import { useQuery } from "../../lib/address";
-import { OF_NODES, type Refused, type Why, type WhyNot } from "../../lib/cell";
+import { type HostRefusal, NODE_TOPICS, type Why, type WhyNot } from "../../lib/cell";
 import * as choices from "../../lib/choices";
+import { capital, count, formatReason } from "../../lib/format";
 import { cell } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { Server } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import { capital, count, plainly } from "../../lib/words";
 import { Fields } from "../../parts/fields";
 import { Facts, Section, When } from "../../parts/page";
 import { Table } from "../../parts/table";
 import { Ago } from "../../parts/values";
 
-export function Refusals({ refusals }: { refusals: Refused[] }) {
+export function Refusals({ refusals }: { refusals: HostRefusal[] }) {
   if (!refusals.length) return null;
   return (
     <ul class="concerns">
       {refusals.map(({ reason, count: nodes, hosts }) => (
         <li key={reason} class="warn">
-          {capital(plainly(reason))}: {count(nodes, "node")}{" "}
+          {capital(formatReason(reason))}: {count(nodes, "node")}{" "}
           <small>
             {hosts.join(", ")}
             {nodes > hosts.length && ", …"}
@@ -30,9 +30,9 @@ export function Refusals({ refusals }: { refusals: Refused[] }) {
   );
 }
 
-/** Whether a node could take a server now. */
-export function Judgement({ server, node }: { server: string; node: string }) {
-  const loaded = useGet<WhyNot>(cell("why-not", { server, node }), OF_NODES);
+/** Whether a node could host a server now. */
+export function NodeVerdict({ server, node }: { server: string; node: string }) {
+  const loaded = useGet<WhyNot>(cell("why-not", { server, node }), NODE_TOPICS);
   return (
     <div role="status">
       <When loaded={loaded}>
@@ -46,12 +46,12 @@ export function Judgement({ server, node }: { server: string; node: string }) {
           <ul class="concerns">
             {against.map((reason) => (
               <li key={reason} class="bad">
-                {capital(plainly(reason))}.
+                {capital(formatReason(reason))}.
               </li>
             ))}
             {!against.length && candidate && (
               <li class="good">
-                {candidate.host} could take it now. It scores {candidate.total.toFixed(2)}
+                {candidate.host} could host it now. It scores {candidate.total.toFixed(2)}
                 {best && best.total > candidate.total
                   ? `, and ${best.host} ${best.total.toFixed(2)}.`
                   : ", and none is better."}
@@ -68,7 +68,7 @@ function Decision({ why }: { why: Why }) {
   const last = why.decisions.at(-1);
   if (!last)
     return (
-      <p>{why.node ? `It is on ${why.node}. ` : ""}No scheduler remembers the decision: they keep recent ones only.</p>
+      <p>{why.node ? `It is on ${why.node}. ` : ""}The decision has expired: schedulers retain only recent ones.</p>
     );
   const scores = (last.candidates[0]?.scores ?? []).map(({ weigher }, at) => ({
     name: capital(weigher),
@@ -79,8 +79,8 @@ function Decision({ why }: { why: Why }) {
     <>
       <p>
         {last.candidates.length
-          ? `It was placed on the best of ${count(last.weighed, "node")} that had room, `
-          : "No node could take it, "}
+          ? `It was placed on the best of ${count(last.weighed, "node")} with capacity, `
+          : "No node could host it, "}
         <Ago at={last.at_us} />.
       </p>
       {last.candidates.length > 0 && (
@@ -117,27 +117,27 @@ export function Placement({ server }: { server: Server }) {
   const [query, change] = useQuery();
   const zone = server["OS-EXT-AZ:availability_zone"];
   return (
-    <Section title="Why it is there">
+    <Section title="Placement">
       <When loaded={loaded}>
         {(why) => (
           <>
             {isOperator() ? (
               <Decision why={why} />
             ) : server.fault || !why.decisions.length ? null : (
-              <p>The scheduler chose among the hosts that had room for it, and all that it asks for.</p>
+              <p>The scheduler chose among the hosts that had capacity and met the server's requirements.</p>
             )}
             <Facts
               facts={[
                 ["Policy", why.decisions.at(-1)?.policy],
                 ["Zone", zone],
                 [
-                  "It takes",
+                  "Resources",
                   !isOperator() && `${count(server.flavor.vcpus, "vCPU")} and ${server.flavor.ram} MiB of a host`,
                 ],
-                ["Its host must have", why.required_traits.join(", ")],
-                ["Its host must lack", why.forbidden_traits.join(", ")],
+                ["Required traits", why.required_traits.join(", ")],
+                ["Forbidden traits", why.forbidden_traits.join(", ")],
                 [
-                  "It asks for",
+                  "Scheduler hints",
                   why.hints.length
                     ? why.hints.map((hint) => (
                         <div key={hint}>
@@ -160,11 +160,11 @@ export function Placement({ server }: { server: Server }) {
           <Fields
             values={query}
             onChange={change}
-            fields={[{ name: "node", label: "Why not on", choices: choices.nodes, optional: "Choose a node" }]}
+            fields={[{ name: "node", label: "Check node", choices: choices.nodes, optional: "Choose a node" }]}
           />
         </div>
       )}
-      {isOperator() && query.node && <Judgement server={server.id} node={query.node} />}
+      {isOperator() && query.node && <NodeVerdict server={server.id} node={query.node} />}
     </Section>
   );
 }

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
 from cloud import PASSWORD, Api, Cloud
-from looks import tour
+from layout import tour
 from person import Person
 
 from chromium import until
@@ -14,7 +14,7 @@ from chromium import until
 SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
 AT_ONCE = 50
 ROUNDS = 9
-# Notes when the frame is painted that first has what `wanted` looks for.
+# Records the paint time of the first frame that satisfies `wanted`.
 WATCH = """
     window.when = (wanted) => {
       window.painted = undefined;
@@ -44,7 +44,7 @@ def fill(cloud: Cloud, api: Api) -> None:
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(some, range(4)))
-    until("the end of all builds", lambda: not cloud.operator("work", "list"), 300)
+    until("the end of all builds", lambda: not cloud.operator("operation", "list"), 300)
 
 
 def painted(me: Person) -> float:
@@ -52,8 +52,8 @@ def painted(me: Person) -> float:
     return float(until("the paint", lambda: me.script("return window.painted"), 60))
 
 
-def row(what: str, times: list[float], ceiling: float) -> None:
-    print(f"| {what} | {median(times):.0f} ms | {ceiling:.0f} ms | {median(times) / ceiling:.1f} |")
+def row(label: str, times: list[float], ceiling: float) -> None:
+    print(f"| {label} | {median(times):.0f} ms | {ceiling:.0f} ms | {median(times) / ceiling:.1f} |")
 
 
 def asked(api: Api, path: str) -> float:
@@ -73,10 +73,10 @@ def loads(me: Person, path: str) -> list[float]:
     return times
 
 
-def measure(me: Person, api: Api, who: str, paths: tuple[str, ...]) -> None:
+def measure(me: Person, api: Api, role: str, paths: tuple[str, ...]) -> None:
     bare = median(loads(me, "/compute"))
     for path in paths:
-        row(f"{who}: load of `{path}`", loads(me, path), bare)
+        row(f"{role}: load of `{path}`", loads(me, path), bare)
     me.open("/servers")
     times = []
     for number in range(ROUNDS):
@@ -90,13 +90,13 @@ def measure(me: Person, api: Api, who: str, paths: tuple[str, ...]) -> None:
             return performance.now();"""
         began = me.script(typed, name)
         times.append(painted(me) - began)
-    row(f"{who}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?name=worker-000001&limit=51"))
+    row(f"{role}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?name=worker-000001&limit=51"))
 
     me.searches("")
     times = []
     for number in range(ROUNDS):
         time.sleep(0.5)
-        name = f"{who}-{number}"
+        name = f"{role}-{number}"
         me.script(
             "const name = arguments[0]; when(() => document.querySelector('tbody tr')?.textContent.startsWith(name + 'Active'))",
             name,
@@ -105,7 +105,7 @@ def measure(me: Person, api: Api, who: str, paths: tuple[str, ...]) -> None:
         seen = painted(me) + me.script("return performance.timeOrigin")
         active = api.shown(server)["OS-SRV-USG:launched_at"]
         times.append(seen - me.script("return Date.parse(arguments[0] + 'Z')", active))
-    row(f"{who}: from ACTIVE to the screen", times, asked(api, "/compute/v2.1/servers/detail?limit=51"))
+    row(f"{role}: from ACTIVE to the screen", times, asked(api, "/compute/v2.1/servers/detail?limit=51"))
 
 
 def run(cloud: Cloud, me: Person) -> None:

@@ -1,4 +1,4 @@
-// Numbers, sizes and times for people, and texts for a shell.
+// Formatting of numbers, sizes, times and shell arguments.
 
 const NUMBERS = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 
@@ -27,13 +27,13 @@ export function age(micros: number): string {
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** Microseconds since 1970 of a time of the APIs, which is in UTC whether it says so or not. */
+/** Parses an API timestamp, which is always UTC, into microseconds since 1970. */
 export function micros(time: string): number {
   const fraction = time.match(/\.(\d+)/)?.[1] ?? "0";
   return Date.parse(`${time.slice(0, 19)}Z`) * 1000 + Math.round(Number(`0.${fraction}`) * 1e6);
 }
 
-/** One word for a shell, whatever is in it. */
+/** Quotes any text as one shell word. */
 export function quoted(text: string): string {
   const plain = text.replace(/[\p{Cc}\p{Cf}]/gu, " ");
   return /^[\w@%+=:,./-]+$/.test(plain) ? plain : `'${plain.replaceAll("'", "'\\''")}'`;
@@ -42,13 +42,13 @@ export function quoted(text: string): string {
 /** ` --name value`, if there is a value. */
 export const option = (name: string, value: string | undefined) => (value ? ` --${name} ${quoted(value)}` : "");
 
-/** A pattern that finds exactly this text. */
-export const literally = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+/** Escapes text for a regular expression. */
+export const escapeRegExp = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 export const size = (flavor: { vcpus: number; ram: number; disk: number }) =>
   `${count(flavor.vcpus, "vCPU")}, ${mib(flavor.ram)}${flavor.disk ? `, ${gib(flavor.disk)} disk` : ""}`;
 
 const RESOURCES: Record<string, string> = { "little VCPU": "few vCPUs", MEMORY_MB: "memory", DISK_GB: "disk" };
-/** A reason of the scheduler, without the names of resource classes. */
-export const plainly = (reason: string) =>
+/** A scheduler reason, with resource classes spelled out. */
+export const formatReason = (reason: string) =>
   reason.replace(/little VCPU|MEMORY_MB|DISK_GB/g, (name) => RESOURCES[name] ?? name).replace(/\.$/, "");

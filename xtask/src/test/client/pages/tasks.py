@@ -1,4 +1,4 @@
-"""The jobs of every day, done with the keyboard: by a tenant, and by an operator."""
+"""Everyday tenant and operator tasks, done with the keyboard."""
 
 import base64
 import hmac
@@ -19,26 +19,26 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB2n2Xq0m1o0cS0Gm8kq9mXz3n0t8m1Yb5c1p
 
 def creates(me: Person, name: str, **more: str) -> str:
     me.presses("Servers", "New server")
-    me.fills({"Name": name, "Image": "tiny", "Size": "m1.tiny", "Network": "private"} | more)
-    me.sees("The cell has room", "quota allows it", f"-- {name}")
+    me.fills({"Name": name, "Image": "tiny", "Flavor": "m1.tiny", "Network": "private"} | more)
+    me.sees("The cell has capacity", "quota allows it", f"-- {name}")
     me.presses("Create server")
     me.is_in_state("Active")
     return me.driver.current_url.rsplit("/", 1)[1]
 
 
-def keeps_a_server(me: Person, api: Api, name: str) -> str:
-    """All that tenants and operators both do."""
+def manages_a_server(me: Person, api: Api, name: str) -> str:
+    """The tasks that tenants and operators share."""
     me.presses("Project")
     me.does("Add key", {"Name": "laptop", "Public key": KEY})
     me.sees_row("laptop")
     server = creates(me, name, **{"SSH key": "laptop", "User data": "#cloud-config\n# größer"})
     assert api.shown(server)["key_name"] == "laptop"
-    me.sees("Why it is there", api.shown(server)["addresses"]["private"][0]["addr"])
+    me.sees("Placement", api.shown(server)["addresses"]["private"][0]["addr"])
     for label, state in (("Stop", "Stopped"), ("Start", "Active")):
         me.presses(label)
         me.is_in_state(state)
     me.presses("More")
-    me.does("Resize", {"New size": "m1.small"})
+    me.does("Resize", {"New flavor": "m1.small"})
     me.is_in_state("Resized")
     me.presses("Confirm resize")
     me.is_in_state("Active")
@@ -56,8 +56,8 @@ def keeps_a_server(me: Person, api: Api, name: str) -> str:
     me.presses("Volumes")
     me.does("New volume", {"Name": f"{name}-data", "Size in GiB": "1"})
     for label, values, then in (
-        ("Attach", {"To the server": name}, ("In use", name)),
-        ("Grow", {"New size in GiB": "2"}, ("In use", "2 GiB")),
+        ("Attach", {"Server": name}, ("In use", name)),
+        ("Extend", {"New size in GiB": "2"}, ("In use", "2 GiB")),
         ("Detach", {}, ("Available",)),
     ):
         me.presses("actions for", row=f"{name}-data")
@@ -76,7 +76,7 @@ def keeps_a_server(me: Person, api: Api, name: str) -> str:
     me.sees_no("tiny")
     me.presses("actions for", row=f"{name}-image")
     me.does("Delete")
-    me.sees("No image fits")
+    me.sees("No image matches")
     return server
 
 
@@ -85,7 +85,7 @@ def deletes(me: Person, name: str) -> None:
     me.searches(name.upper())
     me.presses("actions for", row=name)
     me.does("Delete")
-    me.sees("No server fits")
+    me.sees("No server matches")
     me.presses("Events")
     me.sees_row("server.delete.end", name)
 
@@ -96,25 +96,25 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.open("/servers")
     me.fills({"User": "ada", "Password": "wrong"})
     me.presses("Log in")
-    me.sees("That is not accepted")
+    me.sees("Login failed")
     me.logs_in("ada")
     me.sees("There are no servers yet")
     assert me.script("return document.cookie") == ""
-    web = keeps_a_server(me, api, "web")
+    web = manages_a_server(me, api, "web")
 
     me.presses("Networks", "Security groups")
     me.does("New security group", {"Name": "closed"})
     creates(me, "db", **{"Security group": "closed"})
-    me.presses("Who reaches it?")
-    me.fills({"From": "web", "With": "TCP", "Port": "5432"})
+    me.presses("Check reachability")
+    me.fills({"From": "web", "Protocol": "TCP", "Port": "5432"})
     with cloud.connected():
         me.driver.refresh()
         me.sees("web does not reach db")
         me.presses("security groups")
-        lets_in(me, "closed", "5432")
+        adds_rule(me, "closed", "5432")
         me.sees("web reaches db")
     me.presses("Networks")
-    me.does("New network", {"Name": "inner", "Range of addresses": " 10.9.0.0/24 "})
+    me.does("New network", {"Name": "inner", "Subnet CIDR": " 10.9.0.0/24 "})
     me.sees_row("inner", "10.9.0.0/24")
 
     outside = cloud.admin("POST", "/network/v2.0/networks", {"network": {"name": "public", "router:external": True}})[
@@ -136,10 +136,10 @@ def tenant(cloud: Cloud, me: Person) -> None:
     huge = {"name": "m1.huge", "id": "huge", "vcpus": 1, "ram": 128, "disk": 2_000_000}
     cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": huge})
     me.open("/servers/new?name=large&flavor=huge")
-    me.sees("room for none of this size")
+    me.sees("capacity for none of this size")
     me.presses("Create server")
-    me.sees("That has failed for large", "too little disk")
-    me.presses("Dismiss", "Now")
+    me.sees("A request failed for large", "too little disk")
+    me.presses("Dismiss", "Overview")
     me.sees("large has failed")
     deletes(me, "large")
 
@@ -150,7 +150,7 @@ def tenant(cloud: Cloud, me: Person) -> None:
     for path, words in (
         (f"/servers/{theirs}", "No such server"),
         ("/room", "For operators"),
-        (f"/servers/{web}", "Why it is there"),
+        (f"/servers/{web}", "Placement"),
     ):
         me.open(path)
         me.sees(words)
@@ -160,8 +160,8 @@ def tenant(cloud: Cloud, me: Person) -> None:
     assert "theirs" not in me.text()
 
     me.presses("Project")
-    me.sees("Quota and use", "member")
-    me.does("clouds.yaml with a secret", {"Name of the credential": "scripts"})
+    me.sees("Quota and usage", "member")
+    me.does("clouds.yaml with a secret", {"Credential name": "scripts"})
     me.presses("Certificate")
     until("the files", lambda: all((me.pictures / name).exists() for name in ("clouds.yaml", "mainstay.crt")))
     listed = [os.environ["OPENSTACK"], "--os-cloud", "mainstay", "server", "list", "-f", "value", "-c", "Name"]
@@ -176,16 +176,16 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.presses("Log out", "Use an application credential")
     me.fills(
         {
-            "Credential's id": secrets["application_credential_id"],
+            "Credential id": secrets["application_credential_id"],
             "Secret": secrets["application_credential_secret"] + "\n",
         }
     )
-    me.sees("Quota and use")
+    me.sees("Quota and usage")
     me.presses("Log out")
 
     cloud.admin("PUT", cloud.grant(api.user, other.project, "reader"))
     me.logs_in("ada", PASSWORD)
-    me.chooses(until("the projects", lambda: me.driver.find_elements(By.CSS_SELECTOR, ".who select"))[0], "rivals")
+    me.chooses(until("the projects", lambda: me.driver.find_elements(By.CSS_SELECTOR, ".account select"))[0], "rivals")
     me.sees_row("theirs", "Stopped")
     me.sees_no("New server")
     cloud.admin("DELETE", cloud.grant(api.user, other.project, "reader"))
@@ -200,17 +200,17 @@ def second_factor(cloud: Cloud, me: Person) -> None:
     cloud.admin("PATCH", f"/identity/v3/users/{user}", {"user": {"options": rules}})
     me.open("/")
     me.fills({"User": "max", "Password": PASSWORD + "\n"})
-    me.sees("You need a passcode too")
+    me.sees("A passcode is required")
     digest = hmac.digest(secret, (int(time.time()) // 30).to_bytes(8), "sha1")
     passcode = f"{(int.from_bytes(digest[digest[-1] & 15 :][:4]) & 0x7FFFFFFF) % 1_000_000:06}"
     me.fills({"Passcode": f"{passcode[:3]} {passcode[3:]}\n"})
-    me.sees("Needs you", "vault")
+    me.sees("Alerts", "vault")
 
 
-def lets_in(me: Person, group: str, port: str) -> None:
-    me.presses(f"Let in {group}")
+def adds_rule(me: Person, group: str, port: str) -> None:
+    me.presses(f"Add rule {group}")
     me.fills({"Port": port})
-    me.presses("Let in")
+    me.presses("Add rule")
     me.sees_row(f"TCP {port}", "0.0.0.0/0")
 
 
@@ -219,46 +219,46 @@ def operator(cloud: Cloud, me: Person) -> None:
     assert "ticket" not in me.driver.current_url
     me.presses("Audit now")
     me.sees("Clean")
-    me.asks_nothing()
-    server = keeps_a_server(me, cloud.admin, "tool")
+    me.is_idle()
+    server = manages_a_server(me, cloud.admin, "tool")
     me.open(f"/servers/{server}")
     first = cloud.admin.shown(server)["OS-EXT-SRV-ATTR:host"]
     second = "node-2" if first == "node-1" else "node-1"
-    me.fills({"Why not on": second})
-    me.sees(f"{second} could take it now")
+    me.fills({"Check node": second})
+    me.sees(f"{second} could host it now")
     me.presses("More")
-    me.does("Move live", {"To": second})
+    me.does("Live migrate", {"To": second})
     me.sees(f"Node\n{second}")
-    me.presses("History", "Create", "Through all processes")
+    me.presses("History", "Create", "Full trace")
     me.sees("agent/", "control/")
 
     cloud.operator("node", "drain", first)
-    me.presses("Room")
+    me.presses("Capacity")
     me.sees_row(first, "Drained")
-    me.fills({"How many": "50", "Size": "m1.tiny"})
+    me.fills({"Count": "50", "Flavor": "m1.tiny"})
     me.sees("Yes. 50 servers would fit")
-    me.fills({"Where": "Each on its own node", "Server": "tool", "Node": first})
+    me.fills({"Affinity": "Each on its own node", "Server": "tool", "Node": first})
     me.sees("No. Only 4 would fit", "isabled")
     cloud.operator("node", "undrain", first)
-    me.sees("No. Only 5 would fit", f"{first} could take it now")
+    me.sees("No. Only 5 would fit", f"{first} could host it now")
 
     os.kill(cloud.agent(), signal.SIGSTOP)
     try:
         cloud.admin.server("late")
-        me.presses("Now")
+        me.presses("Overview")
         me.sees_row("late", "build on node", "Running")
         me.sees("agent/node-1")
-        me.picture("trouble")
+        me.picture("problem")
         me.presses("Operations")
         me.presses("Server", row="late")
         me.sees_row("claim manifest", "Done")
         me.presses("Retry")
-        me.sees("It is being tried again")
+        me.sees("The operation is being retried")
         me.picture("operation")
     finally:
         os.kill(cloud.agent(), signal.SIGCONT)
-    me.sees("This operation is over")
-    me.presses("Now")
+    me.sees("This operation has ended")
+    me.presses("Overview")
     me.sees_no("agent/node-1")
     deletes(me, "tool")
 

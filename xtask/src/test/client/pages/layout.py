@@ -1,10 +1,10 @@
-"""Every page on a desk, a tablet and a phone: nothing sticks out, axe finds nothing against it, and users' text stays text."""
+"""Every page on a desktop, a tablet and a phone: no overflow, no axe violations, and user text is escaped."""
 
 import os
 from pathlib import Path
 
 from cloud import Api, Cloud
-from days import KEY
+from tasks import KEY
 from person import Person
 
 SCREENS = ((1440, "light"), (1024, "dark"), (390, "light"))
@@ -24,7 +24,7 @@ OF_ALL = (
 OF_OPERATORS = ("/room", "/operations")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(1)</script>`{{7*7}}`$(id)\u202eright&amp;"
 PRINTED = "<img src=x onerror=alert(1)>"
-STICKS_OUT = """
+OVERFLOWS = """
     const edge = (it) => it.getBoundingClientRect().right;
     const tables = [...document.querySelectorAll('.card table')].filter((it) => edge(it) > edge(it.closest('.card')) + 1);
     return tables.length ? tables[0].ariaLabel : document.documentElement.scrollWidth > arguments[0] && 'the page';"""
@@ -32,13 +32,13 @@ AXE = "axe.run({iframes: false}).then((it) => arguments[0](it.violations.map((on
 
 
 def look(me: Person, name: str) -> None:
-    """At the page that is open."""
+    """Checks the open page."""
     me.driver.execute_cdp_cmd("Runtime.evaluate", {"expression": Path(os.environ["AXE"]).read_text()})
     for width, scheme in SCREENS:
         me.screen(width, scheme)
         me.script("document.getAnimations().forEach((it) => it.finish())")
         me.picture(f"{name}-{width}")
-        assert not (wide := me.script(STICKS_OUT, width)), f"{name} at {width}: {wide} is too wide"
+        assert not (wide := me.script(OVERFLOWS, width)), f"{name} at {width}: {wide} is too wide"
         assert not (found := me.driver.execute_async_script(AXE)), f"{name} at {width}: {found}"
     assert not me.script(
         "return document.querySelector('main img:not(h1 > *), main script, .note[role=alert].bad')?.outerHTML"
@@ -53,7 +53,7 @@ def tour(me: Person, name: str, paths: tuple[str, ...]) -> None:
         words = [
             word for word in path.replace("?", "/").replace("=", "/").split("/") if word.isalpha() and word != "show"
         ]
-        look(me, "-".join([name, *(words or ["now"]), *(["one"] if any(map(str.isdigit, path)) else [])]))
+        look(me, "-".join([name, *(words or ["overview"]), *(["one"] if any(map(str.isdigit, path)) else [])]))
 
 
 def of_server(cloud: Cloud, server: str, other: str) -> tuple[str, ...]:
@@ -61,8 +61,8 @@ def of_server(cloud: Cloud, server: str, other: str) -> tuple[str, ...]:
     return (*parts, f"/networks/{cloud.network}", f"/networks?from={other}&to={server}")
 
 
-def furnish(api: Api, names: list[str]) -> list[str]:
-    """Of each kind of thing, one with each name; the servers."""
+def populate(api: Api, names: list[str]) -> list[str]:
+    """Creates one resource of each type per name, and returns the servers."""
     servers = []
     for number, name in enumerate(names):
         api("POST", "/network/v2.0/security-groups", {"security_group": {"name": name, "description": name}})
@@ -93,7 +93,7 @@ def furnish(api: Api, names: list[str]) -> list[str]:
     return servers
 
 
-def nothing_and_three(cloud: Cloud, me: Person) -> None:
+def empty_and_populated(cloud: Cloud, me: Person) -> None:
     api = cloud.tenant("lin", "studio")
     me.open("/")
     look(me, "login")
@@ -101,7 +101,7 @@ def nothing_and_three(cloud: Cloud, me: Person) -> None:
     tour(me, "empty-tenant", OF_ALL)
     me.logs_in_as_operator()
     tour(me, "empty-operator", ("/", "/servers", *OF_OPERATORS))
-    web, db, cache = furnish(api, ["web-1", "db-1", "cache-1"])
+    web, db, cache = populate(api, ["web-1", "db-1", "cache-1"])
     api.act(cache, {"os-stop": None})
     request = api("GET", f"/compute/v2.1/servers/{web}/os-instance-actions")["instanceActions"][-1]["request_id"]
     tour(me, "operator", (*OF_ALL, *OF_OPERATORS, *of_server(cloud, web, db), f"/requests/{request}"))
@@ -122,7 +122,7 @@ def hostile(cloud: Cloud, me: Person) -> None:
     api = cloud.tenant(HOSTILE, HOSTILE[:64])
     flavor = {"name": HOSTILE, "id": "hostile", "vcpus": 1, "ram": 64, "disk": 1}
     cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": flavor})
-    first, second = furnish(api, [HOSTILE, "W" * 255])
+    first, second = populate(api, [HOSTILE, "W" * 255])
     me.logs_in(HOSTILE)
     tour(me, "hostile", (*OF_ALL, *of_server(cloud, first, second), f"/servers/{second}"))
     me.open(f"/servers/{first}/console")

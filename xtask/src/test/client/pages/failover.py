@@ -1,4 +1,4 @@
-"""A page stays true: while it is hidden it asks nothing, and when its API process is killed it goes on at another."""
+"""A page makes no requests while hidden, and fails over when its API process is killed."""
 
 import socket
 import subprocess
@@ -13,7 +13,7 @@ from chromium import until
 
 
 class Balancer:
-    """Leads each connection to the first of its ports that takes it, and counts the bytes."""
+    """Forwards each connection to the first port that accepts it, and counts the bytes."""
 
     def __init__(self, ports: list[int]) -> None:
         self.ports, self.bytes, self.listener = ports, 0, socket.create_server(("127.0.0.1", 0))
@@ -34,9 +34,9 @@ class Balancer:
 
     def carry(self, source: socket.socket, sink: socket.socket) -> None:
         with suppress(OSError):
-            while piece := source.recv(1 << 16):
-                self.bytes += len(piece)
-                sink.sendall(piece)
+            while chunk := source.recv(1 << 16):
+                self.bytes += len(chunk)
+                sink.sendall(chunk)
         with suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
 
@@ -56,7 +56,7 @@ def run(cloud: Cloud, me: Person) -> None:
             me.presses("Servers")
             first = api.server("first")
             me.sees_row("first", "Active")
-            me.asks_nothing()
+            me.is_idle()
 
             tab = me.driver.current_window_handle
             me.driver.switch_to.new_window("tab")
@@ -65,7 +65,7 @@ def run(cloud: Cloud, me: Person) -> None:
             api.act(first, {"os-stop": None})
             api.reaches(first, "SHUTOFF")
             time.sleep(1)
-            assert balancer.bytes == carried, "a hidden page is told"
+            assert balancer.bytes == carried, "a hidden page received data"
             me.driver.switch_to.window(tab)
             me.sees_row("first", "Stopped")
             me.presses("actions for", "Rename", row="first")

@@ -1,15 +1,15 @@
-// The first page: what needs somebody, and what is under way.
+// The overview page: alerts and running operations.
 
 import type { ComponentChildren } from "preact";
-import { OF_NODES, OF_OPERATIONS, type Status } from "../lib/cell";
+import { NODE_TOPICS, OPERATION_TOPICS, type Status } from "../lib/cell";
+import { capital, count, formatReason, number } from "../lib/format";
 import { cell, compute, post } from "../lib/http";
-import { type Loaded, useGet, useUnstored } from "../lib/load";
+import { type LoadState, useGet, usePolling } from "../lib/load";
 import type { Server } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { capital, count, number, plainly } from "../lib/words";
 import { JobButton } from "../parts/jobs";
-import { amountsOf, byConcern, NODE_COLUMNS, useNodes } from "../parts/nodes";
-import { Empty, Page, Problem, Section, Sentence, When } from "../parts/page";
+import { amountsOf, byUrgency, NODE_COLUMNS, useNodes } from "../parts/nodes";
+import { Empty, Message, Page, Problem, Section, When } from "../parts/page";
 import { Meters, useQuota } from "../parts/quota";
 import { Table } from "../parts/table";
 import { Ago, share, type Tone } from "../parts/values";
@@ -18,15 +18,15 @@ import { serverColumns } from "./servers";
 
 const FEW = 6;
 
-export const Now = () => (isOperator() ? <OfCell /> : <OfProject />);
+export const Overview = () => (isOperator() ? <CellOverview /> : <ProjectOverview />);
 
-type Concern = [key: string, tone: Tone, text: ComponentChildren];
+type Alert = [key: string, tone: Tone, text: ComponentChildren];
 
-function useServersIn(status: string): Loaded<{ servers: Server[] }> {
+function useServersIn(status: string): LoadState<{ servers: Server[] }> {
   return useGet(compute("servers/detail", { status, limit: FEW + 1, all_tenants: isOperator() }), ["server"]);
 }
 
-function concernsOf(servers: Server[] = [], tone: Tone, say: (server: Server) => string): Concern[] {
+function alertsOf(servers: Server[] = [], tone: Tone, say: (server: Server) => string): Alert[] {
   return servers.map((server, at) => [
     server.id,
     tone,
@@ -38,17 +38,17 @@ function concernsOf(servers: Server[] = [], tone: Tone, say: (server: Server) =>
         <bdi>{say(server)}</bdi>
       </>
     ) : (
-      <a href={`/servers?status=${server.status}`}>More such servers</a>
+      <a href={`/servers?status=${server.status}`}>More servers in this state</a>
     ),
   ]);
 }
 
-const failure = (server: Server) => `has failed: ${plainly(server.fault?.message ?? "no reason is known")}`;
+const failure = (server: Server) => `has failed: ${formatReason(server.fault?.message ?? "unknown reason")}`;
 
-function NeedsYou({ concerns, from }: { concerns: Concern[]; from: Loaded<unknown>[] }) {
+function Alerts({ concerns, from }: { concerns: Alert[]; from: LoadState<unknown>[] }) {
   const isKnown = from.every(({ value }) => value !== undefined);
   return (
-    <Section title="Needs you">
+    <Section title="Alerts">
       <Problem error={from.find(({ error }) => error)?.error} />
       {concerns.length > 0 && (
         <ul class="concerns">
@@ -62,7 +62,7 @@ function NeedsYou({ concerns, from }: { concerns: Concern[]; from: Loaded<unknow
       {!concerns.length &&
         (isKnown ? (
           <ul class="concerns">
-            <li class="good">Nothing. All is as it should be.</li>
+            <li class="good">No alerts.</li>
           </ul>
         ) : (
           <p class="empty waiting">Loading…</p>
@@ -71,15 +71,15 @@ function NeedsYou({ concerns, from }: { concerns: Concern[]; from: Loaded<unknow
   );
 }
 
-function OfProject() {
+function ProjectOverview() {
   const [failed, resized, quota] = [useServersIn("ERROR"), useServersIn("VERIFY_RESIZE"), useQuota()];
   const newest = useGet<{ servers: Server[] }>(compute("servers/detail", { limit: FEW }), ["server", "floating IP"]);
   const tight = Object.values(quota.value ?? {}).filter((amount) => share(amount) >= 0.9);
   const concerns = [
-    ...concernsOf(failed.value?.servers, "bad", failure),
-    ...concernsOf(resized.value?.servers, "warn", () => "was resized. Confirm that, or revert it."),
+    ...alertsOf(failed.value?.servers, "bad", failure),
+    ...alertsOf(resized.value?.servers, "warn", () => "was resized. Confirm or revert the resize."),
     ...tight.map(
-      ({ name, used, limit, shown = number }): Concern => [
+      ({ name, used, limit, shown = number }): Alert => [
         name,
         "warn",
         <>
@@ -90,7 +90,7 @@ function OfProject() {
   ];
   return (
     <Page
-      title="Now"
+      title="Overview"
       command="openstack server list --status ERROR; openstack quota show --usage"
       actions={
         mayChange() && (
@@ -100,7 +100,7 @@ function OfProject() {
         )
       }
     >
-      <NeedsYou concerns={concerns} from={[failed, resized, quota]} />
+      <Alerts concerns={concerns} from={[failed, resized, quota]} />
       <Section title="In use" actions={<a href="/project">All quotas</a>}>
         <When loaded={quota}>{(it) => <Meters amounts={[it.instances, it.cores, it.ram, it.gigabytes]} />}</When>
       </Section>
@@ -141,40 +141,40 @@ function Tile({
   );
 }
 
-function OfCell() {
-  const status = useGet<Status>(cell("status"), [...OF_NODES, ...OF_OPERATIONS]);
+function CellOverview() {
+  const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS]);
   const [nodes, operations, failed] = [useNodes(), useOperations(), useServersIn("ERROR")];
   const failing = operations.value?.works.filter((it) => it.failures).length ?? 0;
-  const { troubles = [], last_audit: audit } = status.value ?? {};
-  useUnstored(status, troubles.join());
+  const { troubles: problems = [], last_audit: audit } = status.value ?? {};
+  usePolling(status, problems.join());
   const concerns = [
-    ...troubles.slice(0, 2 * FEW).map((text): Concern => [text, "bad", <Sentence key={text} text={text} />]),
-    ...(troubles.length > 2 * FEW
+    ...problems.slice(0, 2 * FEW).map((text): Alert => [text, "bad", <Message key={text} text={text} />]),
+    ...(problems.length > 2 * FEW
       ? [
           [
             "more",
             "bad",
-            <Sentence key="more" text={`And ${number(troubles.length - 2 * FEW)} more: \`mainstay status\``} />,
-          ] as Concern,
+            <Message key="more" text={`And ${number(problems.length - 2 * FEW)} more: \`mainstay status\``} />,
+          ] as Alert,
         ]
       : []),
     ...(audit?.findings ?? []).map(
-      ({ about, text, next }): Concern => [
+      ({ about, text, next }): Alert => [
         about + text,
         "bad",
-        <Sentence key={about} text={`Audit: ${about}: ${text}. ${capital(next)}`} />,
+        <Message key={about} text={`Audit: ${about}: ${text}. ${capital(next)}`} />,
       ],
     ),
-    ...concernsOf(failed.value?.servers, "warn", failure),
+    ...alertsOf(failed.value?.servers, "warn", failure),
   ];
-  const holdAudit = {
+  const auditJob = {
     label: "Audit now",
     command: () => "mainstay audit",
     run: () => post(cell("audit")).then(status.reload),
     done: "The audit is done.",
   };
   return (
-    <Page title="Now" command="mainstay status" actions={<JobButton job={holdAudit} />}>
+    <Page title="Overview" command="mainstay status" actions={<JobButton job={auditJob} />}>
       {status.value && (
         <div class="tiles">
           <Tile name="Servers" to="/servers" figure={number(status.value.servers)}>
@@ -199,7 +199,7 @@ function OfCell() {
               {audit ? (
                 <>
                   <Ago at={audit.at_us} />
-                  {audit.silent > 0 && `, ${count(audit.silent, "node")} silent`}
+                  {audit.silent > 0 && `, ${count(audit.silent, "node")} not responding`}
                 </>
               ) : (
                 "since the coordinator started"
@@ -208,8 +208,8 @@ function OfCell() {
           </div>
         </div>
       )}
-      <NeedsYou concerns={concerns} from={[status, failed]} />
-      <Section title="Under way" actions={<a href="/operations">All operations</a>}>
+      <Alerts concerns={concerns} from={[status, failed]} />
+      <Section title="Running operations" actions={<a href="/operations">All operations</a>}>
         <When loaded={operations}>
           {({ works }) => (
             <Table
@@ -217,7 +217,7 @@ function OfCell() {
               rows={works.slice(0, FEW)}
               id={(it) => it.id}
               columns={OPERATION_COLUMNS}
-              empty="Nothing is under way."
+              empty="No operations are running."
             />
           )}
         </When>
@@ -229,17 +229,17 @@ function OfCell() {
               <>
                 <Meters amounts={amountsOf(all)} />
                 <Table
-                  label="Nodes that are away or fullest"
-                  rows={byConcern(all).slice(0, FEW)}
+                  label="Unreachable or fullest nodes"
+                  rows={byUrgency(all).slice(0, FEW)}
                   id={(it) => it.name}
-                  question={`${all.length > FEW && Date.now()}`}
+                  queryKey={`${all.length > FEW && Date.now()}`}
                   columns={NODE_COLUMNS}
                   empty=""
                 />
               </>
             ) : (
               <Empty>
-                No node has joined yet. <code>mainstay token create</code> lets one in.
+                No node has joined yet. Create a join token with <code>mainstay token create</code>.
               </Empty>
             )
           }
