@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Chooses hosts for a cell: the one on which the new server leaves least behind.
+"""A best-fit scheduling policy: chooses the host with the least capacity left after placement.
 
     pip install grpcio grpcio-tools
     python3 examples/policy/least_left.py 127.0.0.1:7070
     mainstay config set scheduler.program 127.0.0.1:7070
 
-It may hang, die or talk nonsense: the scheduler then decides itself. To try it without any effect, set scheduler.shadow_program
+It may hang, crash or return invalid hosts: the scheduler then decides itself. To try it without any effect, set scheduler.shadow_program
 in place of scheduler.program and look at `mainstay sched shadow`.
 """
 
@@ -26,7 +26,7 @@ class LeastLeft(services.PolicyServiceServicer):
         return messages.ChooseResponse(scores=[self.score(request, at) for at in range(len(request.hosts))])
 
     def score(self, request, at):
-        """From 0, for an empty host that hardly notices the server, to 1, for one that it fills to the brim."""
+        """From 0, for a nearly empty host, to 1, for one that the server fills completely."""
         left = [
             (column.free[at] - request.resources[column.resource]) / max(column.size[at], 1)
             for column in request.columns

@@ -1,6 +1,6 @@
 # Flattens one JSON document: for every scalar a line "/path/to/it<TAB>text".
 # A text of several lines gives several lines with the same path; empty ones are left out.
-# A document that is not JSON gives exit code 1; what was printed before that is to be ignored.
+# Invalid JSON gives exit code 1; earlier output must then be ignored.
 
 { doc = doc $0 "\n" }
 

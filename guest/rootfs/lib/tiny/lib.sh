@@ -1,4 +1,4 @@
-# Shared by the scripts here: words to the console, module loading, answers from JSON.
+# Shared helpers: console output, module loading, JSON lookup.
 
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 run=/run/tiny

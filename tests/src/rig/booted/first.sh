@@ -1,5 +1,5 @@
 # The first process of a host, until systemd takes its place: `first.sh ROOT DIR`, in new namespaces of every kind.
-# What the host writes goes into DIR/upper, over the root file system ROOT, which many hosts share.
+# The host's writes go to DIR/upper, an overlay on the shared root file system ROOT.
 set -eu
 root=$1 dir=$2
 
@@ -8,7 +8,7 @@ mount -t overlay overlay -o "lowerdir=$root,upperdir=$dir/upper,workdir=$dir/wor
 cd "$dir/root"
 
 mount -t proc proc proc
-# The kernel is this machine's: a host may set what is its network's, and nothing else.
+# The kernel is shared, so a host may set only its network's parameters.
 mount --bind proc/sys proc/sys
 mount -o remount,bind,ro proc/sys
 mount --bind proc/sys/net proc/sys/net
@@ -37,14 +37,14 @@ for number in 0:stdin 1:stdout 2:stderr; do
 done
 
 mount -t tmpfs -o mode=755 tmpfs run
-# Another one for each boot.
+# Unique for each boot.
 cat /proc/sys/kernel/random/uuid > run/boot-id
 mount --bind run/boot-id proc/sys/kernel/random/boot_id
 
 pivot_root . .
 umount -l .
 cd /
-# In what it takes for a container systemd leaves this out, and credentials of units need it.
+# systemd skips this in a container, but unit credentials need it.
 mount --make-rshared /
 exec env -i container=rig LANG=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
   /lib/systemd/systemd --log-target=journal --show-status=no < /dev/null > /dev/null 2>&1

@@ -1,4 +1,4 @@
-"""Chromium without a window, which asks nobody but this machine."""
+"""Headless Chromium, restricted to localhost."""
 
 import os
 import shutil
@@ -34,7 +34,7 @@ def start(downloads: Path, flags: Iterable[str] = ()) -> webdriver.Chrome:
     return webdriver.Chrome(options=options, service=webdriver.ChromeService(program("chromedriver")))
 
 
-def until(what: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
+def until(description: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
     """Waits for something to be found."""
     end = time.monotonic() + seconds
     while True:
@@ -44,7 +44,7 @@ def until(what: str, found: Callable[[], Found | None], seconds: float = AT_ONCE
         except StaleElementReferenceException:
             pass
         if time.monotonic() > end:
-            raise TimeoutError(f"{what} did not come")
+            raise TimeoutError(f"timed out waiting for {description}")
         time.sleep(0.2)
 
 

@@ -1,6 +1,6 @@
 # One process of the unmodified client for many commands: each line of standard input is the words of one as JSON, and
-# each is answered by a line with its status, its output and its complaints. Starting Python and loading the client for
-# every command would take most of the time of a test; what the client does for a command is the same either way.
+# each is answered by a line with its status, stdout and stderr. Starting Python and loading the client for
+# every command would dominate the test time; the client behaves the same either way.
 import contextlib
 import io
 import json

@@ -1,11 +1,11 @@
-"""Records what Nova says in network_data.json about the ports of cases.json, for the test beside this file.
+"""Records Nova's network_data.json for the ports in cases.json, for the test beside this file.
 
-In an environment of its own, some 130 packages:
+In a separate environment of about 130 packages:
 
     python3 -m venv target/nova && target/nova/bin/pip install nova==34.0.0
     target/nova/bin/python crates/cloud/servers/src/metadata/record.py
 
-Subnets are handed to Nova as its network API makes them of Neutron's where Neutron's own DHCP agents run.
+Subnets are passed to Nova as its network API converts them from a Neutron with DHCP agents.
 """
 
 import json

@@ -1,4 +1,4 @@
-# Takes away what `site.yaml` has made. A second run must change nothing.
+# Deletes the resources of `site.yaml`. A second run must change nothing.
 - hosts: localhost
   connection: local
   gather_facts: false

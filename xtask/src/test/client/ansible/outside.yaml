@@ -12,7 +12,7 @@
         { name: public-v4, network: public, cidr: 203.0.113.0/24, gateway_ip: 203.0.113.1, enable_dhcp: false }
     - openstack.cloud.router: { name: router, network: public, interfaces: [private-v4] }
     - openstack.cloud.server:
-        # Left out, the module takes each group away.
+        # If omitted, the module removes all groups.
         { name: outside, image: tiny, flavor: m1.tiny, network: private, security_groups: [default] }
       register: made
     - ansible.builtin.assert:

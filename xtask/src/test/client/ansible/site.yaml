@@ -9,7 +9,7 @@
     - name: Log in
       openstack.cloud.auth:
 
-    # People and what they may do
+    # Users and roles
     - openstack.cloud.identity_domain: { name: shops, description: All shops }
     - openstack.cloud.identity_domain_info: { name: shops }
     - openstack.cloud.project: { name: shop, description: The shop, domain: default, is_enabled: true, extra_specs: { cost_centre: "42" } }
@@ -19,7 +19,7 @@
     - openstack.cloud.identity_user:
         { name: sara, password: Secret-1, email: sara@example.org, domain: default, default_project: shop, description: Sells }
     - openstack.cloud.identity_user_info: { name: sara }
-    - openstack.cloud.identity_group: { name: sellers, description: All who sell, domain_id: default }
+    - openstack.cloud.identity_group: { name: sellers, description: Sales team, domain_id: default }
     - openstack.cloud.identity_group_info: { name: sellers }
     - openstack.cloud.group_assignment: { group: sellers, user: sara }
     - openstack.cloud.role_assignment: { user: sara, project: shop, role: member }
@@ -29,7 +29,7 @@
         secret: oil
         roles: [{ name: member }]
         access_rules: [{ service: compute, method: GET, path: "/v2.1/servers/**" }]
-      # The module makes it anew each time.
+      # The module recreates it on each run.
       changed_when: false
     - openstack.cloud.catalog_service: { name: heat, type: orchestration, description: Stacks }
     - openstack.cloud.catalog_service_info: { name: heat }
@@ -38,7 +38,7 @@
     - openstack.cloud.quota:
         { name: shop, instances: 30, cores: 60, ram: 65536, key_pairs: 90, networks: 20, floating_ips: 7, security_groups: 30, ports: 400 }
 
-    # What servers are made of
+    # Images, flavors and keys
     - openstack.cloud.compute_flavor:
         { name: shop.small, ram: 512, vcpus: 1, disk: 1, is_public: false, extra_specs: { "quota:cpu_shares": "512" } }
     - openstack.cloud.compute_flavor_info: { name: shop.small }
@@ -110,12 +110,12 @@
     - openstack.cloud.server_info: { name: shop }
     - openstack.cloud.server_metadata: { name: shop, metadata: { owner: sara } }
     - openstack.cloud.server:
-        # Left out, the module takes each group away and asks for a floating IP, at each run.
+        # If omitted, the module removes all groups and requests a floating IP on each run.
         { name: plain, image: tiny, flavor: m1.tiny, network: private, security_groups: [default], auto_ip: false }
     - openstack.cloud.server_action: { name: plain, action: stop }
     - openstack.cloud.server_action: { name: shop, action: lock }
 
-    # Whatever else the SDK knows
+    # Other SDK resources
     - openstack.cloud.resource:
         { service: network, type: network, attributes: { name: other, description: Another } }
     - openstack.cloud.resources: { service: compute, type: server }

@@ -10,14 +10,14 @@ from selenium.webdriver.common.by import By
 
 SCREEN, SERIAL, PICTURES = sys.argv[1], sys.argv[2], Path(sys.argv[3])
 WITHIN = 60
-# How many pixels of the screen are bright, and how many more there are at least with the text. A cursor that blinks has fewer.
+# Count pixels of the screen are bright, and how many more there are at least with the text. A cursor that blinks has fewer.
 BRIGHT = """
     const canvas = document.querySelector('canvas');
     const pixels = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height).data;
     return pixels.filter((value, at) => at % 4 === 1 && value > 100).length"""
 TEXT = 300
 
-# The authority of the cell is not one that browsers know.
+# Browsers do not trust the cell's CA.
 driver = chromium.start(PICTURES, ["ignore-certificate-errors"])
 try:
 
@@ -34,7 +34,7 @@ try:
         # As fast as a person: the keyboard of a PC remembers a few keys only.
         typing.send_keys(key).pause(0.15)
     typing.perform()
-    until("what was typed on the screen", lambda: driver.execute_script(BRIGHT) > before + TEXT)
+    until("the typed text on the screen", lambda: driver.execute_script(BRIGHT) > before + TEXT)
     driver.save_screenshot(str(PICTURES / "screen.png"))
 
     driver.get(SERIAL.replace("wss://", "https://", 1))
@@ -46,12 +46,12 @@ try:
     ActionChains(driver).send_keys(Keys.ENTER).perform()
     until("a login", lambda: "login:" in shown(), WITHIN)
     ActionChains(driver).send_keys("somebody" + Keys.ENTER).perform()
-    until("the question for a password", lambda: "somebody" in shown() and "Password:" in shown(), WITHIN)
+    until("the password prompt", lambda: "somebody" in shown() and "Password:" in shown(), WITHIN)
     driver.save_screenshot(str(PICTURES / "serial.png"))
 
     driver.get(SERIAL.replace("wss://", "https://", 1))
     body = driver.find_element(By.TAG_NAME, "body").text
-    assert "used already" in body, f"an address is good twice: {body}"
+    assert "used already" in body, f"a console URL was accepted twice: {body}"
 except Exception:
     driver.save_screenshot(str(PICTURES / "failed.png"))
     raise

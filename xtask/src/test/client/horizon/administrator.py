@@ -1,4 +1,4 @@
-"""What an administrator does in Horizon for a new team: project, user, members, quota, flavor, host aggregate."""
+"""An administrator's Horizon tasks for a new team: project, user, members, quota, flavor, host aggregate."""
 
 from browser import Browser, text
 
@@ -51,11 +51,11 @@ def create_aggregate(admin: Browser) -> None:
 
 
 def see_services(admin: Browser) -> None:
-    """Each with the time since its last sign of life."""
+    """Each service shows the time since its last heartbeat."""
     admin.open("/admin/info/?tab=system_info__nova_services")
     silent = [text(row) for row in admin.all("#nova_services tbody tr") if "minute" not in text(row)]
     if silent or not admin.row("nova-compute"):
-        raise AssertionError(f"never heard of: {silent}")
+        raise AssertionError(f"no heartbeat: {silent}")
 
 
 def delete_aggregate(admin: Browser) -> None:
@@ -73,7 +73,7 @@ PREPARES = {
     "set the project's quota": set_quota,
     "create a flavor": create_flavor,
     "create a host aggregate with a host": create_aggregate,
-    "see when services were heard of": see_services,
+    "see the services' heartbeats": see_services,
 }
 CLEARS = {
     "delete the host aggregate": delete_aggregate,

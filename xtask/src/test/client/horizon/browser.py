@@ -1,4 +1,4 @@
-"""A browser in the hands of somebody who works with Horizon: its pages, forms, tables and menus."""
+"""A browser driver for Horizon's pages, forms, tables and menus."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -10,7 +10,7 @@ from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
-# For what the cloud does; what a page that is loaded shows is there sooner.
+# The timeout for cloud operations; a loaded page responds sooner.
 WITHIN = 60
 QUIET = """
     const page = document.querySelector('[ng-app]');
@@ -18,10 +18,10 @@ QUIET = """
     return document.readyState === 'complete' && !(window.jQuery && jQuery.active)
         && !(angular && angular.get('$http').pendingRequests.length)"""
 STATUS = "return performance.getEntriesByType('navigation')[0].responseStatus"
-# Horizon 27 fails by itself, whatever the cloud, at a project's network quotas, which it looks for in the wrong part of its
-# SDK's answer. Their fields are empty at first.
-NOT_THE_CLOUDS = ("invalid literal for int() with base 10: 'horizon'",)
-# Horizon hides fields behind nicer ones, which hand on what they are given.
+# Horizon 27 fails on a project's network quotas with any cloud, because it reads the wrong part of its
+# SDK's response. Their fields are empty at first.
+HORIZON_BUGS = ("invalid literal for int() with base 10: 'horizon'",)
+# Horizon hides fields behind styled widgets, which forward their input.
 GIVE = "jQuery(arguments[0]).val(arguments[1]).trigger('change')"
 
 
@@ -47,15 +47,15 @@ class Browser:
         until(f"the login of {name}", lambda: not self.all("#loginBtn"))
 
     def open(self, path: str) -> None:
-        """Opens a page, which must be a good one."""
+        """Opens a page, and fails on an error page."""
         self.driver.get(self.url + path)
         self.settle()
         self.is_well()
 
     def settle(self) -> None:
-        """Until the page asks for nothing more."""
+        """Waits until the page has no pending requests."""
         time.sleep(0.3)
-        until("the page's end of loading", lambda: self.driver.execute_script(QUIET), WITHIN)
+        until("the page to load", lambda: self.driver.execute_script(QUIET), WITHIN)
         time.sleep(0.2)
 
     def is_well(self) -> None:
@@ -66,15 +66,15 @@ class Browser:
         if "/auth/login" in self.driver.current_url:
             raise AssertionError("sent to the login")
         red = [text(one) for one in self.all(".alert-danger, .alert-error, .has-error .help-block")]
-        if red := [one for one in red if not any(known in one for known in NOT_THE_CLOUDS)]:
+        if red := [one for one in red if not any(known in one for known in HORIZON_BUGS)]:
             raise AssertionError("; ".join(red))
 
     def says(self, said: str) -> None:
-        """Until the page says it."""
+        """Waits for this text."""
         until(f"'{said}'", lambda: said in self.driver.find_element(By.TAG_NAME, "body").text)
 
     def all(self, selector: str) -> list[WebElement]:
-        """What can be seen of it."""
+        """The visible matching elements."""
         return [one for one in self.driver.find_elements(By.CSS_SELECTOR, selector) if one.is_displayed()]
 
     def press(self, selector: str, label: str = "") -> None:
@@ -113,28 +113,28 @@ class Browser:
             field.send_keys(value)
 
     def field(self, name: str) -> WebElement | None:
-        """The one that can be seen; else one behind a nicer one."""
+        """The visible field, or else the one behind a styled widget."""
         ones = self.driver.find_elements(By.CSS_SELECTOR, f"[name='{name}'], [id='{name}']")
         return next((one for one in ones if one.is_displayed()), ones[0] if ones else None)
 
     def take(self, name: str, among: str, by: str) -> None:
-        """Takes one of those that a form offers, by the button beside it."""
+        """Selects an available item with the button beside it."""
 
         def take() -> bool:
             offered = [one for one in self.all(among) if name in one.text.split()]
             return bool(offered) and self.click(offered[0].find_elements(By.CSS_SELECTOR, by))
 
-        until(f"'{name}' among those that can be taken", take)
+        until(f"'{name}' among the available items", take)
 
     def submit(self, label: str) -> None:
-        """Sends the form that lies over the page, which must be taken."""
+        """Submits the modal form, which must be accepted."""
 
         def taken() -> bool:
             self.is_well()
             return not self.all(".modal")
 
         self.press(".modal .btn", label)
-        until("the form's end", taken, WITHIN)
+        until("the form to close", taken, WITHIN)
         self.settle()
         self.is_well()
 
@@ -162,7 +162,7 @@ class Browser:
         self.settle()
 
     def act(self, name: str, action: str) -> None:
-        """Chooses from the menu of a row, and says that this is meant."""
+        """Chooses an action from a row's menu, and confirms it."""
         self.choose(name, action)
         self.submit(action)
 
@@ -172,19 +172,19 @@ class Browser:
         self.comes_to(path, f"the end of '{name}'", lambda: not self.row(name))
 
     def becomes(self, path: str, name: str, *said: str) -> None:
-        """Until the row says all this."""
+        """Waits until the row contains all these texts."""
         self.comes_to(path, f"{said} at '{name}'", lambda: (row := self.row(name)) and all(one in text(row) for one in said))
 
-    def comes_to(self, path: str, what: str, found: Callable[[], object]) -> None:
-        """Looks at a page again and again."""
+    def comes_to(self, path: str, description: str, found: Callable[[], object]) -> None:
+        """Reloads a page until the condition holds."""
 
         def look() -> object:
             self.open(path)
             return found()
 
-        until(what, look, WITHIN)
+        until(description, look, WITHIN)
 
 
 def text(one: WebElement) -> str:
-    """What it says, also in a closed menu."""
+    """The element's text, even in a closed menu."""
     return " ".join((one.get_attribute("textContent") or one.get_attribute("value") or "").split())

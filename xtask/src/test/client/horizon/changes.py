@@ -1,4 +1,4 @@
-"""A second instance, which its owner changes in each way that Horizon offers, and an administrator moves."""
+"""A second instance, on which its owner runs every action that Horizon offers, and which an administrator migrates."""
 
 import re
 from collections.abc import Callable
@@ -71,11 +71,11 @@ OF_THE_OWNER = {
     "attach it": volume_job("Attach Volume", "In-use"),
 }
 OF_THE_ADMINISTRATOR = {
-    "move an instance live": move("Live Migrate Instance", "Submit", "Pause Instance"),
-    "move it cold": move("Migrate Instance", "Migrate Instance", CONFIRM),
+    "live-migrate an instance": move("Live Migrate Instance", "Submit", "Pause Instance"),
+    "cold-migrate it": move("Migrate Instance", "Migrate Instance", CONFIRM),
 }
 CLEARS = {
-    "confirm the move": change(CONFIRM, "Running", "Pause Instance", name=SERVER),
+    "confirm the migration": change(CONFIRM, "Running", "Pause Instance", name=SERVER),
     "detach the volume": volume_job("Detach Volume", "Available"),
     "delete the volume": lambda ann: ann.remove(VOLUMES, VOLUME, "Delete Volume"),
     "delete the second instance": lambda ann: ann.remove(INSTANCES, SERVER, "Delete Instance"),

@@ -1,4 +1,4 @@
-"""What a member of a project does there in an afternoon, from the key pair to the last deletion."""
+"""A project member's Horizon tasks, from the key pair to the last deletion."""
 
 from collections.abc import Callable
 
@@ -22,7 +22,7 @@ def change_password(ann: Browser) -> None:
 
 
 def create_key_pair(ann: Browser) -> None:
-    """Horizon offers the private half once, as a download."""
+    """Horizon offers the private key once, as a download."""
     ann.create(KEYS, "Create Key Pair", name=KEY, key_type="SSH Key")
     # Some releases put its name in quotes, of which browsers make underscores.
     until("the private key", lambda: "PRIVATE KEY" in "".join(one.read_text() for one in ann.downloads.glob("*.pem*")))

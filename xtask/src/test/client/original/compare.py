@@ -1,9 +1,9 @@
-"""Asks OpenStack's own placement service, in this process, and a cell the same, at random, and complains where they answer differently.
+"""Sends the same random requests to OpenStack's placement service, in this process, and to a cell, and reports differences.
 
     compare.py CLOUDS_YAML FIRST_SEED LAST_SEED [REQUESTS]
 
-Statuses, bodies, kinds of errors and the headers that clients go by are compared. What the original gets wrong is left out, each where it
-is written down below. The cell must have no nodes, and whatever the talks make is removed at their ends.
+Statuses, bodies, error codes and the headers that clients rely on are compared. Known upstream bugs are excluded, each with a comment
+below. The cell must have no nodes. Each sequence deletes its resources at the end.
 """
 import collections
 import json
@@ -24,7 +24,7 @@ SHOWN = 12
 
 
 class Original:
-    """The original, over a database in a file, asked without a network."""
+    """OpenStack's service, on a database file, called in process."""
 
     def __init__(self, file):
         config = cfg.ConfigOpts()
@@ -86,7 +86,7 @@ def heads(version, body):
 
 
 def told(answer):
-    """What an answer says, without what may differ: order, words for people, and where the service is."""
+    """A response without the parts that may differ: order, messages and the service's URL."""
     status, headers, body = answer
     try:
         value = json.loads(body or "null")
@@ -113,12 +113,12 @@ def written(value):
 
 
 def same(path, theirs, ours):
-    """Whether two answers say the same, as far as the original is right."""
+    """Whether two responses are equivalent, apart from known upstream bugs."""
     (status, said, value), (our_status, our_said, our_value) = theirs, ours
     if status == 500:
         return our_status < 500
     if path == "/reshaper" and status >= 400:
-        # Of several things that are wrong, each names another first.
+        # With several errors in a request, each service reports a different one first.
         return our_status >= 400
     if path.startswith("/allocation_candidates") and "group_policy" in path and status == our_status == 200:
         # The original adds up the amounts of several groups more than once, so that they differ, and some candidates seem too large.
@@ -128,7 +128,7 @@ def same(path, theirs, ours):
 
 
 def learn(talk, original, touched):
-    """Tells the talk what a client would know now."""
+    """Updates the generator with the state that a client would know now."""
     for provider in filter(touched, talk.providers):
         status, _, body = original.ask("GET", f"/resource_providers/{provider}/inventories", "1.39")
         known = json.loads(body) if status == 200 else {"resource_provider_generation": 0, "inventories": {}}
@@ -139,7 +139,7 @@ def learn(talk, original, touched):
             if claim["allocations"]:
                 talk.claimed[consumer] = claim["consumer_generation"]
             else:
-                # The original remembers some consumers that have nothing, and is surprised by them later.
+                # OpenStack's service retains some consumers without allocations, and fails on them later.
                 talk.consumers[at] = talk.id()
 
 
@@ -156,7 +156,7 @@ def forget(talk, ask):
 
 
 def main(clouds, first, last, count=200):
-    # What the original logs of mistakes, it answers as well.
+    # Its logged errors also appear in its responses.
     logging.disable()
     statuses, different = collections.Counter(), 0
     with tempfile.TemporaryDirectory() as scratch:
@@ -172,7 +172,7 @@ def main(clouds, first, last, count=200):
                         print(f"seed {seed}, request {number}: {' '.join(request[:3])} {written(request[3])}")
                         print(f"  the original: {theirs[0]} {theirs[2].decode()}\n  the cell:     {ours[0]} {ours[2].decode()}", flush=True)
                     if request[0] != "GET":
-                        # From here on they know different things.
+                        # Their states have diverged.
                         break
                 asked = request[1] + written(request[3])
                 learn(talk, original, lambda name: name in asked)

@@ -1,5 +1,5 @@
-"""What a client might ask of a placement service, at random: a few providers, consumers and names, met again and again, so that most
-of what is asked has something to do with what was asked before. One seed, one talk."""
+"""Random placement requests over a few providers, consumers and names, so that most requests depend on
+earlier ones. A seed determines the sequence."""
 import copy
 import random
 import urllib.parse
@@ -23,11 +23,11 @@ class Talk:
         self.groups = [self.id() for _ in range(4)]
         self.classes = ["VCPU", "MEMORY_MB", "DISK_GB", f"CUSTOM_A{seed}", f"CUSTOM_B{seed}"]
         self.traits = ["HW_CPU_X86_AVX", "HW_CPU_X86_SSE", "MISC_SHARES_VIA_AGGREGATE", f"CUSTOM_T{seed}", f"CUSTOM_U{seed}"]
-        # What a client would have seen by now: generations, and classes that a provider has.
+        # The state that a client would have seen by now: generations, and each provider's classes.
         self.seen, self.claimed, self.stock = {}, {}, {}
 
     def requests(self, count):
-        """Yields method, path, microversion and body. First what the rest is about."""
+        """Yields method, path, microversion and body, starting with the setup requests."""
         for name in self.classes[3:]:
             yield "PUT", f"/resource_classes/{name}", "1.39", None
         for name in self.traits[3:]:
@@ -261,7 +261,7 @@ class Talk:
             asked.append((self.dice.choice(["limit", "bogus", "requiredX"]), self.dice.choice(["0", "-1", "x", ""])))
         return "GET", question("/allocation_candidates", asked), self.version(), None
 
-    # --- names, and what is none
+    # --- valid and invalid names
 
     def name(self):
         kind, name = self.dice.choice([("traits", self.a_trait()), ("resource_classes", self.a_class())])

@@ -1,4 +1,4 @@
-# What a team's first configuration has: an image, a key, a network with a router, a group of rules, a port and a server.
+# A typical first configuration: an image, a key, a network with a router, a security group, a port and a server.
 
 terraform {
   required_providers {
