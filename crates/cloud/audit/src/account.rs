@@ -62,7 +62,7 @@ impl Account {
         self.entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.amount))
     }
 
-    pub(crate) fn verdict(&self) -> Option<Finding> {
+    pub(crate) fn imbalance(&self) -> Option<Finding> {
         let sum = self.sum();
         let (kind, text) = if self.count != sum {
             (FindingKind::Unbalanced, format!("the store says {}, and its entries come to {sum}", self.count))

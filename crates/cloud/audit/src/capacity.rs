@@ -13,16 +13,16 @@
 
 use coordinator::OperationId;
 use placement::provider::{self, DISK_GB, used_key};
-use placement::{Claim, Holder as HeldBy, Inventory, ProviderId};
+use placement::{Claim, Holder as ClaimHolder, Inventory, ProviderId};
 use servers::operation::{BOOT, DELETE};
 use servers::{Reservation, VmState, migration};
 use store::{Key, Record};
-use volumes::Volume;
+use volumes::VolumeRecord;
 
 use crate::account::{Account, FindingKind, Holder, Ledger};
 use crate::snapshot::RecordSnapshot;
 
-pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
+pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
     for claim in snapshot.claims.values() {
         let (holder, record) = (holder(claim), claim.key());
         for (provider, resources) in &claim.allocations {
@@ -41,9 +41,9 @@ pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
             ledger.report(FindingKind::NotHeld, Reservation::key_of(reservation), text, Vec::new());
         }
     }
-    for lacking in snapshot.migration_claims.iter().filter(|claim| !snapshot.claims.contains_key(claim)) {
+    for missing in snapshot.migration_claims.iter().filter(|claim| !snapshot.claims.contains_key(claim)) {
         let text = "a migration refers to this claim, which does not exist".to_owned();
-        ledger.report(FindingKind::NotHeld, Claim::key_of(lacking), text, Vec::new());
+        ledger.report(FindingKind::NotHeld, Claim::key_of(missing), text, Vec::new());
     }
     for (id, volume) in &snapshot.volumes {
         if let Some(node) = volume.host().filter(|_| !snapshot.claims.contains_key(id)) {
@@ -71,14 +71,14 @@ pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
 /// The holder of a claim.
 pub(crate) fn holder(claim: &Claim) -> Holder {
     match &claim.holder {
-        HeldBy::Operation(operation) => Holder::Operation(OperationId::from_uuid(*operation.as_uuid())),
-        HeldBy::Consumer if claim.client_updated.is_some() => {
+        ClaimHolder::Operation(operation) => Holder::Operation(OperationId::from_uuid(*operation.as_uuid())),
+        ClaimHolder::Consumer if claim.client_updated.is_some() => {
             Holder::Consumer(format!("client's consumer {}", claim.consumer))
         }
-        HeldBy::Consumer if claim.consumer_type == migration::CONSUMER => {
+        ClaimHolder::Consumer if claim.consumer_type == migration::CONSUMER => {
             Holder::Consumer(format!("migration {}", claim.consumer))
         }
-        HeldBy::Consumer => Holder::Consumer(format!("server {}", claim.consumer)),
+        ClaimHolder::Consumer => Holder::Consumer(format!("server {}", claim.consumer)),
     }
 }
 
@@ -94,13 +94,13 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
         let gone = claim.allocations.keys().find(|provider| !snapshot.providers.contains_key(provider));
         return match (gone, &claim.holder) {
             (Some(gone), _) => no_holder(format!("its provider {gone} does not exist")),
-            (None, HeldBy::Operation(_)) => {
+            (None, ClaimHolder::Operation(_)) => {
                 no_holder("a placement client created it, and an operation holds it".into())
             }
-            (None, HeldBy::Consumer) if snapshot.servers.contains_key(claim.consumer.as_uuid()) => {
+            (None, ClaimHolder::Consumer) if snapshot.servers.contains_key(claim.consumer.as_uuid()) => {
                 no_holder("a placement client created it for a server, which the cell itself manages".into())
             }
-            (None, HeldBy::Consumer) => None,
+            (None, ClaimHolder::Consumer) => None,
         };
     }
     if snapshot.migration_claims.contains(claim.consumer.as_uuid()) {
@@ -112,15 +112,17 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
     }
     let server = snapshot.servers.get(claim.consumer.as_uuid());
     match (&claim.holder, server) {
-        (HeldBy::Consumer, None) if snapshot.reserved_slots.contains_key(claim.consumer.as_uuid()) => None,
-        (HeldBy::Consumer, None) => no_holder(format!("it is allocated on {node} to a server that is gone")),
-        (HeldBy::Consumer, Some(server)) if server.node.as_deref() != Some(node) => {
+        (ClaimHolder::Consumer, None) if snapshot.reserved_slots.contains_key(claim.consumer.as_uuid()) => None,
+        (ClaimHolder::Consumer, None) => {
+            no_holder(format!("it is allocated on {node} to a server that no longer exists"))
+        }
+        (ClaimHolder::Consumer, Some(server)) if server.node.as_deref() != Some(node) => {
             let on = server.node.as_deref().unwrap_or("no node");
             no_holder(format!("it is allocated on {node}, and its server is on {on}"))
         }
-        (HeldBy::Operation(operation), server) => {
+        (ClaimHolder::Operation(operation), server) => {
             let Some(operation) = snapshot.operations.get(&OperationId::from_uuid(*operation.as_uuid())) else {
-                return no_holder(format!("it is claimed on {node} by an operation that is gone"));
+                return no_holder(format!("it is claimed on {node} by an operation that no longer exists"));
             };
             let builds = operation.kind == BOOT && server.is_none_or(|server| server.node.is_none());
             let removes = operation.kind == DELETE && server.is_none();
@@ -132,25 +134,30 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
                 operation.kind, operation.subject
             ))
         }
-        (HeldBy::Consumer, server) => size(claim, server),
+        (ClaimHolder::Consumer, server) => size(claim, server),
     }
 }
 
-fn of_volume(snapshot: &RecordSnapshot, claim: &Claim, volume: &Volume, node: &str) -> Option<(FindingKind, String)> {
+fn of_volume(
+    snapshot: &RecordSnapshot,
+    claim: &Claim,
+    volume: &VolumeRecord,
+    node: &str,
+) -> Option<(FindingKind, String)> {
     if volume.host() != Some(node) {
         let on = volume.host().unwrap_or("no node");
         return Some((FindingKind::NoHolder, format!("it is allocated on {node}, and the volume's data is on {on}")));
     }
-    let taken = claim.total().get(DISK_GB).copied().unwrap_or_default();
+    let claimed = claim.total().get(DISK_GB).copied().unwrap_or_default();
     // An extend updates the volume's size first and its claim afterwards.
-    let differs = taken != volume.gib && !snapshot.busy_volumes.contains(claim.consumer.as_uuid());
-    differs.then(|| (FindingKind::NotHeld, format!("{taken} GiB are claimed for a volume of {} GiB", volume.gib)))
+    let differs = claimed != volume.gib && !snapshot.busy_volumes.contains(claim.consumer.as_uuid());
+    differs.then(|| (FindingKind::NotHeld, format!("{claimed} GiB are claimed for a volume of {} GiB", volume.gib)))
 }
 
 fn size(claim: &Claim, server: Option<&servers::Server>) -> Option<(FindingKind, String)> {
-    let taken = claim.total();
-    let other = server.filter(|server| server.resources() != taken)?;
-    Some((FindingKind::NotHeld, format!("{taken:?} are claimed for a server that needs {:?}", other.resources())))
+    let claimed = claim.total();
+    let other = server.filter(|server| server.resources() != claimed)?;
+    Some((FindingKind::NotHeld, format!("{claimed:?} are claimed for a server that needs {:?}", other.resources())))
 }
 
 /// Whether a counter only signals changes, and refers to something that exists.

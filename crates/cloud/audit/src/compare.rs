@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use coordinator::record::{busy_key, id_in, next_key};
-use networks::{Holder as Behind, Network, Port};
+use networks::{Holder as PortHolder, Network, Port};
 use node_spec::{GuestId, Inventory, ObservedState, PortId, VolumeId};
-use placement::{Claim, Holder as HeldBy};
+use placement::{Claim, Holder as ClaimHolder};
 use servers::migration::StaleCopy;
 use servers::{Migration, Server};
 use store::{DecodeError, Reader, Record};
-use volumes::{Attachment, Volume};
+use volumes::{Attachment, VolumeRecord};
 
 use crate::account::{Finding, FindingKind};
 
@@ -25,7 +25,7 @@ pub struct Comparison {
     pub under_way: Vec<String>,
 }
 
-struct Compare<'a> {
+struct Comparer<'a> {
     reader: &'a Reader<'a>,
     node: &'a str,
     out: Comparison,
@@ -36,15 +36,15 @@ struct Compare<'a> {
 /// # Errors
 /// If a record cannot be read, which [`crate::balance`] names.
 pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result<Comparison, DecodeError> {
-    let mut compare = Compare { reader, node, out: Comparison::default() };
+    let mut compare = Comparer { reader, node, out: Comparison::default() };
     let present: BTreeSet<GuestId> = inventory.guests.iter().map(|found| found.guest).collect();
     let disks: BTreeSet<GuestId> = inventory.disks.iter().copied().collect();
     for guest in present.union(&disks) {
-        compare.is_placed(*guest)?;
+        compare.check_placed(*guest)?;
     }
     let taps: Option<BTreeSet<PortId>> = inventory.taps.as_ref().map(|taps| taps.iter().copied().collect());
     for port in taps.iter().flatten() {
-        compare.is_bound(*port)?;
+        compare.check_bound(*port)?;
     }
     for network in &inventory.networks {
         if reader.entry(&Network::key_of(network)).is_none() {
@@ -62,8 +62,8 @@ pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result
         let (server, _) = found?;
         if server.node.as_deref() == Some(node) {
             let guest = server.id.guest();
-            compare.has(guest, present.contains(&guest), "guest");
-            compare.has(guest, disks.contains(&guest), "disk");
+            compare.check_present(guest, present.contains(&guest), "guest");
+            compare.check_present(guest, disks.contains(&guest), "disk");
         }
     }
     let up = |guest: GuestId| {
@@ -75,7 +75,7 @@ pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result
         // A stopped guest has its taps only until the host reboots.
         let here = port.server().filter(|guest| port.node() == Some(node) && up(*guest));
         if let (Some(guest), Some(taps)) = (here, &taps) {
-            compare.has_tap(guest, port.id, taps.contains(&port.id));
+            compare.check_tap(guest, port.id, taps.contains(&port.id));
         }
     }
     Ok(compare.out)
@@ -87,24 +87,24 @@ pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result
 /// If a record cannot be read, which [`crate::balance`] names.
 pub fn compare_pool(reader: &Reader<'_>, pool: &str, present: &[VolumeId]) -> Result<Comparison, DecodeError> {
     let name = format!("pool {pool}");
-    let mut compare = Compare { reader, node: &name, out: Comparison::default() };
+    let mut compare = Comparer { reader, node: &name, out: Comparison::default() };
     compare.volumes(present, |volume| volume.node.is_some() && volume.pool.as_deref() == Some(pool))?;
     Ok(compare.out)
 }
 
-impl Compare<'_> {
+impl Comparer<'_> {
     /// Checks that exactly the volumes that belong here are `present`.
-    fn volumes(&mut self, present: &[VolumeId], belongs: impl Fn(&Volume) -> bool) -> Result<(), DecodeError> {
+    fn volumes(&mut self, present: &[VolumeId], belongs: impl Fn(&VolumeRecord) -> bool) -> Result<(), DecodeError> {
         let present: BTreeSet<VolumeId> = present.iter().copied().collect();
         for volume in &present {
-            let text = match self.reader.get::<Volume>(volume)? {
+            let text = match self.reader.get::<VolumeRecord>(volume)? {
                 Some((volume, _)) if belongs(&volume) => continue,
                 Some(_) => "its data is here, and the volume is placed elsewhere",
                 None => "its data is here, and there is no such volume",
             };
             self.volume(*volume, FindingKind::Leftover, text);
         }
-        for found in self.reader.all::<Volume>() {
+        for found in self.reader.all::<VolumeRecord>() {
             let (volume, _) = found?;
             if belongs(&volume) && !present.contains(&volume.id) {
                 let named = crate::content::describe_volume(self.reader, &volume);
@@ -119,7 +119,7 @@ impl Compare<'_> {
     }
 
     /// Checks that a guest with a process or a disk here is placed here.
-    fn is_placed(&mut self, guest: GuestId) -> Result<(), DecodeError> {
+    fn check_placed(&mut self, guest: GuestId) -> Result<(), DecodeError> {
         let server = self.reader.get::<Server>(&guest)?.map(|(server, _)| server);
         let placed_on = server.as_ref().and_then(|server| server.node.as_deref());
         if placed_on == Some(self.node) {
@@ -135,12 +135,12 @@ impl Compare<'_> {
     }
 
     /// Checks that a port with a tap here is bound here.
-    fn is_bound(&mut self, id: PortId) -> Result<(), DecodeError> {
+    fn check_bound(&mut self, id: PortId) -> Result<(), DecodeError> {
         let port = self.reader.get::<Port>(&id)?.map(|(port, _)| port);
         let about = format!("tap of the port {id}");
         match &port {
             Some(port) if port.node() == Some(self.node) => {}
-            Some(Port { holder: Behind::Server { server, node, .. }, .. }) => {
+            Some(Port { holder: PortHolder::Server { server, node, .. }, .. }) => {
                 let text = format!("it is here, and the port is bound to {}", node.as_deref().unwrap_or("no node"));
                 self.differs(*server, FindingKind::Leftover, about, text);
             }
@@ -150,7 +150,7 @@ impl Compare<'_> {
         Ok(())
     }
 
-    fn has(&mut self, guest: GuestId, has: bool, resource: &str) {
+    fn check_present(&mut self, guest: GuestId, has: bool, resource: &str) {
         if !has {
             let text = format!("it is placed here, and there is no {resource} of it");
             self.differs(guest, FindingKind::Missing, format!("server {guest}"), text);
@@ -168,7 +168,7 @@ impl Compare<'_> {
     }
 
     /// Checks that a guest's port has its tap. A port that is attaching or detaching has its own operation.
-    fn has_tap(&mut self, guest: GuestId, port: PortId, has: bool) {
+    fn check_tap(&mut self, guest: GuestId, port: PortId, has: bool) {
         let (about, text) = (format!("tap of the port {port}"), "it is bound here, and there is no tap of it");
         if !has && !self.note_if_in_progress(&[port.to_string(), guest.to_string()], &about, text) {
             let behind = vec![self.holder(guest)];
@@ -182,7 +182,7 @@ impl Compare<'_> {
         let attachment = self.reader.get::<Attachment>(&volume).ok().flatten();
         let server = attachment.map(|(attachment, _)| attachment.server.to_string());
         let subjects = [volume.to_string()].into_iter().chain(server).collect();
-        let subjects = self.with_cleanup_subjects(|_, remains| remains.volumes.contains(&volume), subjects);
+        let subjects = self.with_cleanup_subjects(|_, stale| stale.volumes.contains(&volume), subjects);
         if !self.note_if_in_progress(&subjects, &about, text) {
             self.finding(kind, about, text, vec![]);
         }
@@ -191,13 +191,13 @@ impl Compare<'_> {
     /// `subjects`, plus those of the operations that clean up after these migrations here.
     fn with_cleanup_subjects(
         &self,
-        is_it: impl Fn(&Migration, &StaleCopy) -> bool,
+        matches: impl Fn(&Migration, &StaleCopy) -> bool,
         mut subjects: Vec<String>,
     ) -> Vec<String> {
-        let has_left =
-            |it: &Migration| it.stale_copy.as_ref().is_some_and(|left| left.node == self.node && is_it(it, left));
+        let has_stale_copy =
+            |it: &Migration| it.stale_copy.as_ref().is_some_and(|stale| stale.node == self.node && matches(it, stale));
         let all = self.reader.all::<Migration>().filter_map(Result::ok).map(|(migration, _)| migration);
-        subjects.extend(all.filter(has_left).map(|migration| migration.id.to_string()));
+        subjects.extend(all.filter(has_stale_copy).map(|migration| migration.id.to_string()));
         subjects
     }
 
@@ -220,8 +220,8 @@ impl Compare<'_> {
         };
         let node = claim.node(self.reader).ok().flatten().map_or_else(|| "no node".to_owned(), |node| node.name);
         match claim.holder {
-            HeldBy::Operation(operation) => format!("the operation {operation} holds its claim on {node}"),
-            HeldBy::Consumer => format!("the server {guest} holds its claim on {node}"),
+            ClaimHolder::Operation(operation) => format!("the operation {operation} holds its claim on {node}"),
+            ClaimHolder::Consumer => format!("the server {guest} holds its claim on {node}"),
         }
     }
 

@@ -7,15 +7,15 @@ use images::{Image, Sha256, UnderReplicatedBlob};
 use placement::Node;
 use servers::Server;
 use store::{Reader, Record};
-use volumes::Volume;
+use volumes::VolumeRecord;
 
 use crate::account::{Finding, FindingKind};
 
 /// One finding for each resource with a blob that has no reachable replica, and for each volume on a removed node.
-pub fn findings(reader: &Reader<'_>, lacking: &[UnderReplicatedBlob]) -> Vec<Finding> {
+pub fn findings(reader: &Reader<'_>, missing: &[UnderReplicatedBlob]) -> Vec<Finding> {
     let finding = |(about, text)| Finding { kind: FindingKind::NoContent, about, text, behind: Vec::new() };
     let lost: BTreeMap<Sha256, &UnderReplicatedBlob> =
-        lacking.iter().filter(|it| it.reachable == 0).map(|it| (it.hash, it)).collect();
+        missing.iter().filter(|it| it.reachable == 0).map(|it| (it.hash, it)).collect();
     let mut found = BTreeMap::new();
     for (hash, users) in users_of(reader, &lost.keys().copied().collect()) {
         let holders: Vec<&str> = lost[&hash].holders.iter().map(String::as_str).collect();
@@ -27,7 +27,7 @@ pub fn findings(reader: &Reader<'_>, lacking: &[UnderReplicatedBlob]) -> Vec<Fin
     }
     let removed: BTreeSet<String> = all::<Node>(reader).filter(Node::is_retired).map(|node| node.name).collect();
     if !removed.is_empty() {
-        for volume in all::<Volume>(reader) {
+        for volume in all::<VolumeRecord>(reader) {
             if let Some(host) = volume.host().filter(|host| removed.contains(*host)) {
                 found.insert(describe_volume(reader, &volume), format!("its data is on {host}, which was removed"));
             }
@@ -57,7 +57,7 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
         }
         by_image.insert(image.id.to_string(), hashes);
     }
-    for volume in all::<Volume>(reader) {
+    for volume in all::<VolumeRecord>(reader) {
         if let Some(hashes) = volume.backing_image().and_then(|image| by_image.get(image)) {
             add(hashes, describe_volume(reader, &volume));
         }
@@ -71,7 +71,7 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
 }
 
 /// A volume, a snapshot or a backup, by name, id and project.
-pub fn describe_volume(reader: &Reader<'_>, volume: &Volume) -> String {
+pub fn describe_volume(reader: &Reader<'_>, volume: &VolumeRecord) -> String {
     describe(reader, (volume.resource_kind().noun(), &volume.name, &volume.id), volume.project.as_str())
 }
 

@@ -6,7 +6,7 @@
 //! repairs nothing; it reports each inconsistency as a defect.
 //!
 //! - [`account`]: accounts, entries, findings. [`snapshot`]: all records that hold resources, read once.
-//! - [`capacity`], [`charged`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
+//! - [`capacity`], [`quotas`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
 //! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
 //! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
@@ -14,10 +14,10 @@
 
 pub mod account;
 mod capacity;
-mod charged;
 mod compare;
 pub mod content;
 mod ports;
+mod quotas;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -40,7 +40,7 @@ pub fn accounts(reader: &Reader<'_>) -> Vec<Account> {
 /// All inconsistencies. A healthy cell has none, at any revision.
 pub fn balance(reader: &Reader<'_>) -> Vec<Finding> {
     let mut ledger = build_ledger(reader);
-    let unbalanced = ledger.accounts.values().filter_map(Account::verdict);
+    let unbalanced = ledger.accounts.values().filter_map(Account::imbalance);
     ledger.findings.extend(unbalanced);
     ledger.findings.extend(damaged(reader));
     ledger.findings
@@ -50,9 +50,9 @@ pub fn balance(reader: &Reader<'_>) -> Vec<Finding> {
 fn build_ledger(reader: &Reader<'_>) -> Ledger {
     let mut ledger = Ledger { accounts: BTreeMap::new(), findings: Vec::new() };
     let snapshot = RecordSnapshot::read(reader);
-    capacity::enter(&snapshot, &mut ledger);
-    charged::enter(reader, &snapshot, &mut ledger);
-    ports::enter(&snapshot, &mut ledger);
+    capacity::post_all(&snapshot, &mut ledger);
+    quotas::post_all(reader, &snapshot, &mut ledger);
+    ports::post_all(&snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {
         count(&snapshot, key, entry, &mut ledger);
     }
@@ -79,7 +79,7 @@ fn count(snapshot: &RecordSnapshot, key: &Key, entry: &Entry, ledger: &mut Ledge
     match &entry.value {
         store::Value::Counter(number) => {
             if *key == nodes::aggregate::sequence_key() {
-                charged::check_sequence(snapshot, *number, ledger);
+                quotas::check_sequence(snapshot, *number, ledger);
             } else if let Some(account) = ledger.accounts.get_mut(key) {
                 account.count = *number;
             } else if let Some(mut account) = empty(snapshot, key) {
@@ -103,5 +103,5 @@ fn count(snapshot: &RecordSnapshot, key: &Key, entry: &Entry, ledger: &mut Ledge
 
 /// The account of a counter that has no entries.
 fn empty(snapshot: &RecordSnapshot, key: &Key) -> Option<Account> {
-    capacity::empty(snapshot, key).or_else(|| charged::empty(key)).or_else(|| ports::empty(snapshot, key))
+    capacity::empty(snapshot, key).or_else(|| quotas::empty(key)).or_else(|| ports::empty(snapshot, key))
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use networks::{Holder as Behind, Port, keys, port};
+use networks::{Holder as PortHolder, Port, keys, port};
 use store::{Key, Record};
 use world::ids::uuid::Uuid;
 
@@ -12,7 +12,7 @@ use crate::account::{Account, FindingKind, Holder, Ledger};
 use crate::capacity;
 use crate::snapshot::RecordSnapshot;
 
-pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
+pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
     for network in snapshot.networks.values() {
         let key = keys::network_use(network.id);
         ledger.accounts.entry(key).or_insert_with_key(|key| Account::empty(key.clone()));
@@ -51,10 +51,10 @@ pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
 /// The holder of a port.
 fn holder(snapshot: &RecordSnapshot, port: &Port) -> Holder {
     match &port.holder {
-        Behind::Free { .. } => Holder::Consumer(format!("port {}", port.id)),
-        Behind::Floating(ip) => Holder::Consumer(format!("floating IP {ip}")),
-        Behind::Router(router) | Behind::Gateway(router) => Holder::Consumer(format!("router {router}")),
-        Behind::Server { server, .. } => match snapshot.claims.get(server.as_uuid()) {
+        PortHolder::Free { .. } => Holder::Consumer(format!("port {}", port.id)),
+        PortHolder::Floating(ip) => Holder::Consumer(format!("floating IP {ip}")),
+        PortHolder::Router(router) | PortHolder::Gateway(router) => Holder::Consumer(format!("router {router}")),
+        PortHolder::Server { server, .. } => match snapshot.claims.get(server.as_uuid()) {
             Some(claim) => capacity::holder(claim),
             None => Holder::Consumer(format!("server {server}")),
         },
@@ -95,7 +95,7 @@ pub(crate) fn count(key: &Key, owner: &Bytes, ledger: &mut Ledger) {
         account.entries.iter().any(|entry| port.as_ref() == Ok(&entry.record))
     });
     if !known {
-        let named = port.map_or_else(|_| "nobody".to_owned(), |port| port.to_string());
+        let named = port.map_or_else(|_| "no port".to_owned(), |port| port.to_string());
         ledger.report(FindingKind::NoHolder, key, "it is claimed for a port that does not have it".into(), vec![named]);
     }
 }

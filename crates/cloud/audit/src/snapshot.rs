@@ -9,11 +9,11 @@ use idempotency::IdempotencyRecord;
 use networks::{Network, NetworkId, Port, Subnet, SubnetId};
 use nodes::Aggregate;
 use placement::tree::DEPTH_MAX;
-use placement::{Claim, Holder as HeldBy, Node, Provider, ProviderId};
+use placement::{Claim, Holder as ClaimHolder, Node, Provider, ProviderId};
 use servers::operation::{BOOT, MIGRATE, SHELVE};
 use servers::{Migration, Reservation, ReservationId, Server, VmState};
 use store::{Key, Reader, Record};
-use volumes::Volume;
+use volumes::VolumeRecord;
 use world::ids::uuid::Uuid;
 
 use crate::account::Holder;
@@ -40,11 +40,11 @@ pub(crate) struct RecordSnapshot {
     pub(crate) networks: BTreeMap<NetworkId, Network>,
     pub(crate) aggregates: Vec<Aggregate>,
     /// Volumes, keyed by the UUID that they share with their claims.
-    pub(crate) volumes: BTreeMap<Uuid, Volume>,
+    pub(crate) volumes: BTreeMap<Uuid, VolumeRecord>,
     /// Volumes with a running operation.
     pub(crate) busy_volumes: BTreeSet<Uuid>,
     /// Idempotency records, each with its account and its charge.
-    pub(crate) repeatable: Vec<(Key, Key, u64)>,
+    pub(crate) idempotency_records: Vec<(Key, Key, u64)>,
 }
 
 /// All readable records of a table. Unreadable ones are reported separately, for all tables.
@@ -77,7 +77,7 @@ impl RecordSnapshot {
             }
         };
         let claiming = operations.keys().filter(claims).copied().collect();
-        let volumes = by(reader, |volume: &Volume| *volume.id.as_uuid());
+        let volumes = by(reader, |volume: &VolumeRecord| *volume.id.as_uuid());
         let is_busy = |volume: &Uuid| reader.entry(&busy_key(&volume.to_string())).is_some();
         let migrations: Vec<Migration> = all(reader);
         let migrating_operations =
@@ -99,7 +99,7 @@ impl RecordSnapshot {
             aggregates: all(reader),
             busy_volumes: volumes.keys().copied().filter(is_busy).collect(),
             volumes,
-            repeatable: reader
+            idempotency_records: reader
                 .range(IdempotencyRecord::all())
                 .filter_map(|(key, entry)| {
                     let (record, _) = IdempotencyRecord::decode_entry(entry).ok()?;
@@ -118,8 +118,8 @@ impl RecordSnapshot {
     /// has only those allocated when the server was accepted.
     pub(crate) fn is_partial(&self, claim: &Claim) -> bool {
         match &claim.holder {
-            HeldBy::Operation(operation) => self.claiming.contains(&OperationId::from_uuid(*operation.as_uuid())),
-            HeldBy::Consumer => false,
+            ClaimHolder::Operation(operation) => self.claiming.contains(&OperationId::from_uuid(*operation.as_uuid())),
+            ClaimHolder::Consumer => false,
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinator::{JournalEntry, Operation, OperationId};
 use networks::{
-    FixedIp, Holder as Behind, Mac, Network, NetworkId, Port, Standard, Subnet, SubnetId, SubnetPool, SubnetPoolId,
+    FixedIp, Holder as PortHolder, Mac, Network, NetworkId, Port, Standard, Subnet, SubnetId, SubnetPool, SubnetPoolId,
 };
 use node_spec::{FoundGuest, GuestId, Inventory, ObservedState, PortId, Run};
 use placement::{Allocations, Claim, ConsumerId, Holder, HolderId, Node, Provider, ProviderId};
@@ -80,7 +80,7 @@ fn claim(server: &Server, holder: Holder) -> Claim {
     Claim { holder, ..Claim::of_operation(server.id.consumer(), taker, takes, "p".into(), "u".into()) }
 }
 
-fn port(id: u128, behind: Behind) -> Port {
+fn port(id: u128, behind: PortHolder) -> Port {
     let standard = Standard::new(String::new(), String::new(), "p".parse().expect("an id"), Wall::default());
     Port {
         id: PortId::from_uuid(Uuid::from_u128(id)),
@@ -99,9 +99,9 @@ fn port(id: u128, behind: Behind) -> Port {
     }
 }
 
-fn of(server: &Server) -> Behind {
+fn of(server: &Server) -> PortHolder {
     let (server, zone) = (server.id.guest(), String::new());
-    Behind::Server { server, created_for_server: true, node: Some("n1".into()), zone, nic: 0 }
+    PortHolder::Server { server, created_for_server: true, node: Some("n1".into()), zone, nic: 0 }
 }
 
 fn operation(id: u128, kind: &str, subject: ServerId) -> Operation {
@@ -197,7 +197,7 @@ fn cell() -> Cell {
     let mut first = port(7, of(&runs));
     first.fixed_ips.push(FixedIp { subnet: SUBNET, address: ADDRESS.parse().expect("an address") });
     cell.mark(networks::keys::address(SUBNET, ADDRESS.parse().expect("an address")), 7);
-    let free = port(9, Behind::Free { device_id: String::new(), device_owner: String::new() });
+    let free = port(9, PortHolder::Free { device_id: String::new(), device_owner: String::new() });
     for port in [first, port(8, of(&built)), free] {
         cell.mark(networks::keys::mac(NETWORK, port.mac), port.id.as_uuid().as_u128());
         cell.put(&port);
@@ -309,8 +309,8 @@ fn with_clients(cell: &mut Cell) {
     cell.0.insert(placement::provider::name_key("disks"), Value::Record(name.into()));
     let take = |class: &str, amount| BTreeMap::from([(class.to_owned(), amount)]);
     let takes = Allocations::from([(disks, take("DISK_GB", 40)), (NODE, take("VCPU", 1))]);
-    let taken = Claim::of_operation(consumer, HolderId::from_uuid(Uuid::nil()), takes, "p".into(), "u".into());
-    cell.put(&Claim { holder: Holder::Consumer, client_updated: Some(Wall::from_micros(1)), ..taken });
+    let claimed = Claim::of_operation(consumer, HolderId::from_uuid(Uuid::nil()), takes, "p".into(), "u".into());
+    cell.put(&Claim { holder: Holder::Consumer, client_updated: Some(Wall::from_micros(1)), ..claimed });
     for (counter, number) in [
         (format!("p/used/{disks}/DISK_GB"), 40),
         (format!("p/used/{NODE}/VCPU"), 5),

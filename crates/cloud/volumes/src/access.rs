@@ -5,10 +5,15 @@ use node_spec::VolumeId;
 use store::{DecodeError, Reader, Revision};
 
 use crate::error::VolumeError;
-use crate::volume::{ResourceKind, Volume};
+use crate::resource::ResourceKind;
+use crate::volume::VolumeRecord;
 
 /// The volume with this id, if the caller may see it.
-pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<Option<(Volume, Revision)>, DecodeError> {
+pub fn visible(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    id: &str,
+) -> Result<Option<(VolumeRecord, Revision)>, DecodeError> {
     visible_in(reader, caller, (ResourceKind::Volumes, id))
 }
 
@@ -17,9 +22,9 @@ pub fn visible_in(
     reader: &Reader<'_>,
     caller: &Caller,
     (resource_kind, id): (ResourceKind, &str),
-) -> Result<Option<(Volume, Revision)>, DecodeError> {
+) -> Result<Option<(VolumeRecord, Revision)>, DecodeError> {
     let Ok(id) = id.parse::<VolumeId>() else { return Ok(None) };
-    let found = reader.get::<Volume>(&id)?;
+    let found = reader.get::<VolumeRecord>(&id)?;
     Ok(found.filter(|(volume, _)| volume.resource_kind() == resource_kind && caller.may_see(&volume.project)))
 }
 
@@ -30,4 +35,25 @@ pub(crate) fn permit(caller: &Caller, project: &ProjectId) -> Result<(), VolumeE
     } else {
         Err(VolumeError::Forbidden("Policy doesn't allow this action: the role member is needed".into()))
     }
+}
+
+/// The error for a resource that does not exist, or that the caller may not see.
+pub fn missing(resource_kind: ResourceKind, id: &str) -> VolumeError {
+    let id = id.chars().take(64).collect();
+    match resource_kind {
+        ResourceKind::Volumes => VolumeError::NotFound(id),
+        ResourceKind::Snapshots => VolumeError::Missing { resource: "Snapshot", id },
+        ResourceKind::Backups => VolumeError::Missing { resource: "Backup", id },
+    }
+}
+
+/// The volume, snapshot or backup with this id, if the caller may change it.
+pub fn changeable(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    (resource_kind, id): (ResourceKind, &str),
+) -> Result<(VolumeRecord, Revision), VolumeError> {
+    let found = visible_in(reader, caller, (resource_kind, id))?.ok_or_else(|| missing(resource_kind, id))?;
+    permit(caller, &found.0.project)?;
+    Ok(found)
 }

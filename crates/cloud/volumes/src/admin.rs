@@ -76,8 +76,10 @@ impl Volumes {
             let (volume_type, revision) = volume_type::find(reader, named)?.ok_or_else(|| type_not_found(named))?;
             let revision = revision.ok_or_else(immutable_type)?;
             if reader.keys_by(BY_VOLUME_TYPE, &volume_type.id.to_string()).next().is_some() {
-                let text =
-                    format!("Target volume type {} is still in use: volumes or snapshots have it.", volume_type.id);
+                let text = format!(
+                    "Target volume type {} is still in use. Delete or retype its volumes and snapshots first.",
+                    volume_type.id
+                );
                 return Err(VolumeError::Invalid(text));
             }
             txn.remove(volume_type.key(), revision);
@@ -128,7 +130,9 @@ impl Volumes {
         self.serialized(|reader, txn| {
             let (qos, revision) = find_qos(reader, id)?;
             if !qos::associated(reader, qos.id)?.is_empty() {
-                return Err(VolumeError::Invalid(format!("QoS specs {id} is still associated with volume types.")));
+                return Err(VolumeError::Invalid(format!(
+                    "QoS specs {id} is still associated with volume types. Disassociate it, or use force."
+                )));
             }
             txn.remove(qos.key(), revision);
             Ok(())
@@ -139,11 +143,11 @@ impl Volumes {
     /// Disassociates these QoS specs from all types.
     pub async fn disassociate_qos(&self, qos: QosId) -> Result<(), VolumeError> {
         for volume_type in self.read(|reader| qos::associated(reader, qos)).await?? {
-            let part = |volume_type: &mut VolumeType| {
-                volume_type.qos = volume_type.qos.filter(|had| *had != qos);
+            let disassociate = |volume_type: &mut VolumeType| {
+                volume_type.qos = volume_type.qos.filter(|current| *current != qos);
                 Ok(())
             };
-            self.change_volume_type(&volume_type.id.to_string(), part).await?;
+            self.change_volume_type(&volume_type.id.to_string(), disassociate).await?;
         }
         Ok(())
     }
@@ -167,7 +171,7 @@ pub fn find_qos(reader: &Reader<'_>, id: &str) -> Result<(Qos, store::Revision),
 fn check_volume_type(reader: &Reader<'_>, volume_type: &VolumeType) -> Result<(), VolumeError> {
     let all = volume_type::all(reader)?;
     if all.iter().any(|other| other.id != volume_type.id && other.name == volume_type.name) {
-        return Err(VolumeError::Taken(format!("Volume Type {} already exists.", volume_type.name)));
+        return Err(VolumeError::Conflict(format!("Volume Type {} already exists.", volume_type.name)));
     }
     check_count(all.len(), volume_type.specs.len())?;
     if let Some(qos) = volume_type.qos {
@@ -189,14 +193,14 @@ fn check_qos(reader: &Reader<'_>, qos: &Qos) -> Result<(), VolumeError> {
     let others: BTreeSet<&str> =
         all.iter().filter(|other| other.id != qos.id).map(|other| other.name.as_str()).collect();
     if others.contains(qos.name.as_str()) {
-        return Err(VolumeError::Taken(format!("QoS specs {} already exists.", qos.name)));
+        return Err(VolumeError::Conflict(format!("QoS specs {} already exists.", qos.name)));
     }
     check_count(all.len(), qos.specs.len())
 }
 
 fn check_count(count: usize, specs: usize) -> Result<(), VolumeError> {
     if count > COUNT_MAX {
-        return Err(VolumeError::Invalid(format!("There are {COUNT_MAX} already: remove one first.")));
+        return Err(VolumeError::Invalid(format!("The limit of {COUNT_MAX} is reached. Delete one first.")));
     }
     if specs > SPECS_MAX {
         return Err(VolumeError::Invalid(format!("There can be at most {SPECS_MAX} specs, not {specs}.")));

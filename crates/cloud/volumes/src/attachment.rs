@@ -2,8 +2,9 @@
 
 use ::bytes::Bytes;
 use node_spec::{GuestId, VolumeId};
+use planted::Bug;
 use proto::volume::state::v1 as stored;
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, Reader, Record, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, non_empty, uuid};
@@ -122,11 +123,21 @@ impl Record for Attachment {
             is_new: stored.is_new,
             is_fresh: stored.is_fresh,
             attachment_epoch: stored.attachment_epoch,
-            export: non_empty(stored.importer).map(|by| VolumeExport { importer: by, key: stored.key }),
+            export: non_empty(stored.importer).map(|importer| VolumeExport { importer, key: stored.key }),
         })
     }
 }
 
 pub(crate) fn servers(_: &Key, bytes: &Bytes) -> Vec<String> {
     Attachment::decode(bytes).map_or_else(|_| Vec::new(), |attachment| vec![attachment.server.to_string()])
+}
+
+/// A volume's attachment epoch, which increases with each attachment: the revision at which the attachment record was
+/// created, or at which its server was last evacuated.
+pub fn epoch(reader: &Reader<'_>, volume: VolumeId) -> u64 {
+    if planted::is(Bug::ReusesAttachmentEpoch) {
+        return 1;
+    }
+    let raised = |entry| Attachment::decode_entry(entry).map_or(0, |(attachment, _)| attachment.attachment_epoch);
+    reader.entry(&Attachment::key_of(&volume)).map_or(0, |entry| entry.created.as_u64().max(raised(entry)))
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::error::VolumeError;
-use crate::volume::Volume;
+use crate::resource::Resource;
+use crate::volume::VolumeRecord;
 
 /// Maximum number of metadata items per volume.
 pub const METADATA_MAX: usize = 128;
@@ -29,7 +30,7 @@ pub struct Change {
 
 impl Change {
     /// The volume with the change.
-    pub(crate) fn apply(self, volume: &Volume) -> Result<Volume, VolumeError> {
+    pub(crate) fn apply(self, volume: &VolumeRecord) -> Result<VolumeRecord, VolumeError> {
         let mut next = volume.clone();
         if let Some(name) = self.name {
             next.name = name;
@@ -44,7 +45,9 @@ impl Change {
         if let Some(bootable) = self.bootable {
             next.bootable = bootable;
         }
-        next.is_read_only = self.is_read_only.or(next.is_read_only);
+        if let Resource::Volume(volume) = &mut next.resource {
+            volume.is_read_only = self.is_read_only.or(volume.is_read_only);
+        }
         if let Some(properties) = self.properties {
             // An image may have supplied more items than an owner may add.
             if properties.len() > volume.image_metadata().len() {
@@ -61,7 +64,7 @@ impl Change {
 
 pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), VolumeError> {
     if metadata.len() > METADATA_MAX {
-        return Err(VolumeError::Invalid(format!("A volume has at most {METADATA_MAX} items of metadata.")));
+        return Err(VolumeError::Invalid(format!("A volume can have at most {METADATA_MAX} metadata items.")));
     }
     Ok(())
 }

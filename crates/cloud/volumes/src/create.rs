@@ -6,14 +6,16 @@ use auth::{Caller, ProjectId};
 use config::pools;
 use images::{Image, Status, Viewer};
 use node_spec::VolumeId;
-use placement::{Node, quota};
+use placement::Node;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::access::permit;
 use crate::change::check_metadata;
+use crate::charge::insert;
 use crate::error::VolumeError;
-use crate::volume::{GIB_MAX, Origin, PER_VOLUME, ResourceKind, Volume};
+use crate::resource::{Resource, Volume};
+use crate::volume::{GIB_MAX, Origin, VolumeRecord};
 use crate::volume_type::{self, VolumeTypeId};
 
 const GIB: u64 = 1 << 30;
@@ -44,17 +46,17 @@ pub fn new_volume(
     caller: &Caller,
     new: &NewVolume,
     (id, now): (VolumeId, Wall),
-) -> Result<Volume, VolumeError> {
+) -> Result<VolumeRecord, VolumeError> {
     let project = caller.project().map_err(|error| VolumeError::Forbidden(error.to_string()))?.clone();
     permit(caller, &project)?;
     if !(1..=GIB_MAX).contains(&new.gib) {
-        return Err(VolumeError::Invalid(format!("A volume has 1 to {GIB_MAX} GiB.")));
+        return Err(VolumeError::Invalid(format!("The size of a volume must be between 1 and {GIB_MAX} GiB.")));
     }
     check_metadata(&new.metadata)?;
     if let Some(zone) = &new.zone {
         let known = reader.all::<Node>().filter_map(Result::ok).any(|(node, _)| node.zone == *zone);
         if !known {
-            return Err(VolumeError::Invalid(format!("There is no availability zone {zone}.")));
+            return Err(VolumeError::Invalid(format!("Availability zone {zone} does not exist.")));
         }
     }
     let image = match &new.image {
@@ -66,8 +68,9 @@ pub fn new_volume(
         None => None,
     };
     let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref())?;
-    let volume = Volume {
+    let volume = VolumeRecord {
         id,
+        resource: Resource::Volume(Volume::default()),
         project,
         user: caller.user_id.clone(),
         name: new.name.clone(),
@@ -80,15 +83,9 @@ pub fn new_volume(
         zone: Some(new.zone.clone().unwrap_or_else(|| crate::zone::for_new_volume(reader))),
         metadata: new.metadata.clone(),
         fault: None,
-        snapshot_of: None,
-        backup_of: None,
-        source_metadata: BTreeMap::new(),
-        copy_of: None,
-        pending_snapshot: None,
         is_failed_copy: false,
         volume_type,
         encryption: None,
-        is_read_only: None,
         properties: None,
         failed_migration: None,
         created: now,
@@ -98,30 +95,17 @@ pub fn new_volume(
     Ok(volume)
 }
 
-/// Adds to `txn` the record of a volume or a snapshot, and its quota charges.
-pub fn insert(reader: &Reader<'_>, txn: &mut Txn, volume: &Volume) -> Result<(), VolumeError> {
-    let limits = quota::effective_limits(reader, volume.project.as_str())?;
-    if volume.resource_kind() == ResourceKind::Volumes {
-        check_size(&limits, volume.gib)?;
-    }
-    for (resource, amount) in volume.charges() {
-        limits.charge(&resource, amount, txn);
-    }
-    txn.create(volume.key(), volume.encode());
-    Ok(())
-}
-
 /// A volume's type and backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Storage {
+pub(crate) struct Storage {
     /// The type; `None` for the built-in type.
-    pub volume_type: Option<VolumeTypeId>,
+    pub(crate) volume_type: Option<VolumeTypeId>,
     /// The pool; `None` for the hosts' local disks.
-    pub pool: Option<String>,
+    pub(crate) pool: Option<String>,
 }
 
 /// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend.
-pub fn storage(
+pub(crate) fn storage(
     reader: &Reader<'_>,
     txn: &mut Txn,
     caller: &Caller,
@@ -140,14 +124,6 @@ pub fn storage(
     let Some(revision) = revision else { return Ok(Storage { volume_type: None, pool }) };
     txn.unchanged(volume_type.key(), revision);
     Ok(Storage { volume_type: Some(volume_type.id), pool })
-}
-
-/// Rejects a volume that exceeds the per-volume size quota.
-pub fn check_size(limits: &quota::EffectiveLimits, gib: u64) -> Result<(), VolumeError> {
-    match limits.limit(PER_VOLUME).filter(|limit| gib > *limit) {
-        Some(limit) => Err(VolumeError::OverQuota { resource: PER_VOLUME.to_owned(), wanted: gib, used: 0, limit }),
-        None => Ok(()),
-    }
 }
 
 /// An image whose data the caller may use.

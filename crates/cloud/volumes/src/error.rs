@@ -17,9 +17,9 @@ pub enum VolumeError {
         /// Its id or name.
         id: String,
     },
-    /// The name is already in use.
+    /// The name is already in use, or the request conflicts with the current state.
     #[error("{0}")]
-    Taken(String),
+    Conflict(String),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -30,7 +30,7 @@ pub enum VolumeError {
     #[error("The volume has changed since it was read.")]
     Changed,
     /// The project's quota would be exceeded.
-    #[error("Quota exceeded: the project may have {limit} {resource}, has {used}, and {wanted} more are asked for.")]
+    #[error("Quota exceeded for {resource}: Requested {wanted}, but already used {used} of {limit} {resource}")]
     OverQuota {
         /// The resource.
         resource: String,

@@ -1,46 +1,66 @@
 //! Volumes: disks that outlive the servers they are attached to.
 //!
-//! - [`volume`]: a volume, snapshot or backup, which share one record type. Creating one only writes a record and
-//!   charges quota: it has no data until it is first attached. That server's node then creates and stores the data.
-//! - [`attachment`]: the one server that may write to it. A volume has at most one such record, so it never has two
-//!   writers; `attaching` and `detaching` are not stored, but derived from the running operation.
-//! - [`Transfer`]: a pending transfer of a volume to another project.
-//! - [`volume_type`]: volume types, and [`qos`]: their I/O limits. `admin` changes both.
-//! - [`Volumes`]: requests that need no node. `create` creates a volume, `change` edits its attributes. [`list`]:
-//!   sorted listings.
+//! - Records. [`volume`]: the stored record of a [`Volume`], a [`Snapshot`] or a [`Backup`]. Creating a volume only
+//!   writes the record and charges quota: the node of its first server creates the data. [`attachment`]: the one server
+//!   that may write to a volume. [`Transfer`]: a pending transfer to another project. [`volume_type`], [`qos`]: volume
+//!   types and their I/O limits.
+//! - Rules over them. [`check`]: preconditions of requests. [`VolumeStatus`]: derived from the running [`operation`].
+//!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`]: where it is stored.
+//!   [`list`]: sorted listings. [`node`]: a volume's description for a node.
+//! - [`Volumes`] accepts requests; [`workflow`] executes those that need a node. [`export`]: NBD exports.
 //!
-//! Out of scope: attaching a volume to a server (`servers`), storing its data (drivers), and HTTP.
+//! Out of scope: attaching a volume to a server (`servers`, seen from here only through [`ServerLookup`]), storing its
+//! data (drivers), and HTTP.
 
+mod accept;
 mod access;
 mod admin;
+pub mod allocation;
 pub mod attachment;
 mod change;
+mod charge;
+pub mod check;
+pub mod claim;
+pub mod content;
 mod create;
 mod encryption;
 mod error;
+pub mod export;
 mod fields;
 pub mod list;
+pub mod node;
+pub mod operation;
 pub mod qos;
+pub mod reach;
+mod resource;
+mod server;
 mod service;
+mod status;
 #[cfg(test)]
 mod tests;
 mod transfer;
 pub mod volume;
 pub mod volume_type;
+pub mod workflow;
 pub mod zone;
 
-pub use access::{visible, visible_in};
+pub use accept::{NewCopy, NewSnapshot, clone_snapshot};
+pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
 pub use change::{Change, METADATA_MAX};
-pub use create::{NewVolume, Storage, check_size, insert, new_volume, storage};
+pub use charge::refund;
+pub use create::{NewVolume, new_volume};
 pub use encryption::{CIPHER, VolumeEncryption, VolumeTypeEncryption};
 pub use error::VolumeError;
 pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
-pub use service::{Volumes, backend_mismatch, missing, recharge};
+pub use resource::{Backup, CopyOf, Resource, ResourceKind, Snapshot, Volume};
+pub use server::{AttachedServer, ServerLookup};
+pub use service::Volumes;
+pub use status::VolumeStatus;
 pub use transfer::Transfer;
-pub use volume::{CopyOf, FailedMigration, GIB_MAX, Origin, ResourceKind, Volume};
+pub use volume::{FailedMigration, GIB_MAX, Origin, VolumeRecord};
 pub use volume_type::{VolumeType, VolumeTypeId};
 
 use store::{Index, IndexJoin, Record};
@@ -48,24 +68,25 @@ use store::{Index, IndexJoin, Record};
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
     vec![
-        Index::new(list::BY_AGE, Volume::TABLE, list::terms),
+        Index::new(list::BY_AGE, VolumeRecord::TABLE, list::terms),
         Index::joined(
             images::needed::NEEDED,
-            Volume::TABLE,
+            VolumeRecord::TABLE,
             IndexJoin {
                 table: Attachment::TABLE,
-                key: |volume| Some(Attachment::key_of(&Volume::decode(volume).ok()?.id)),
+                key: |volume| Some(Attachment::key_of(&VolumeRecord::decode(volume).ok()?.id)),
                 terms: volume::needed_image,
             },
         ),
-        Index::new(volume::BY_VOLUME_TYPE, Volume::TABLE, volume::volume_types),
-        Index::new(volume::BY_HOST, Volume::TABLE, volume::hosts),
-        Index::new(volume::BY_ORIGINAL, Volume::TABLE, volume::originals),
+        Index::new(volume::BY_VOLUME_TYPE, VolumeRecord::TABLE, volume::volume_types),
+        Index::new(volume::BY_HOST, VolumeRecord::TABLE, volume::hosts),
+        Index::new(volume::BY_ORIGINAL, VolumeRecord::TABLE, volume::originals),
         Index::new(attachment::BY_SERVER, Attachment::TABLE, attachment::servers),
+        content::index(),
     ]
 }
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: volume::Volume, attachment::Attachment, volume_type::VolumeType, qos::Qos, transfer::Transfer
+    pub TABLES: volume::VolumeRecord, attachment::Attachment, volume_type::VolumeType, qos::Qos, transfer::Transfer
 }

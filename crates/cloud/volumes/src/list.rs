@@ -5,7 +5,8 @@ use auth::ProjectId;
 use node_spec::VolumeId;
 use store::{DecodeError, Key, Reader, Record};
 
-use crate::volume::{ResourceKind, Volume};
+use crate::resource::ResourceKind;
+use crate::volume::VolumeRecord;
 
 /// Indexes the [position](position_of) of each volume, per project and overall.
 pub(crate) const BY_AGE: &str = "volume by age";
@@ -13,7 +14,7 @@ pub(crate) const BY_AGE: &str = "volume by age";
 const TIME_DIGITS: usize = 16;
 
 /// A volume's position in lists: unique, and sorted by age.
-pub fn position_of(volume: &Volume) -> String {
+pub fn position_of(volume: &VolumeRecord) -> String {
     format!("{:0TIME_DIGITS$x}{}", volume.created.as_micros(), volume.id)
 }
 
@@ -33,7 +34,7 @@ fn term_prefix(resource_kind: ResourceKind, project: Option<&ProjectId>) -> Stri
 }
 
 pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(volume) = Volume::decode(bytes) else { return Vec::new() };
+    let Ok(volume) = VolumeRecord::decode(bytes) else { return Vec::new() };
     [None, Some(&volume.project)]
         .map(|project| term_prefix(volume.resource_kind(), project) + &position_of(&volume))
         .into()
@@ -47,11 +48,11 @@ pub fn in_order<'r, 'a>(
     project: Option<&ProjectId>,
     from: Option<&str>,
     reverse: bool,
-) -> impl Iterator<Item = Result<Volume, DecodeError>> + use<'r, 'a> {
+) -> impl Iterator<Item = Result<VolumeRecord, DecodeError>> + use<'r, 'a> {
     let term_prefix = term_prefix(resource_kind, project);
     let from = from.map(|position| format!("{term_prefix}{position}"));
     let bounds = if reverse { (None, from.as_deref()) } else { (from.as_deref(), None) };
     let mut terms = reader.terms_under(BY_AGE, &term_prefix, bounds);
     let keys = std::iter::from_fn(move || if reverse { terms.next_back() } else { terms.next() });
-    keys.filter_map(|(_, key)| reader.entry(key)).map(|entry| Ok(Volume::decode_entry(entry)?.0))
+    keys.filter_map(|(_, key)| reader.entry(key)).map(|entry| Ok(VolumeRecord::decode_entry(entry)?.0))
 }

@@ -7,7 +7,7 @@ use proto::volume::state::v1 as stored;
 use store::{About, DecodeError, Events, Reader, Record, WrittenBy};
 
 use crate::fields::{bytes, uuid};
-use crate::volume::Volume;
+use crate::volume::VolumeRecord;
 use crate::volume_type::{self, VolumeType};
 
 world::uuid_id! {
@@ -56,7 +56,7 @@ impl Qos {
                 .split_once('_')
                 .is_some_and(|(direction, counted)| DIRECTIONS.contains(&direction) && COUNTED.contains(&counted));
             if !is_known {
-                return Err(format!("this cloud knows no limit {name}"));
+                return Err(format!("{name} is not a supported QoS limit"));
             }
             if limit > 0 {
                 limits.insert(base.to_owned(), limit);
@@ -65,7 +65,7 @@ impl Qos {
         for counted in COUNTED {
             let has = |direction: &str| limits.contains_key(&format!("{direction}_{counted}"));
             if has("total") && (has("read") || has("write")) {
-                return Err(format!("total_{counted} excludes a limit of reading or writing alone"));
+                return Err(format!("total_{counted} cannot be combined with a read or write limit"));
             }
         }
         Ok(limits)
@@ -112,7 +112,7 @@ pub fn associated(reader: &Reader<'_>, qos: QosId) -> Result<Vec<VolumeType>, De
 }
 
 /// The limits of a volume, by Cinder's names.
-pub fn limits_of(reader: &Reader<'_>, volume: &Volume) -> Result<BTreeMap<String, u64>, DecodeError> {
+pub fn limits_of(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<BTreeMap<String, u64>, DecodeError> {
     let Some(id) = volume_type::of(reader, volume.volume_type)?.qos else { return Ok(BTreeMap::new()) };
     let found = reader.get::<Qos>(&id)?;
     // Only valid specs can be associated with a type.

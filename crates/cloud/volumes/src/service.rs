@@ -1,33 +1,40 @@
-//! [`Volumes`]: volume requests that need no node. Each change is one commit.
+//! [`Volumes`]: the entry point for requests, and those requests that need no node. Each change is one commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::{Caller, ProjectId};
-use config::pools::LOCAL;
+use dispatch::{AssignedOperation, Owners};
 use identity::record::Project;
 use node_spec::VolumeId;
 use placement::quota;
-use store::{CommitHook, DecodeError, Hookable, ReadError, Reader, Record, Txn, View, Writer};
+use proto::volume::state::v1::VolumeOperation;
+use store::{CommitHook, Hookable, ReadError, Reader, Record, Txn, View, Writer};
+use telemetry::Cx;
 use world::World;
 
-use crate::access::{permit, visible_in};
+use crate::access::changeable;
 use crate::change::Change;
 use crate::create::{NewVolume, new_volume};
 use crate::error::VolumeError;
-use crate::volume::{ResourceKind, Volume};
+use crate::operation;
+use crate::resource::ResourceKind;
+use crate::server::ServerLookup;
+use crate::volume::VolumeRecord;
 
-/// Volume records and their quotas. Cloning is cheap.
+/// Accepts requests about volumes, snapshots and backups. Cloning is cheap.
 #[derive(Clone)]
 pub struct Volumes {
     world: World,
     view: Writer,
+    owners: Owners,
+    pub(crate) servers: Arc<dyn ServerLookup>,
 }
 
 impl Volumes {
-    /// Over `view`.
-    pub fn new(world: &World, view: &Arc<View>) -> Volumes {
-        Volumes { world: world.clone(), view: Writer::new(view) }
+    /// Requests are accepted against `view`; operations are assigned to `owners`.
+    pub fn new(world: &World, view: &Arc<View>, owners: &Owners, servers: Arc<dyn ServerLookup>) -> Volumes {
+        Volumes { world: world.clone(), view: Writer::new(view), owners: Arc::clone(owners), servers }
     }
 
     /// The source of random ids.
@@ -39,13 +46,33 @@ impl Volumes {
         &self.view
     }
 
+    /// Plans on the latest state and commits, retrying if that state has changed.
+    pub(crate) async fn decide<T>(
+        &self,
+        cx: &Cx,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, VolumeError>,
+    ) -> Result<T, VolumeError> {
+        Ok(self.view.decide_until(cx.deadline(), decide).await?.value)
+    }
+
+    pub(crate) fn new_operation(
+        &self,
+        cx: &Cx,
+        reader: &Reader<'_>,
+        volume: VolumeId,
+        kind: &'static str,
+        input: &VolumeOperation,
+    ) -> Result<AssignedOperation, VolumeError> {
+        operation::new(cx, reader, &self.owners, volume, kind, input)
+    }
+
     /// Reads a state that is at least as new as this call.
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         self.view.read(read).await
     }
 
     /// Creates a volume in the project that the caller's token is scoped to.
-    pub async fn create(&self, caller: &Caller, new: &NewVolume) -> Result<Volume, VolumeError> {
+    pub async fn create(&self, caller: &Caller, new: &NewVolume) -> Result<VolumeRecord, VolumeError> {
         let made = (VolumeId::random(&self.world), self.world.wall());
         Ok(self.view.decide(|reader, txn| new_volume(reader, txn, caller, new, made)).await?.value)
     }
@@ -55,13 +82,11 @@ impl Volumes {
         &self,
         caller: &Caller,
         (resource_kind, id): (ResourceKind, &str),
-        mutate: impl Fn(&Volume) -> Result<Change, VolumeError>,
-    ) -> Result<Volume, VolumeError> {
+        mutate: impl Fn(&VolumeRecord) -> Result<Change, VolumeError>,
+    ) -> Result<VolumeRecord, VolumeError> {
         let now = self.world.wall();
         let changed = self.view.decide(|reader, txn| {
-            let found = visible_in(reader, caller, (resource_kind, id))?;
-            let (volume, revision) = found.ok_or_else(|| missing(resource_kind, id))?;
-            permit(caller, &volume.project)?;
+            let (volume, revision) = changeable(reader, caller, (resource_kind, id))?;
             let mut next = mutate(&volume)?.apply(&volume)?;
             if next != volume {
                 next.updated = now;
@@ -94,39 +119,6 @@ impl Volumes {
         });
         set.await?;
         Ok(())
-    }
-}
-
-/// Adds to `txn` the change in quota charges between two versions of a volume.
-pub fn recharge(reader: &Reader<'_>, txn: &mut Txn, before: &Volume, next: &Volume) -> Result<(), DecodeError> {
-    let (had, wanted) = (before.charges(), next.charges());
-    let limits = quota::effective_limits(reader, next.project.as_str())?;
-    for (resource, amount) in wanted.iter().filter(|charge| !had.contains(charge)) {
-        limits.charge(resource, *amount, txn);
-    }
-    for (resource, amount) in had.iter().filter(|charge| !wanted.contains(charge)) {
-        quota::refund(next.project.as_str(), resource, *amount, txn);
-    }
-    Ok(())
-}
-
-/// The error for giving a volume with data, or its copy, a type that uses another backend.
-pub fn backend_mismatch(volume: &Volume, pool: Option<&str>) -> String {
-    let (here, there) = (volume.pool.as_deref().unwrap_or(LOCAL), pool.unwrap_or(LOCAL));
-    format!(
-        "The data of {} is in the storage {here}, and this type has its volumes in {there}. Create a backup, \
-         and restore it to a volume of this type.",
-        volume.id
-    )
-}
-
-/// There is no volume or snapshot with this id, as far as the caller can tell.
-pub fn missing(resource_kind: ResourceKind, id: &str) -> VolumeError {
-    let id = id.chars().take(64).collect();
-    match resource_kind {
-        ResourceKind::Volumes => VolumeError::NotFound(id),
-        ResourceKind::Snapshots => VolumeError::Missing { resource: "Snapshot", id },
-        ResourceKind::Backups => VolumeError::Missing { resource: "Backup", id },
     }
 }
 

@@ -9,7 +9,10 @@ use proto::volume::state::v1 as stored;
 use store::{Key, Record, Txn, View};
 use world::Wall;
 
-use crate::{Attachment, AttachmentId, CopyOf, Origin, Phase, Qos, QosId, Volume, VolumeType, VolumeTypeId};
+use crate::{
+    Attachment, AttachmentId, Backup, CopyOf, Origin, Phase, Qos, QosId, Resource, Snapshot, Volume, VolumeRecord,
+    VolumeType, VolumeTypeId,
+};
 
 fn same<R: Record + PartialEq + std::fmt::Debug>(record: &R) {
     assert_eq!(R::decode(&record.encode()).as_ref(), Ok(record));
@@ -28,7 +31,7 @@ fn records_are_read_as_they_were_written() {
             virtual_bytes: 2,
             image_metadata: BTreeMap::from([("a".into(), "b".into())]),
         };
-        let volume = Volume {
+        let volume = VolumeRecord {
             failed_migration: Some(crate::FailedMigration { revision: 7, reason: "no space".into() }),
             id: VolumeId::random(&world),
             project: "p".parse().unwrap(),
@@ -43,29 +46,27 @@ fn records_are_read_as_they_were_written() {
             metadata: BTreeMap::from([("a".into(), "b".into())]),
             bootable: true,
             fault: Some("f".into()),
-            snapshot_of: Some(VolumeId::random(&world)),
-            backup_of: Some(VolumeId::random(&world)),
-            source_metadata: BTreeMap::from([("k".into(), "m".into())]),
-            copy_of: Some(CopyOf::Volume(VolumeId::random(&world))),
-            pending_snapshot: Some(VolumeId::random(&world)),
+            resource: Resource::Volume(Volume::default()),
             is_failed_copy: true,
             volume_type: Some(VolumeTypeId::random(&world)),
-            encryption: Some(crate::VolumeEncryption { key: "sealed".into(), bits: 256, is_new: true }),
-            is_read_only: Some(false),
+            encryption: Some(crate::VolumeEncryption { key: "encrypted".into(), bits: 256, is_new: true }),
             properties: Some(BTreeMap::new()),
             created: Wall::from_micros(4),
             updated: Wall::from_micros(5),
         };
         same(&volume);
-        same(&Volume { copy_of: Some(CopyOf::Snapshot(VolumeId::random(&world))), ..volume.clone() });
-        same(&Volume {
-            snapshot_of: None,
-            copy_of: None,
-            pending_snapshot: None,
-            is_failed_copy: false,
-            volume_type: None,
-            ..volume.clone()
-        });
+        let (one, other) = (VolumeId::random(&world), VolumeId::random(&world));
+        let clone =
+            |copy_of| Volume { copy_of: Some(copy_of), pending_snapshot: Some(other), is_read_only: Some(false) };
+        for resource in [
+            Resource::Volume(clone(CopyOf::Volume(one))),
+            Resource::Volume(clone(CopyOf::Snapshot(one))),
+            Resource::Snapshot(Snapshot { volume: one }),
+            Resource::Backup(Backup { volume: one, snapshot: Some(other), volume_metadata: volume.metadata.clone() }),
+        ] {
+            same(&VolumeRecord { resource, ..volume.clone() });
+        }
+        same(&VolumeRecord { is_failed_copy: false, volume_type: None, ..volume.clone() });
         let qos = Qos {
             id: QosId::random(&world),
             name: "q".into(),
@@ -80,7 +81,7 @@ fn records_are_read_as_they_were_written() {
             ..VolumeType::built_in()
         });
         same(&VolumeType { description: None, ..VolumeType::built_in() });
-        same(&Volume { image: None, node: None, zone: None, description: None, fault: None, ..volume.clone() });
+        same(&VolumeRecord { image: None, node: None, zone: None, description: None, fault: None, ..volume.clone() });
         same(&Attachment {
             attachment_epoch: 0,
             volume: volume.id,
@@ -100,6 +101,21 @@ fn records_are_read_as_they_were_written() {
 }
 
 #[test]
+fn stored_message_of_each_resource_is_preserved() {
+    let id = |byte| bytes::Bytes::from(vec![byte; 16]);
+    let base = stored::Volume { id: id(1), project: "p".into(), user: "u".into(), ..stored::Volume::default() };
+    let source_metadata = BTreeMap::from([("k".into(), "v".into())]);
+    for message in [
+        stored::Volume { copy_of_volume: id(2), is_read_only: Some(true), ..base.clone() },
+        stored::Volume { copy_of_snapshot: id(2), pending_snapshot: id(2), ..base.clone() },
+        stored::Volume { snapshot_of: id(2), ..base.clone() },
+        stored::Volume { backup_of: id(2), copy_of_snapshot: id(3), source_metadata, ..base },
+    ] {
+        assert_eq!(VolumeRecord::from_stored(message.clone()).unwrap().to_stored(), message);
+    }
+}
+
+#[test]
 fn image_is_needed_until_the_volume_is_populated() {
     world_sim::run(async {
         let world = world_sim::world();
@@ -108,22 +124,22 @@ fn image_is_needed_until_the_volume_is_populated() {
         let image = stored::Origin { image: "i".into(), format: "qcow2".into(), ..stored::Origin::default() };
         let volume =
             stored::Volume { id: id.clone(), project: "p".into(), user: "u".into(), ..stored::Volume::default() };
-        let volume = Volume::from_stored(stored::Volume { image: Some(image), ..volume }).unwrap();
+        let volume = VolumeRecord::from_stored(stored::Volume { image: Some(image), ..volume }).unwrap();
         let attaching = stored::Phase::Attaching.into();
         let attachment =
             stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase: attaching, ..<_>::default() };
         let attachment = Attachment::from_stored(attachment).unwrap();
-        let commit = async |step: &str, volume: &Volume, attachment: &Attachment| {
+        let commit = async |step: &str, volume: &VolumeRecord, attachment: &Attachment| {
             let mut txn = Txn::new();
             txn.create(Key::from(step), "");
             txn.put(volume.key(), volume.encode()).put(attachment.key(), attachment.encode());
             view.store().commit(txn).await.unwrap();
             view.read(|reader| reader.keys_by(images::needed::NEEDED, "i").next().is_some()).await.unwrap()
         };
-        assert!(commit("made", &volume, &attachment).await, "it is not allocated");
-        let placed = Volume { node: Some("n".into()), ..volume };
+        assert!(commit("created", &volume, &attachment).await, "it is not allocated");
+        let placed = VolumeRecord { node: Some("n".into()), ..volume };
         let fresh = Attachment { is_fresh: true, ..attachment.clone() };
         assert!(commit("placed", &placed, &fresh).await, "its node may be reading the image");
-        assert!(!commit("handed over", &placed, &attachment).await);
+        assert!(!commit("attached", &placed, &attachment).await);
     });
 }

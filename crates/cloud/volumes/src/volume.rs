@@ -1,4 +1,4 @@
-//! The record of a volume. Snapshots and backups use the same record type.
+//! The stored record of a volume, a snapshot or a backup. All three share one table and one message.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use world::Wall;
 use crate::attachment::Attachment;
 use crate::encryption::VolumeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::resource::{Backup, CopyOf, Resource, ResourceKind, Snapshot, Volume};
 use crate::volume_type::VolumeTypeId;
 
 /// The maximum size of a volume in GiB: the largest that clients can express.
@@ -50,26 +51,6 @@ pub fn is_quota(resource: &str) -> bool {
     [VOLUMES, SNAPSHOTS, GIGABYTES, BACKUPS, BACKUP_GIGABYTES]
         .iter()
         .any(|plain| resource.strip_prefix(plain).is_some_and(|rest| rest.is_empty() || rest.starts_with('_')))
-}
-
-/// Volumes, snapshots and backups share one record type, but are separate resources in the API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResourceKind {
-    /// Disks that can be attached to servers.
-    Volumes,
-    /// Point-in-time copies of volumes.
-    Snapshots,
-    /// Point-in-time copies that are stored separately, as images.
-    Backups,
-}
-
-/// The source of a copied volume. The copy does not depend on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyOf {
-    /// Another volume.
-    Volume(VolumeId),
-    /// A snapshot.
-    Snapshot(VolumeId),
 }
 
 /// A volume's source image, identified by its content: later changes to the image do not affect it.
@@ -126,11 +107,13 @@ pub struct FailedMigration {
     pub reason: String,
 }
 
-/// A volume, or a snapshot or a backup of one.
+/// A volume, a snapshot or a backup, with the fields that they share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Volume {
+pub struct VolumeRecord {
     /// Its id.
     pub id: VolumeId,
+    /// Which of the three it is, with the fields that only that one has.
+    pub resource: Resource,
     /// The project that owns it.
     pub project: ProjectId,
     /// The user that created it.
@@ -155,25 +138,12 @@ pub struct Volume {
     pub bootable: bool,
     /// Why its last operation failed.
     pub fault: Option<String>,
-    /// The volume of which it is a snapshot.
-    pub snapshot_of: Option<VolumeId>,
-    /// The volume of which it is a backup. Its data is that of its image: it is never on a node.
-    pub backup_of: Option<VolumeId>,
-    /// For a backup: the metadata of its volume, which restored volumes get.
-    pub source_metadata: BTreeMap<String, String>,
-    /// The source that it was copied from.
-    pub copy_of: Option<CopyOf>,
-    /// The snapshot that it is populated from when a node creates its data. It was never attached, and is deleted if
-    /// its first server fails to boot.
-    pub pending_snapshot: Option<VolumeId>,
     /// Whether it is a failed copy: it has no data, and cannot be attached.
     pub is_failed_copy: bool,
     /// Its type; `None` for the built-in type.
     pub volume_type: Option<VolumeTypeId>,
     /// The encryption of its data; `None` if it is unencrypted or has no data yet.
     pub encryption: Option<VolumeEncryption>,
-    /// Whether it is read-only; `None` if its owner never set that.
-    pub is_read_only: Option<bool>,
     /// Image metadata set by its owner, which replaces that of its source image.
     pub properties: Option<BTreeMap<String, String>>,
     /// The last attempt to migrate it to another node, if that failed.
@@ -184,21 +154,10 @@ pub struct Volume {
     pub updated: Wall,
 }
 
-impl ResourceKind {
-    /// The singular noun for this kind of resource.
-    pub fn noun(self) -> &'static str {
-        match self {
-            ResourceKind::Volumes => "volume",
-            ResourceKind::Snapshots => "snapshot",
-            ResourceKind::Backups => "backup",
-        }
-    }
-}
-
-impl Volume {
+impl VolumeRecord {
     /// The id of the image that is the only copy of its content: that of a backup, or of a volume that no server has used yet.
     pub fn backing_image(&self) -> Option<&str> {
-        let is_backed = !self.is_failed_copy && self.pending_snapshot.is_none() && self.node.is_none();
+        let is_backed = !self.is_failed_copy && self.pending_snapshot().is_none() && self.node.is_none();
         self.image.as_ref().filter(|_| is_backed).map(|origin| origin.image.as_str())
     }
 
@@ -223,10 +182,70 @@ impl Volume {
 
     /// Whether it is a volume, a snapshot or a backup.
     pub fn resource_kind(&self) -> ResourceKind {
-        match (self.snapshot_of, self.backup_of) {
-            (None, None) => ResourceKind::Volumes,
-            (Some(_), _) => ResourceKind::Snapshots,
-            (None, Some(_)) => ResourceKind::Backups,
+        match self.resource {
+            Resource::Volume(_) => ResourceKind::Volumes,
+            Resource::Snapshot(_) => ResourceKind::Snapshots,
+            Resource::Backup(_) => ResourceKind::Backups,
+        }
+    }
+
+    /// The volume, unless this is a snapshot or a backup.
+    pub fn as_volume(&self) -> Option<&Volume> {
+        if let Resource::Volume(volume) = &self.resource { Some(volume) } else { None }
+    }
+
+    /// The backup, if this is one.
+    pub fn as_backup(&self) -> Option<&Backup> {
+        if let Resource::Backup(backup) = &self.resource { Some(backup) } else { None }
+    }
+
+    /// The volume of which it is a snapshot.
+    pub fn snapshot_of(&self) -> Option<VolumeId> {
+        if let Resource::Snapshot(snapshot) = &self.resource { Some(snapshot.volume) } else { None }
+    }
+
+    /// The volume of which it is a backup.
+    pub fn backup_of(&self) -> Option<VolumeId> {
+        Some(self.as_backup()?.volume)
+    }
+
+    /// The source of a cloned volume, or the snapshot that a backup was read from.
+    pub fn copy_of(&self) -> Option<CopyOf> {
+        self.as_volume().map_or_else(|| self.as_backup()?.snapshot.map(CopyOf::Snapshot), |volume| volume.copy_of)
+    }
+
+    /// See [`Volume::pending_snapshot`].
+    pub fn pending_snapshot(&self) -> Option<VolumeId> {
+        self.as_volume()?.pending_snapshot
+    }
+
+    /// The same record, no longer to be populated from a snapshot.
+    #[must_use]
+    pub fn without_pending_snapshot(mut self) -> VolumeRecord {
+        if let Resource::Volume(volume) = &mut self.resource {
+            volume.pending_snapshot = None;
+        }
+        self
+    }
+
+    /// Whether it is a read-only volume.
+    pub fn is_read_only(&self) -> bool {
+        self.as_volume().is_some_and(|volume| volume.is_read_only == Some(true))
+    }
+
+    /// This volume without allocated storage, to be populated from a backup or from a snapshot without data.
+    pub(crate) fn restored_from(&self, source: &VolumeRecord, now: Wall) -> VolumeRecord {
+        VolumeRecord {
+            image: source.image.clone(),
+            encryption: source.encryption.clone(),
+            bootable: source.bootable,
+            properties: source.properties.clone(),
+            metadata: source.as_backup().map_or(&self.metadata, |backup| &backup.volume_metadata).clone(),
+            node: None,
+            is_failed_copy: false,
+            fault: None,
+            updated: now,
+            ..self.clone().without_pending_snapshot()
         }
     }
 
@@ -252,9 +271,9 @@ impl Volume {
     }
 }
 
-impl Record for Volume {
+impl Record for VolumeRecord {
     const TABLE: &'static str = "vol/volume/";
-    const ABOUT: About<Volume> = About::<Volume>::new("volume", WrittenBy::Both)
+    const ABOUT: About<VolumeRecord> = About::<VolumeRecord>::new("volume", WrittenBy::Both)
         .with_events(Events {
             kind: "volume",
             suffixes: ["create", "update", "delete"],
@@ -262,8 +281,8 @@ impl Record for Volume {
                 ("project_id", |it| Some(it.project.to_string())),
                 ("name", |it| Some(it.name.clone())),
                 ("size", |it| Some(it.gib.to_string())),
-                ("snapshot_of", |it| it.snapshot_of.map(|volume| volume.to_string())),
-                ("backup_of", |it| it.backup_of.map(|volume| volume.to_string())),
+                ("snapshot_of", |it| it.snapshot_of().map(|volume| volume.to_string())),
+                ("backup_of", |it| it.backup_of().map(|volume| volume.to_string())),
             ],
         })
         .counted(|it| {
@@ -277,6 +296,7 @@ impl Record for Volume {
     }
 
     fn to_stored(&self) -> stored::Volume {
+        let id = |id: Option<VolumeId>| id.map(|id| bytes(id.as_uuid())).unwrap_or_default();
         stored::Volume {
             id: bytes(self.id.as_uuid()),
             project: self.project.to_string(),
@@ -300,42 +320,42 @@ impl Record for Volume {
             fault: self.fault.clone().unwrap_or_default(),
             created_us: self.created.as_micros(),
             updated_us: self.updated.as_micros(),
-            snapshot_of: self.snapshot_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
-            backup_of: self.backup_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
-            source_metadata: self.source_metadata.clone(),
-            copy_of_volume: match self.copy_of {
-                Some(CopyOf::Volume(volume)) => bytes(volume.as_uuid()),
-                Some(CopyOf::Snapshot(_)) | None => Bytes::new(),
-            },
-            copy_of_snapshot: match self.copy_of {
-                Some(CopyOf::Snapshot(snapshot)) => bytes(snapshot.as_uuid()),
-                Some(CopyOf::Volume(_)) | None => Bytes::new(),
-            },
-            pending_snapshot: self.pending_snapshot.map(|snapshot| bytes(snapshot.as_uuid())).unwrap_or_default(),
+            snapshot_of: id(self.snapshot_of()),
+            backup_of: id(self.backup_of()),
+            source_metadata: self.as_backup().map(|backup| backup.volume_metadata.clone()).unwrap_or_default(),
+            copy_of_volume: id(self.copy_of().and_then(CopyOf::volume)),
+            copy_of_snapshot: id(self.copy_of().and_then(CopyOf::snapshot)),
+            pending_snapshot: id(self.pending_snapshot()),
             is_failed_copy: self.is_failed_copy,
             volume_type: self.volume_type.map(|volume_type| bytes(volume_type.as_uuid())).unwrap_or_default(),
             pool: self.pool.clone().unwrap_or_default(),
             encryption: self.encryption.as_ref().map(Into::into),
-            is_read_only: self.is_read_only,
+            is_read_only: self.as_volume().and_then(|volume| volume.is_read_only),
             properties: self.properties.clone().map(|items| stored::Properties { items }),
             failed_migration: (self.failed_migration.clone())
                 .map(|FailedMigration { revision, reason }| stored::FailedMigration { revision, reason }),
         }
     }
 
-    fn from_stored(stored: stored::Volume) -> Result<Volume, String> {
+    fn from_stored(stored: stored::Volume) -> Result<VolumeRecord, String> {
         let id = |bytes: &Bytes| Ok::<_, String>(optional_uuid(bytes)?.map(VolumeId::from_uuid));
-        let copied = id(&stored.copy_of_volume)?.map(CopyOf::Volume);
-        Ok(Volume {
-            snapshot_of: id(&stored.snapshot_of)?,
-            backup_of: id(&stored.backup_of)?,
-            source_metadata: stored.source_metadata,
-            copy_of: copied.or(id(&stored.copy_of_snapshot)?.map(CopyOf::Snapshot)),
-            pending_snapshot: id(&stored.pending_snapshot)?,
+        let snapshot = id(&stored.copy_of_snapshot)?;
+        let resource = match (id(&stored.snapshot_of)?, id(&stored.backup_of)?) {
+            (Some(volume), _) => Resource::Snapshot(Snapshot { volume }),
+            (None, Some(volume)) => {
+                Resource::Backup(Backup { volume, snapshot, volume_metadata: stored.source_metadata })
+            }
+            (None, None) => Resource::Volume(Volume {
+                copy_of: id(&stored.copy_of_volume)?.map(CopyOf::Volume).or(snapshot.map(CopyOf::Snapshot)),
+                pending_snapshot: id(&stored.pending_snapshot)?,
+                is_read_only: stored.is_read_only,
+            }),
+        };
+        Ok(VolumeRecord {
+            resource,
             is_failed_copy: stored.is_failed_copy,
             volume_type: optional_uuid(&stored.volume_type)?.map(VolumeTypeId::from_uuid),
             encryption: stored.encryption.map(Into::into),
-            is_read_only: stored.is_read_only,
             properties: stored.properties.map(|properties| properties.items),
             failed_migration: (stored.failed_migration)
                 .map(|stored::FailedMigration { revision, reason }| FailedMigration { revision, reason }),
@@ -375,27 +395,27 @@ fn origin(image: stored::Origin) -> Result<Origin, String> {
 /// volume. During that, the volume is allocated and its attachment is fresh.
 pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<String> {
     let is_fresh = attachment.is_some_and(|bytes| Attachment::decode(bytes).is_ok_and(|it| it.is_fresh));
-    let waits = |volume: &Volume| {
-        !volume.is_failed_copy && volume.pending_snapshot.is_none() && (volume.node.is_none() || is_fresh)
+    let waits = |volume: &VolumeRecord| {
+        !volume.is_failed_copy && volume.pending_snapshot().is_none() && (volume.node.is_none() || is_fresh)
     };
-    let volume = Volume::decode(volume).ok().filter(waits);
+    let volume = VolumeRecord::decode(volume).ok().filter(waits);
     volume.and_then(|volume| volume.image).map(|origin| origin.image).into_iter().collect()
 }
 
 pub(crate) fn volume_types(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let volume = Volume::decode(bytes).ok();
+    let volume = VolumeRecord::decode(bytes).ok();
     volume.and_then(|volume| volume.volume_type).map(|volume_type| volume_type.to_string()).into_iter().collect()
 }
 
 pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let volume = Volume::decode(bytes).ok();
+    let volume = VolumeRecord::decode(bytes).ok();
     volume.and_then(|volume| volume.host().map(str::to_owned)).into_iter().collect()
 }
 
 pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(volume) = Volume::decode(bytes) else { return Vec::new() };
-    let of = volume.snapshot_of.map(|original| original.to_string());
-    of.or_else(|| volume.backup_of.map(backups_of)).into_iter().collect()
+    let Ok(volume) = VolumeRecord::decode(bytes) else { return Vec::new() };
+    let of = volume.snapshot_of().map(|original| original.to_string());
+    of.or_else(|| volume.backup_of().map(backups_of)).into_iter().collect()
 }
 
 /// The term of [`BY_ORIGINAL`] for the backups of a volume.

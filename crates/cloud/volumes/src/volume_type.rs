@@ -87,10 +87,10 @@ impl VolumeType {
         self.public || has_access || caller.is_admin()
     }
 
-    /// The backend for its volumes: one of `pools`, or `None` for the hosts' local disks. `usual` is the default
+    /// The backend for its volumes: one of `pools`, or `None` for the hosts' local disks. `default` is the default
     /// backend. The error is an extra spec that no backend satisfies.
-    pub fn storage(&self, usual: Option<String>, pools: BTreeSet<String>) -> Result<Option<String>, String> {
-        let all = [usual, None].into_iter().chain(pools.into_iter().map(Some));
+    pub fn storage(&self, default: Option<String>, pools: BTreeSet<String>) -> Result<Option<String>, String> {
+        let all = [default, None].into_iter().chain(pools.into_iter().map(Some));
         let mut unmet = None;
         for pool in all {
             match self.unmet(pool.as_deref()) {
@@ -174,10 +174,10 @@ pub fn all(reader: &Reader<'_>) -> Result<Vec<VolumeType>, DecodeError> {
 
 /// The type with this id or name, with the revision of its record if it has one.
 pub fn find(reader: &Reader<'_>, named: &str) -> Result<Option<(VolumeType, Option<Revision>)>, DecodeError> {
-    let usual = VolumeType::built_in();
+    let built_in = VolumeType::built_in();
     let id: Option<VolumeTypeId> = named.parse().ok();
-    if named == usual.name || id == Some(usual.id) {
-        return Ok(Some((usual, None)));
+    if named == built_in.name || id == Some(built_in.id) {
+        return Ok(Some((built_in, None)));
     }
     let by_id = id.map(|id| reader.get::<VolumeType>(&id)).transpose()?.flatten();
     let found = match by_id {
@@ -202,12 +202,12 @@ mod tests {
 
     #[test]
     fn extra_specs_select_a_backend_or_are_rejected() {
-        let storage = |name: &str, spec_value: &str, usual: Option<&str>| {
+        let storage = |name: &str, spec_value: &str, default: Option<&str>| {
             let volume_type = VolumeType {
                 specs: BTreeMap::from([(name.to_owned(), spec_value.to_owned())]),
                 ..VolumeType::built_in()
             };
-            volume_type.storage(usual.map(str::to_owned), ["fast".to_owned(), "slow".to_owned()].into())
+            volume_type.storage(default.map(str::to_owned), ["fast".to_owned(), "slow".to_owned()].into())
         };
         for (name, spec_value) in [
             ("volume_backend_name", "local"),

@@ -3,13 +3,13 @@
 use placement::Node;
 use store::{DecodeError, Reader};
 
-use crate::volume::Volume;
+use crate::volume::VolumeRecord;
 
 /// The zone that the API shows. A volume of release 0.1.0 may have none on record, and then has that of its host.
 ///
 /// # Errors
 /// If the record of its host cannot be read.
-pub fn of(reader: &Reader<'_>, volume: &Volume) -> Result<String, DecodeError> {
+pub fn of(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<String, DecodeError> {
     if let Some(zone) = &volume.zone {
         return Ok(zone.clone());
     }

@@ -10,13 +10,13 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use images::ImageId;
 use serde_json::{Value, json};
-use volumes::{Change, ResourceKind, Volume, VolumeError};
+use volumes::{Change, ResourceKind, VolumeRecord, VolumeStatus};
 
-use crate::collection::{Collection, Disks};
+use crate::collection::{Collection, VolumeCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin};
+use crate::fields::{Metadata, Size};
 use crate::image::Upload;
-use crate::info::{Status, VolumeInfo};
-use crate::kinds::{Metadata, Size};
+use crate::info::VolumeInfo;
 use crate::{BlockStorage, fault, image};
 
 api::body! {
@@ -34,9 +34,9 @@ api::body! {
         /// Not supported yet.
         "os-migrate_volume" => _migrate: IgnoredMembers,
         /// Sets image metadata, which determines the hardware of a server that boots from the volume.
-        "os-set_image_metadata" => update_image_metadata: Option<SetImageMetadata>,
-        "os-unset_image_metadata" => withdraw: Option<UnsetImageMetadata>,
-        "os-show_image_metadata" => show_description: Option<IgnoredMembers>,
+        "os-set_image_metadata" => set_image_metadata: Option<SetImageMetadata>,
+        "os-unset_image_metadata" => unset_image_metadata: Option<UnsetImageMetadata>,
+        "os-show_image_metadata" => show_image_metadata: Option<IgnoredMembers>,
         /// Only while the volume is detached.
         "os-update_readonly_flag" => read_only: Option<ReadOnly>,
         /// For administrators. Detaches without the guest's cooperation.
@@ -110,7 +110,7 @@ api::body! {
     /// Another type.
     struct Retype {
         /// Its id or name.
-        "new_type" => kind: Text<0, 255>,
+        "new_type" => volume_type: Text<0, 255>,
         /// `on-demand` migrates the data to the new type's backend. Otherwise a change of backend is rejected.
         "migration_policy" => policy: Option<Text<0, 255>>,
     }
@@ -153,69 +153,69 @@ pub(crate) async fn action(
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
     // A caller that may not see the volume learns nothing else about the request.
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, &caller, (ResourceKind::Volumes, &id))).await??;
-    let info = info.ok_or_else(|| fault::missing(ResourceKind::Volumes, &id))?;
-    let metadata_response = |volume: &Volume| Ok(Json(json!({ "metadata": volume.image_metadata() })).into_response());
+    let info = cloud.find(&caller, (ResourceKind::Volumes, &id)).await?;
+    let metadata_response =
+        |volume: &VolumeRecord| Ok(Json(json!({ "metadata": volume.image_metadata() })).into_response());
+    let update = |change| cloud.update(&caller, (ResourceKind::Volumes, &id), change);
     let (call, mut span) = cloud.open(&cx, "POST /volumes/{id}/action", &id);
     match api::body::read::<Action>(body, &cx)? {
         Action { extend: Some(Extend { gib }), .. } => {
-            let extended = cloud.servers.extend_volume(&call, &caller, &id, gib.unsigned_abs()).await;
-            span.note(extended).map_err(fault::accept)?;
+            let extended = cloud.volumes.extend_volume(&call, &caller, &id, gib.unsigned_abs()).await;
+            span.note(extended).map_err(fault::volume)?;
         }
         Action { set_bootable: Some(Bootable { bootable }), .. } => {
-            change::<Disks>(&cloud, &caller, &id, &Change { bootable: Some(bootable), ..Change::default() }).await?;
+            update(Change { bootable: Some(bootable), ..Change::default() }).await?;
         }
         Action { read_only: Some(ReadOnly { is_read_only }), .. } => {
             if info.attachment.is_some() {
-                let word = info.status.as_str();
+                let status = info.status.as_str();
                 return Err(Fault::bad_request(format!(
-                    "Invalid volume: Volume {id} must be available, and is {word}."
+                    "Invalid volume: Volume {id} must be available, and is {status}."
                 )));
             }
-            change::<Disks>(&cloud, &caller, &id, &Change { is_read_only: Some(is_read_only), ..Change::default() })
-                .await?;
+            update(Change { is_read_only: Some(is_read_only), ..Change::default() }).await?;
         }
-        Action { update_image_metadata: Some(SetImageMetadata { items }), .. } => {
+        Action { set_image_metadata: Some(SetImageMetadata { items }), .. } => {
             return metadata_response(
                 &update_image_metadata(&cloud, &caller, &id, |all| all.extend(items.clone())).await?,
             );
         }
-        Action { withdraw: Some(UnsetImageMetadata { name }), .. } => {
+        Action { unset_image_metadata: Some(UnsetImageMetadata { name }), .. } => {
             if !info.volume.image_metadata().contains_key(&name) {
                 return Err(Fault::not_found(format!("Volume {id} has no image metadata with key {name:.64}.")));
             }
             update_image_metadata(&cloud, &caller, &id, |all| drop(all.remove(&name))).await?;
         }
-        Action { show_description: Some(()), .. } => return metadata_response(&info.volume),
+        Action { show_image_metadata: Some(()), .. } => return metadata_response(&info.volume),
         Action { force_detach: Some(()), .. } => {
             admin(&caller)?;
             if let Some(attachment) = &info.attachment {
                 let server = attachment.server.to_string();
-                span.note(cloud.servers.force_detach(&call, &caller, &server, &id).await).map_err(fault::accept)?;
+                span.note(cloud.servers.force_detach(&call, &caller, &server, &id).await).map_err(fault::server)?;
             }
         }
         Action { revert: Some(Revert { snapshot }), .. } => {
-            span.note(cloud.servers.revert(&call, &caller, &id, &snapshot).await).map_err(fault::accept)?;
+            span.note(cloud.volumes.revert(&call, &caller, &id, &snapshot).await).map_err(fault::volume)?;
         }
         Action { reset: Some(Reset { status, .. }), .. } => {
             admin(&caller)?;
-            reset::<Disks>(&cloud, &caller, &id, status.as_deref()).await?;
+            reset::<VolumeCollection>(&cloud, &caller, &id, status.as_deref()).await?;
         }
         Action { force_delete: Some(()), .. } => {
             admin(&caller)?;
-            span.note(cloud.servers.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await)
-                .map_err(fault::accept)?;
+            span.note(cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await)
+                .map_err(fault::volume)?;
         }
-        Action { retype: Some(Retype { kind, policy }), .. } => {
+        Action { retype: Some(Retype { volume_type, policy }), .. } => {
             let allow_migration = policy.as_deref().is_some_and(|policy| policy.eq_ignore_ascii_case("on-demand"));
-            span.note(cloud.servers.retype(&call, &caller, &id, &kind, allow_migration).await)
-                .map_err(fault::accept)?;
+            span.note(cloud.volumes.retype(&call, &caller, &id, &volume_type, allow_migration).await)
+                .map_err(fault::volume)?;
         }
         Action { upload: Some(request), .. } => {
             let shown = image::upload(&cloud, &cx, &caller, &id, request, key.map(ImageId::from_uuid)).await?;
             return Ok((success_status(&verb), Json(shown)).into_response());
         }
-        _ => return Err(fault::not_yet(&format!("perform {verb} on a volume"))),
+        _ => return Err(Fault::not_implemented(format!("The volume action {verb} is not supported."))),
     }
     Ok(success_status(&verb).into_response())
 }
@@ -233,25 +233,14 @@ pub(crate) async fn replay(IdempotentId(key): IdempotentId, Json(body): Json<Val
     }
 }
 
-async fn change<S: Collection>(
-    cloud: &BlockStorage,
-    caller: &ScopedCaller,
-    id: &str,
-    change: &Change,
-) -> Result<(), Fault> {
-    let mutate = |_: &Volume| Ok::<_, VolumeError>(change.clone());
-    cloud.volumes.update(caller, (S::RESOURCE_KIND, id), mutate).await.map_err(fault::volume)?;
-    Ok(())
-}
-
 /// Changes a volume's image metadata.
 async fn update_image_metadata(
     cloud: &BlockStorage,
     caller: &ScopedCaller,
     id: &str,
     change: impl Fn(&mut BTreeMap<String, String>),
-) -> Result<Volume, Fault> {
-    let mutate = |volume: &Volume| {
+) -> Result<VolumeRecord, Fault> {
+    let mutate = |volume: &VolumeRecord| {
         let mut properties = volume.image_metadata();
         change(&mut properties);
         Ok(Change { properties: Some(properties), ..Change::default() })
@@ -266,16 +255,15 @@ pub(crate) async fn reset<S: Collection>(
     id: &str,
     wanted: Option<&str>,
 ) -> Result<(), Fault> {
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (S::RESOURCE_KIND, id))).await??;
-    let VolumeInfo { status, volume, .. } = info.ok_or_else(|| fault::missing(S::RESOURCE_KIND, id))?;
-    let loss = cloud.volumes.read(|reader| servers::content::loss(reader, &volume)).await?;
+    let VolumeInfo { status, volume, .. } = cloud.find(caller, (S::RESOURCE_KIND, id)).await?;
+    let loss = cloud.volumes.read(|reader| volumes::content::loss(reader, &volume)).await?;
     if wanted.is_none_or(|wanted| wanted == status.as_str()) {
         return Ok(());
     }
-    if status == Status::Error && !volume.is_failed_copy && loss.is_none() && wanted == Some(Status::Available.as_str())
-    {
-        return change::<S>(cloud, caller, id, &Change { clears_fault: true, ..Change::default() }).await;
+    let has_data = !volume.is_failed_copy && loss.is_none();
+    if status == VolumeStatus::Error && has_data && wanted == Some(VolumeStatus::Available.as_str()) {
+        return cloud.update(caller, (S::RESOURCE_KIND, id), Change { clears_fault: true, ..Change::default() }).await;
     }
-    let word = status.as_str();
-    Err(Fault::conflict(format!("{id} is {word}: the status is derived from the current state, and cannot be set.")))
+    let status = status.as_str();
+    Err(Fault::conflict(format!("{id} is {status}: the status is derived from the current state, and cannot be set.")))
 }

@@ -7,14 +7,12 @@ use api::{Body, Dialect, Fault, IdempotentId, Json, One, Path, Repeat, RequestCx
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
-use servers::accept::{NewCopy, NewSnapshot};
 use store::Record;
-use volumes::{Change, ResourceKind, Volume, VolumeId};
+use volumes::{Change, NewCopy, NewSnapshot, ResourceKind, VolumeId, VolumeRecord};
 
-use crate::collection::Backups;
+use crate::collection::BackupCollection;
 use crate::common::{Cloud, Id, ScopedCaller, admin, since};
-use crate::info::VolumeInfo;
-use crate::kinds::{Label, Metadata};
+use crate::fields::{Label, Metadata};
 use crate::records::update_attributes;
 use crate::snapshots::Action;
 use crate::{BlockStorage, fault, list, records, snapshots, wire};
@@ -23,10 +21,10 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let path = |rest: &str| format!("{at}/backups{rest}");
     let restore = path("/{id}/restore");
     Routes::new(Dialect::Cinder)
-        .get(&path(""), list::brief::<Backups>)
-        .post(&path(""), create, Repeat::creates(Volume::TABLE, StatusCode::ACCEPTED))
-        .get(&path("/detail"), list::detail::<Backups>)
-        .get(&path("/{id}"), records::show::<Backups>)
+        .get(&path(""), list::brief::<BackupCollection>)
+        .post(&path(""), create, Repeat::creates(VolumeRecord::TABLE, StatusCode::ACCEPTED))
+        .get(&path("/detail"), list::detail::<BackupCollection>)
+        .get(&path("/{id}"), records::show::<BackupCollection>)
         .put(&path("/{id}"), update)
         .delete(&path("/{id}"), delete)
         .post(&restore, restore_backup, Repeat::custom())
@@ -62,8 +60,7 @@ async fn brief_response(
     caller: &ScopedCaller,
     id: &str,
 ) -> Result<Json<Value>, Fault> {
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (ResourceKind::Backups, id))).await??;
-    let info = info.ok_or_else(|| fault::missing(ResourceKind::Backups, id))?;
+    let info = cloud.find(caller, (ResourceKind::Backups, id)).await?;
     Ok(Json(json!({ "backup": wire::brief(cx, &info) })))
 }
 
@@ -86,8 +83,8 @@ async fn create(
     };
     let (call, mut span) = cloud.open(&cx, "POST /backups", of);
     let created =
-        cloud.servers.back_up(&call, &caller, (resource_kind, of), &new, request.incremental.unwrap_or(false)).await;
-    let created = span.note(created).map_err(fault::accept)?;
+        cloud.volumes.back_up(&call, &caller, (resource_kind, of), &new, request.incremental.unwrap_or(false)).await;
+    let created = span.note(created).map_err(fault::volume)?;
     Ok((StatusCode::ACCEPTED, brief_response(&cloud, &cx, &caller, &created.id.to_string()).await?))
 }
 
@@ -116,7 +113,7 @@ async fn update(
         metadata: changed.metadata,
         ..Change::default()
     };
-    update_attributes::<Backups>(&cloud, &cx, &caller, &id, change).await?;
+    update_attributes::<BackupCollection>(&cloud, &cx, &caller, &id, change).await?;
     brief_response(&cloud, &cx, &caller, &id).await
 }
 
@@ -128,8 +125,8 @@ async fn delete(
     Path(Id { id }): Path<Id>,
 ) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /backups/{id}", &id);
-    let deleted = cloud.servers.delete_volume(&call, &caller, (ResourceKind::Backups, &id)).await;
-    span.note(deleted).map_err(fault::accept)?;
+    let deleted = cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Backups, &id)).await;
+    span.note(deleted).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -163,14 +160,14 @@ async fn restore_backup(
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let (call, mut span) = cloud.open(&cx, "POST /backups/{id}/restore", &id);
     let volume = match &request.volume {
-        Some(volume) => cloud.servers.restore(&call, &caller, &id, volume).await,
+        Some(volume) => cloud.volumes.restore(&call, &caller, &id, volume).await,
         None => {
             let name = name_of_new(&request, &id);
             let new = NewCopy { id: key.map(VolumeId::from_uuid), name, ..NewCopy::default() };
-            cloud.servers.copy_volume(&call, &caller, (ResourceKind::Backups, &id), &new).await
+            cloud.volumes.copy_volume(&call, &caller, (ResourceKind::Backups, &id), &new).await
         }
     };
-    let volume = span.note(volume).map_err(fault::accept)?;
+    let volume = span.note(volume).map_err(fault::volume)?;
     Ok(restoring(&id, &volume.id.to_string(), &volume.name))
 }
 
@@ -194,7 +191,7 @@ async fn action(
     Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {
     admin(&caller)?;
-    if snapshots::is_deletion::<Backups>(&cloud, &caller, &id, request).await? {
+    if snapshots::is_deletion::<BackupCollection>(&cloud, &caller, &id, request).await? {
         return delete(State(cloud), cx, caller, Path(Id { id })).await;
     }
     Ok(StatusCode::ACCEPTED)

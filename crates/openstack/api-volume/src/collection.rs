@@ -17,27 +17,27 @@ pub(crate) trait Collection: Send + Sync + 'static {
 }
 
 /// Volumes.
-pub(crate) struct Disks;
+pub(crate) struct VolumeCollection;
 
-impl Collection for Disks {
+impl Collection for VolumeCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Volumes;
     const PLURAL: &'static str = "volumes";
     type ListParameters = VolumeListParameters;
 }
 
 /// Snapshots of volumes.
-pub(crate) struct Snapshots;
+pub(crate) struct SnapshotCollection;
 
-impl Collection for Snapshots {
+impl Collection for SnapshotCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Snapshots;
     const PLURAL: &'static str = "snapshots";
     type ListParameters = SnapshotListParameters;
 }
 
 /// Backups of volumes.
-pub(crate) struct Backups;
+pub(crate) struct BackupCollection;
 
-impl Collection for Backups {
+impl Collection for BackupCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Backups;
     const PLURAL: &'static str = "backups";
     type ListParameters = BackupListParameters;

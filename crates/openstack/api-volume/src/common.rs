@@ -95,8 +95,7 @@ pub(crate) fn check_known_params<P: Parameters>(
     pairs: &[(String, String)],
     version: Microversion,
 ) -> Result<(), Fault> {
-    let unknown =
-        pairs.iter().find(|(name, _)| !P::ALL.iter().any(|check_known_params| check_known_params.name == name));
+    let unknown = pairs.iter().find(|(name, _)| !P::ALL.iter().any(|known| known.name == name));
     match unknown.filter(|_| version.at_least(3, 31)) {
         Some((name, _)) => Err(Fault::bad_request(format!("Invalid filters {name:.64} are found in query options."))),
         None => Ok(()),

@@ -12,8 +12,7 @@ use volumes::volume_type::VolumeType;
 use volumes::{ResourceKind, VolumeError, VolumeTypeEncryption};
 
 use crate::common::{Cloud, Id, ScopedCaller, admin};
-use crate::info::VolumeInfo;
-use crate::kinds::Size;
+use crate::fields::Size;
 use crate::types::{change, find_type};
 use crate::wire::is_encrypted;
 use crate::{BlockStorage, fault};
@@ -83,16 +82,16 @@ api::body! {
         /// The key size in bits: 256 (default) or 512.
         "key_size" => bits: OrNull<Size>,
         /// `front-end`: the hosts of servers encrypt.
-        "control_location" => place: OrNull<Text<0, 255>>,
+        "control_location" => location: OrNull<Text<0, 255>>,
     }
 }
 
 impl EncryptionRequest {
     /// The requested settings, merged over the type's current ones.
     fn merge(&self, current: Option<&VolumeTypeEncryption>) -> Result<VolumeTypeEncryption, VolumeError> {
-        if let Some(place) = self.place.as_deref().filter(|place| *place != CONTROL_LOCATION) {
+        if let Some(location) = self.location.as_deref().filter(|location| *location != CONTROL_LOCATION) {
             return Err(VolumeError::Invalid(format!(
-                "The control location {place:.64} is not available: use {CONTROL_LOCATION}."
+                "The control location {location:.64} is not available: use {CONTROL_LOCATION}."
             )));
         }
         let provider = self.provider.as_deref().or(current.map(|current| current.provider.as_str()));
@@ -157,8 +156,7 @@ fn none(id: &str) -> VolumeError {
 /// `GET /volumes/{id}/encryption`
 async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, &caller, (ResourceKind::Volumes, &id))).await??;
-    let info = info.ok_or_else(|| fault::missing(ResourceKind::Volumes, &id))?;
+    let info = cloud.find(&caller, (ResourceKind::Volumes, &id)).await?;
     if !is_encrypted(&info) {
         return Ok(Json(json!({ "encryption_key_id": null })));
     }

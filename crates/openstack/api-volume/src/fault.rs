@@ -16,7 +16,7 @@ pub(crate) fn volume(error: VolumeError) -> Fault {
     let message = error.to_string();
     match error {
         VolumeError::NotFound(_) | VolumeError::Missing { .. } => Fault::not_found(message),
-        VolumeError::Taken(_) => Fault::conflict(message),
+        VolumeError::Conflict(_) => Fault::conflict(message),
         VolumeError::Invalid(_) => Fault::bad_request(message),
         VolumeError::Forbidden(_) => Fault::forbidden(message),
         VolumeError::Changed => Fault::new(StatusCode::PRECONDITION_FAILED, message).kind("preconditionFailed"),
@@ -26,8 +26,8 @@ pub(crate) fn volume(error: VolumeError) -> Fault {
     }
 }
 
-/// Errors of volume operations on nodes.
-pub(crate) fn accept(error: AcceptError) -> Fault {
+/// Errors of a forced detach, which is a request on the server.
+pub(crate) fn server(error: AcceptError) -> Fault {
     let message = error.to_string();
     match error {
         AcceptError::NotFound { .. } => Fault::not_found(message),
@@ -58,12 +58,7 @@ pub(crate) fn image(error: ImageError) -> Fault {
     }
 }
 
-/// There is no volume or snapshot with this id, as far as the caller can tell.
+/// The error for a resource that does not exist, or that the caller may not see.
 pub(crate) fn missing(resource_kind: ResourceKind, id: &str) -> Fault {
     volume(volumes::missing(resource_kind, id))
-}
-
-/// The error for an unsupported feature.
-pub(crate) fn not_yet(feature: &str) -> Fault {
-    Fault::not_implemented(format!("This cloud cannot yet {feature}."))
 }

@@ -15,7 +15,7 @@ use placement::{Node, Provider};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader};
-use volumes::{ResourceKind, Volume};
+use volumes::{ResourceKind, VolumeRecord};
 
 use crate::BlockStorage;
 use crate::common::{Cloud, ScopedCaller, admin, check_known_params, flag, last};
@@ -169,8 +169,8 @@ async fn host(
     admin(&caller)?;
     let node = node_of(&cloud, &host).await?;
     let hosted = cloud.volumes.read(|reader| {
-        let all = reader.all::<Volume>().map(|found| found.map(|(volume, _)| volume));
-        let is_hosted = |volume: &Volume| volume.host() == Some(&node);
+        let all = reader.all::<VolumeRecord>().map(|found| found.map(|(volume, _)| volume));
+        let is_hosted = |volume: &VolumeRecord| volume.host() == Some(&node);
         all.filter(|found| found.as_ref().map_or(true, is_hosted)).collect::<Result<Vec<_>, DecodeError>>()
     });
     // Volumes, their GiB, snapshots, their GiB.

@@ -6,10 +6,9 @@ use api::{Fault, RequestCx};
 use images::{Change, ContainerFormat, DiskFormat, ImageId, Viewer, Visibility};
 use serde_json::{Value, json};
 use store::Hookable;
-use volumes::ResourceKind;
+use volumes::{ResourceKind, VolumeStatus};
 
 use crate::common::ScopedCaller;
-use crate::info::{Status, VolumeInfo};
 use crate::{BlockStorage, fault};
 
 /// Image metadata keys that hold the source image's attributes, not its properties.
@@ -47,8 +46,7 @@ pub(crate) async fn upload(
     request: Upload,
     id: Option<ImageId>,
 ) -> Result<Value, Fault> {
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (ResourceKind::Volumes, volume))).await??;
-    let info = info.ok_or_else(|| fault::missing(ResourceKind::Volumes, volume))?;
+    let info = cloud.find(caller, (ResourceKind::Volumes, volume)).await?;
     let format = format(request.format.as_deref())?;
     if request.container.as_ref().is_some_and(|container| !container.is_empty() && container != "bare") {
         return Err(Fault::bad_request("A volume can be uploaded only with the container format bare."));
@@ -82,18 +80,18 @@ pub(crate) async fn upload(
     };
     let (call, mut span) = cloud.open(cx, "os-volume_upload_image", volume);
     let target = (image, format);
-    let accepted = cloud.servers.upload_volume(&call, caller, volume, target, request.force.unwrap_or(false)).await;
+    let accepted = cloud.volumes.upload_volume(&call, caller, volume, target, request.force.unwrap_or(false)).await;
     if let Err(error) = span.note(accepted) {
         if let Err(error) = std::sync::Arc::new(images).withdraw(&viewer, image).await {
             tracing::warn!(%error, %image, "could not delete the image record of a rejected upload; its owner has to");
         }
-        return Err(fault::accept(error));
+        return Err(fault::volume(error));
     }
     let volume = &info.volume;
     Ok(json!({ "os-volume_upload_image": {
         "id": volume.id.to_string(),
         "updated_at": iso_micro(volume.updated),
-        "status": Status::Uploading.as_str(),
+        "status": VolumeStatus::Uploading.as_str(),
         "display_description": volume.description,
         "size": volume.gib,
         "volume_type": { "id": info.volume_type.id.to_string(), "name": info.volume_type.name },

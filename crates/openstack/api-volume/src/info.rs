@@ -1,15 +1,17 @@
 //! A volume or a snapshot as its owner sees it: with its attachment and its derived status.
 
+use api::Fault;
 use auth::Caller;
 use images::{Image, ImageId};
-pub(crate) use servers::VolumeStatus as Status;
 use store::{DecodeError, Reader};
-use volumes::{Attachment, ResourceKind, Volume, VolumeType, volume_type};
+use volumes::{Attachment, Change, ResourceKind, VolumeRecord, VolumeStatus, VolumeType, volume_type};
+
+use crate::{BlockStorage, fault};
 
 /// A volume with its related records.
 pub(crate) struct VolumeInfo {
-    pub(crate) volume: Volume,
-    pub(crate) status: Status,
+    pub(crate) volume: VolumeRecord,
+    pub(crate) status: VolumeStatus,
     /// Its attachment.
     pub(crate) attachment: Option<Attachment>,
     /// The availability zone.
@@ -21,9 +23,9 @@ pub(crate) struct VolumeInfo {
 }
 
 impl VolumeInfo {
-    pub(crate) fn of(reader: &Reader<'_>, volume: Volume) -> Result<VolumeInfo, DecodeError> {
+    pub(crate) fn of(reader: &Reader<'_>, volume: VolumeRecord) -> Result<VolumeInfo, DecodeError> {
         let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
-        let status = Status::of(reader, &volume, attachment.as_ref());
+        let status = VolumeStatus::of(reader, &volume, attachment.as_ref());
         let zone = volumes::zone::of(reader, &volume)?;
         let volume_type = volume_type::of(reader, volume.volume_type)?;
         let is_incremental = match volume.resource_kind() {
@@ -36,14 +38,25 @@ impl VolumeInfo {
         };
         Ok(VolumeInfo { volume, status, attachment, zone, volume_type, is_incremental })
     }
+}
 
-    /// The volume or snapshot with this id, if the caller may see it.
-    pub(crate) fn find(
-        reader: &Reader<'_>,
+impl BlockStorage {
+    /// The volume, snapshot or backup with this id, if the caller may see it.
+    pub(crate) async fn find(&self, caller: &Caller, (kind, id): (ResourceKind, &str)) -> Result<VolumeInfo, Fault> {
+        let found = self.volumes.read(|reader| {
+            let found = volumes::visible_in(reader, caller, (kind, id))?;
+            found.map(|(volume, _)| VolumeInfo::of(reader, volume)).transpose()
+        });
+        found.await??.ok_or_else(|| fault::missing(kind, id))
+    }
+
+    /// Applies `change` to it.
+    pub(crate) async fn update(
+        &self,
         caller: &Caller,
         named: (ResourceKind, &str),
-    ) -> Result<Option<VolumeInfo>, DecodeError> {
-        let found = volumes::visible_in(reader, caller, named)?;
-        found.map(|(volume, _)| VolumeInfo::of(reader, volume)).transpose()
+        change: Change,
+    ) -> Result<(), Fault> {
+        self.volumes.update(caller, named, |_| Ok(change.clone())).await.map(drop).map_err(fault::volume)
     }
 }

@@ -5,7 +5,7 @@
 //! clients may put their project's id before the resource.
 //!
 //! - [`records`], [`list`], [`metadata`], [`action`]: volumes. [`info`]: a volume with its status; [`wire`]: the same
-//!   as JSON. Requests that need a node go to `servers`, all others to `volumes`.
+//!   as JSON.
 //! - [`snapshots`], [`backups`]: point-in-time copies. [`collection`]: the code shared by all three. [`image`]:
 //!   uploading volumes as images.
 //! - [`transfers`]: volume transfers between projects.
@@ -21,10 +21,10 @@ mod collection;
 mod common;
 mod encryption;
 mod fault;
+mod fields;
 mod hosts;
 mod image;
 mod info;
-mod kinds;
 mod list;
 mod metadata;
 mod qos;
@@ -49,9 +49,9 @@ use images::Images;
 use names::Directory;
 use store::{CommitHook, Hookable, Record};
 use telemetry::Ring;
-use volumes::{Volume, Volumes};
+use volumes::{VolumeRecord, Volumes};
 
-use crate::collection::Disks;
+use crate::collection::VolumeCollection;
 
 /// The oldest microversion, used for clients that name none.
 pub const VERSION_MIN: Microversion = Microversion(3, 0);
@@ -62,9 +62,9 @@ pub const VERSION_MAX: Microversion = Microversion(3, 60);
 /// The shared state of all handlers. Share it in an [`Arc`].
 #[derive(Clone)]
 pub struct BlockStorage {
-    /// Records of volumes, and quotas.
+    /// Volumes, snapshots, backups, types and quotas.
     pub volumes: Volumes,
-    /// Volume operations on nodes.
+    /// Servers, for `os-force_detach` only.
     pub servers: Servers,
     /// The image service that volumes are uploaded to.
     pub images: Arc<Images>,
@@ -104,19 +104,19 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
     let path = |rest: &str| format!("{at}{rest}");
     let (volumes, metadata, action) = (path("/volumes"), path("/volumes/{id}/metadata"), path("/volumes/{id}/action"));
     Routes::new(Dialect::Cinder)
-        .get(&volumes, list::brief::<Disks>)
-        .post(&volumes, records::create, Repeat::creates(Volume::TABLE, StatusCode::ACCEPTED))
-        .get(&path("/volumes/detail"), list::detail::<Disks>)
+        .get(&volumes, list::brief::<VolumeCollection>)
+        .post(&volumes, records::create, Repeat::creates(VolumeRecord::TABLE, StatusCode::ACCEPTED))
+        .get(&path("/volumes/detail"), list::detail::<VolumeCollection>)
         .get(&path("/volumes/summary"), list::summary)
-        .get(&path("/volumes/{id}"), records::show::<Disks>)
+        .get(&path("/volumes/{id}"), records::show::<VolumeCollection>)
         .put(&path("/volumes/{id}"), records::update)
         .delete(&path("/volumes/{id}"), records::delete)
-        .get(&metadata, metadata::list::<Disks>)
-        .post(&metadata, metadata::merge::<Disks>, Repeat::updates(ReplayPath::Same))
-        .put(&metadata, metadata::replace::<Disks>)
-        .get(&path("/volumes/{id}/metadata/{key}"), metadata::show::<Disks>)
-        .put(&path("/volumes/{id}/metadata/{key}"), metadata::set::<Disks>)
-        .delete(&path("/volumes/{id}/metadata/{key}"), metadata::remove::<Disks>)
+        .get(&metadata, metadata::list::<VolumeCollection>)
+        .post(&metadata, metadata::merge::<VolumeCollection>, Repeat::updates(ReplayPath::Same))
+        .put(&metadata, metadata::replace::<VolumeCollection>)
+        .get(&path("/volumes/{id}/metadata/{key}"), metadata::show::<VolumeCollection>)
+        .put(&path("/volumes/{id}/metadata/{key}"), metadata::set::<VolumeCollection>)
+        .delete(&path("/volumes/{id}/metadata/{key}"), metadata::remove::<VolumeCollection>)
         .post(&action, action::action, Repeat::custom())
         .takes(Some(action::BODY), None)
         .replay(&action, action::replay)

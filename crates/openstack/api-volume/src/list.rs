@@ -8,7 +8,7 @@ use axum::extract::State;
 use http::Uri;
 use serde_json::{Value, json};
 
-use crate::collection::{Collection, Disks, VolumeListParameters};
+use crate::collection::{Collection, VolumeCollection, VolumeListParameters};
 use crate::common::{Cloud, ScopedCaller, since};
 use crate::info::VolumeInfo;
 use crate::query::Query;
@@ -24,9 +24,9 @@ struct ListRequest<'a> {
 }
 
 impl ListRequest<'_> {
-    async fn answer<S: Collection>(&self, shown: impl Fn(&VolumeInfo) -> Value) -> Result<Json<Value>, Fault> {
+    async fn respond<S: Collection>(&self, shown: impl Fn(&VolumeInfo) -> Value) -> Result<Json<Value>, Fault> {
         let query = Query::parse::<S>(self.caller, self.pairs, self.cx.microversion)?;
-        let found = self.cloud.volumes.read(|reader| query.answer(reader)).await??;
+        let found = self.cloud.volumes.read(|reader| query.execute(reader)).await??;
         let mut out = json!({ S::PLURAL: found.page.entries.iter().map(shown).collect::<Vec<_>>() });
         if let Some(count) = found.count {
             out["count"] = json!(count);
@@ -51,7 +51,7 @@ pub(crate) async fn brief<S: Collection>(
     QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let request = ListRequest { cloud: &cloud, cx: &cx, caller: &caller, uri: &uri, pairs: &pairs };
-    request.answer::<S>(|info| wire::brief(&cx, info)).await
+    request.respond::<S>(|info| wire::brief(&cx, info)).await
 }
 
 /// `GET /volumes/detail` and `GET /snapshots/detail`
@@ -63,7 +63,7 @@ pub(crate) async fn detail<S: Collection>(
     QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let request = ListRequest { cloud: &cloud, cx: &cx, caller: &caller, uri: &uri, pairs: &pairs };
-    request.answer::<S>(|info| wire::whole(&cx, &caller, info)).await
+    request.respond::<S>(|info| wire::detail(&cx, &caller, info)).await
 }
 
 /// `GET /volumes/summary`: the count, the total size, and since 3.36 all metadata.
@@ -74,7 +74,7 @@ pub(crate) async fn summary(
     QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 12)?;
-    let query = Query::parse::<Disks>(&caller, &pairs, cx.microversion)?;
+    let query = Query::parse::<VolumeCollection>(&caller, &pairs, cx.microversion)?;
     let all = cloud.volumes.read(|reader| query.all(reader)).await??;
     let size: u64 = all.iter().map(|info| info.volume.gib).sum();
     let mut out = json!({ "total_count": all.len(), "total_size": size });
@@ -96,7 +96,7 @@ pub(crate) async fn attachments(
     QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 27)?;
-    let query = Query::parse::<Disks>(&caller, &pairs, cx.microversion)?;
+    let query = Query::parse::<VolumeCollection>(&caller, &pairs, cx.microversion)?;
     let all = cloud.volumes.read(|reader| query.all(reader)).await??;
     Ok(Json(json!({ "attachments": all.iter().filter_map(wire::attachment).collect::<Vec<_>>() })))
 }

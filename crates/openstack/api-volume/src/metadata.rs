@@ -8,12 +8,11 @@ use http::header::{ETAG, IF_MATCH};
 use http::{HeaderMap, HeaderName, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use volumes::{Change, Volume, VolumeError};
+use volumes::{Change, VolumeError, VolumeRecord};
 
 use crate::collection::Collection;
 use crate::common::{Cloud, Id, ScopedCaller};
-use crate::info::VolumeInfo;
-use crate::kinds::Metadata;
+use crate::fields::Metadata;
 use crate::{BlockStorage, fault};
 
 type Items = BTreeMap<String, String>;
@@ -70,8 +69,7 @@ impl IfMatch {
 }
 
 async fn items<S: Collection>(cloud: &BlockStorage, caller: &ScopedCaller, id: &str) -> Result<Items, Fault> {
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (S::RESOURCE_KIND, id))).await??;
-    Ok(info.ok_or_else(|| fault::missing(S::RESOURCE_KIND, id))?.volume.metadata)
+    Ok(cloud.find(caller, (S::RESOURCE_KIND, id)).await?.volume.metadata)
 }
 
 async fn change<S: Collection>(
@@ -80,7 +78,7 @@ async fn change<S: Collection>(
     id: &str,
     changed: impl Fn(&Items) -> Result<Items, VolumeError>,
 ) -> Result<Items, Fault> {
-    let mutate = |volume: &Volume| Ok(Change { metadata: Some(changed(&volume.metadata)?), ..Change::default() });
+    let mutate = |volume: &VolumeRecord| Ok(Change { metadata: Some(changed(&volume.metadata)?), ..Change::default() });
     Ok(cloud.volumes.update(caller, (S::RESOURCE_KIND, id), mutate).await.map_err(fault::volume)?.metadata)
 }
 

@@ -217,7 +217,7 @@ async fn set_association(
         last(pairs, "vol_type_id").ok_or_else(|| Fault::bad_request("Volume Type id must not be None."))?;
     let change = |volume_type: &mut VolumeType| {
         if adds && volume_type.qos.is_some_and(|had| had != qos.id) {
-            let text = format!("The volume type {} has other QoS specs already.", volume_type.id);
+            let text = format!("Volume type {} has other QoS specs. Disassociate them first.", volume_type.id);
             return Err(VolumeError::Invalid(text));
         }
         volume_type.qos = if adds { Some(qos.id) } else { volume_type.qos.filter(|had| *had != qos.id) };

@@ -13,14 +13,14 @@ use auth::ProjectId;
 use serde_json::{Value, json};
 use store::Reader;
 use volumes::list::{id_at, in_order, position_of};
-use volumes::{ResourceKind, Volume};
+use volumes::{ResourceKind, VolumeRecord};
 use world::Wall;
 
 use crate::collection::Collection;
 use crate::common::{ScopedCaller, check_known_params, flag, last};
 use crate::fault;
 use crate::info::VolumeInfo;
-use crate::wire::truth;
+use crate::wire::bool_text;
 
 /// The paging parameters.
 pub(crate) const PAGE: [Param; 7] = [
@@ -94,11 +94,11 @@ enum Filter {
     /// Its image metadata has these items.
     ImageMetadata(BTreeMap<String, String>),
     /// A time comparison, negated unless `holds`.
-    Time { of: fn(&Volume) -> Wall, compared: Comparison, to: Wall, holds: bool },
+    Time { of: fn(&VolumeRecord) -> Wall, compared: Comparison, to: Wall, holds: bool },
 }
 
 impl Filter {
-    fn admits(&self, info: &VolumeInfo) -> bool {
+    fn matches(&self, info: &VolumeInfo) -> bool {
         let text = |attribute: &str| match value(info, attribute) {
             Value::String(text) => text,
             Value::Null => String::new(),
@@ -113,11 +113,11 @@ impl Filter {
             Filter::Metadata(items) => has(&info.volume.metadata, items),
             Filter::ImageMetadata(items) => has(&info.volume.image_metadata(), items),
             Filter::Time { of, compared, to, holds } => {
-                let moment = of(&info.volume);
+                let time = of(&info.volume);
                 let is_match = match compared {
-                    Comparison::Before => moment < *to,
-                    Comparison::After => moment > *to,
-                    Comparison::At => moment == *to,
+                    Comparison::Before => time < *to,
+                    Comparison::After => time > *to,
+                    Comparison::At => time == *to,
                 };
                 is_match == *holds
             }
@@ -137,10 +137,10 @@ fn value(info: &VolumeInfo, attribute: &str) -> Value {
         "size" => json!(volume.gib),
         "user_id" => json!(volume.user.as_str()),
         "project_id" => json!(volume.project.as_str()),
-        "bootable" => json!(truth(volume.bootable)),
+        "bootable" => json!(bool_text(volume.bootable)),
         "updated_at" => json!(iso_micro(volume.updated)),
         "host" => json!(volume.host()),
-        "volume_id" => json!(volume.snapshot_of.or(volume.backup_of).map(|volume| volume.to_string())),
+        "volume_id" => json!(volume.snapshot_of().or(volume.backup_of()).map(|volume| volume.to_string())),
         _ => Value::Null,
     }
 }
@@ -197,12 +197,12 @@ impl Query {
     }
 
     /// The requested page.
-    pub(crate) fn answer(&self, reader: &Reader<'_>) -> Result<QueryResult, Fault> {
+    pub(crate) fn execute(&self, reader: &Reader<'_>) -> Result<QueryResult, Fault> {
         let list = QueryList { reader, query: self };
         let wrong = || fault::missing(self.resource_kind, self.marker.as_deref().unwrap_or_default());
         let marker = match &self.marker {
             Some(marker) => {
-                Some(reader.get::<Volume>(marker)?.map(|(volume, _)| position_of(&volume)).ok_or_else(wrong)?)
+                Some(reader.get::<VolumeRecord>(marker)?.map(|(volume, _)| position_of(&volume)).ok_or_else(wrong)?)
             }
             None => None,
         };
@@ -240,22 +240,23 @@ fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>
             let flag = api::schema::parse_bool(&Value::from(value));
             // Before 3.2, any value that is not false counts as true.
             let flag = flag.or_else(|| (!version.at_least(3, 2)).then_some(true)).ok_or_else(wrong)?;
-            Filter::Is(name.to_owned(), truth(flag).to_owned())
+            Filter::Is(name.to_owned(), bool_text(flag).to_owned())
         }
         "metadata" => Filter::Metadata(items(value).ok_or_else(wrong)?),
         "glance_metadata" if version.at_least(3, 4) => Filter::ImageMetadata(items(value).ok_or_else(wrong)?),
         "created_at" | "updated_at" if version.at_least(3, 60) => {
-            return value.split(',').map(|one| moment(name, one)).collect();
+            return value.split(',').map(|one| time_filter(name, one)).collect();
         }
         _ => return Ok(Vec::new()),
     }])
 }
 
 /// `gt:TIME` and the like.
-fn moment(name: &str, value: &str) -> Result<Filter, Fault> {
+fn time_filter(name: &str, value: &str) -> Result<Filter, Fault> {
     let wrong = || Fault::bad_request(format!("{name} must be gt, gte, lt, lte, eq or neq, a colon and a time."));
     let (word, time) = value.split_once(':').ok_or_else(wrong)?;
-    let of: fn(&Volume) -> Wall = if name == "created_at" { |volume| volume.created } else { |volume| volume.updated };
+    let of: fn(&VolumeRecord) -> Wall =
+        if name == "created_at" { |volume| volume.created } else { |volume| volume.updated };
     let (compared, holds) = match word {
         "gt" => (Comparison::After, true),
         "lte" => (Comparison::After, false),
@@ -305,10 +306,10 @@ fn items(text: &str) -> Option<BTreeMap<String, String>> {
     let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
     let mut items = BTreeMap::new();
     while !rest.is_empty() {
-        let (name, behind) = quoted(rest)?;
-        let (value, behind) = quoted(behind.trim_start().strip_prefix(':')?.trim_start())?;
+        let (name, tail) = quoted(rest)?;
+        let (value, tail) = quoted(tail.trim_start().strip_prefix(':')?.trim_start())?;
         items.insert(name, value);
-        rest = behind.trim_start();
+        rest = tail.trim_start();
         if !rest.is_empty() {
             rest = rest.strip_prefix(',')?.trim_start();
         }
@@ -348,14 +349,14 @@ impl List for QueryList<'_, '_> {
 
     fn find(&self, position: &str) -> Result<Option<VolumeInfo>, Fault> {
         let Some(id) = id_at(position) else { return Ok(None) };
-        let found = self.reader.get::<Volume>(&id)?.map(|(volume, _)| volume);
+        let found = self.reader.get::<VolumeRecord>(&id)?.map(|(volume, _)| volume);
         let found = found.filter(|volume| volume.resource_kind() == self.query.resource_kind);
         let found = found.filter(|volume| self.query.project.as_ref().is_none_or(|project| *project == volume.project));
         Ok(found.map(|volume| VolumeInfo::of(self.reader, volume)).transpose()?)
     }
 
     fn matches(&self, info: &VolumeInfo) -> Result<bool, Fault> {
-        Ok(self.query.filters.iter().all(|filter| filter.admits(info)))
+        Ok(self.query.filters.iter().all(|filter| filter.matches(info)))
     }
 
     fn value(&self, info: &VolumeInfo, attribute: &str) -> Result<Value, Fault> {

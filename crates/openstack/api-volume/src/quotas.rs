@@ -20,7 +20,7 @@ use volumes::volume::{GIGABYTES, PER_VOLUME, SNAPSHOTS, VOLUMES, type_quota};
 use volumes::volume_type;
 
 use crate::common::{Cloud, ScopedCaller, admin, flag, last};
-use crate::kinds::Limit;
+use crate::fields::Limit;
 use crate::{BlockStorage, fault};
 
 /// Unsupported resources, with their default limits.
@@ -66,14 +66,14 @@ fn resources(reader: &Reader<'_>) -> Result<Vec<Resource>, DecodeError> {
         .chain(UNSUPPORTED_DEFAULTS.map(|(name, _)| name));
     let plain = plain.map(|name| Resource { name: name.to_owned(), counted: name.to_owned(), is_rest: false });
     let volume_types = volume_type::all(reader)?;
-    let of_kinds = volume_types.iter().flat_map(|volume_type| {
+    let per_type = volume_types.iter().flat_map(|volume_type| {
         PER_TYPE.map(|name| Resource {
             name: format!("{name}_{}", volume_type.name),
             counted: type_quota(name, volume_type.id),
             is_rest: volume_type.is_built_in(),
         })
     });
-    Ok(plain.chain(of_kinds).collect())
+    Ok(plain.chain(per_type).collect())
 }
 
 /// The effective limit; -1 means unlimited.
@@ -181,21 +181,21 @@ api::body! {
         /// Ignored: the path names the project.
         "tenant_id" => _project: IgnoredMembers,
         /// The same for other types: `volumes_NAME`, `gigabytes_NAME` and `snapshots_NAME`.
-        "*" => of_kinds: Rest,
+        "*" => per_type: Rest,
     }
 }
 
 impl Limits {
     /// The requested limits, by counter name.
     fn changes(&self, all: &[Resource]) -> Result<BTreeMap<String, Option<i64>>, Fault> {
-        let of_kind = |(name, value): (&String, &Value)| {
+        let of_type = |(name, value): (&String, &Value)| {
             let resource = all.iter().find(|resource| resource.name == *name && !resource.is_rest);
-            let unknown = || Fault::bad_request(format!("There is no resource {name:.64}, and no volume type for it."));
+            let unknown = || Fault::bad_request(format!("Quota {name:.64} names no known resource or volume type."));
             let limit = Limit::read(value.clone()).filter(|limit| (-1..=i64::from(i32::MAX)).contains(limit));
             let wrong = || Fault::bad_request(format!("{name:.64} must be an integer of at least -1."));
             Ok((resource.ok_or_else(unknown)?.counted.clone(), Some(limit.ok_or_else(wrong)?)))
         };
-        let of_kinds = self.of_kinds.iter().map(of_kind).collect::<Result<Vec<_>, Fault>>()?;
+        let per_type = self.per_type.iter().map(of_type).collect::<Result<Vec<_>, Fault>>()?;
         let plain = [
             ("volumes", self.volumes),
             ("gigabytes", self.gigabytes),
@@ -206,7 +206,7 @@ impl Limits {
             (PER_VOLUME, self.per_volume),
         ];
         let plain = plain.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), Some(limit?))));
-        Ok(plain.chain(of_kinds).collect())
+        Ok(plain.chain(per_type).collect())
     }
 }
 
@@ -293,7 +293,7 @@ async fn update_class(
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     if class != "default" {
-        return Err(Fault::bad_request("The only class of quotas is 'default': no project is in another."));
+        return Err(Fault::bad_request("Only the quota class 'default' is supported."));
     }
     let all = cloud.volumes.read(resources).await??;
     cloud.volumes.set_limits(None, &limits.changes(&all)?).await.map_err(fault::volume)?;

@@ -5,13 +5,11 @@ use api::{Body, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestC
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
-use servers::accept::NewCopy;
-use volumes::{Change, NewVolume, ResourceKind, Volume, VolumeError};
+use volumes::{Change, NewCopy, NewVolume, ResourceKind};
 
-use crate::collection::{Collection, Disks};
+use crate::collection::{Collection, VolumeCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin, flag};
-use crate::info::VolumeInfo;
-use crate::kinds::{Label, Metadata, Size};
+use crate::fields::{Label, Metadata, Size};
 use crate::{BlockStorage, fault, wire};
 
 api::body! {
@@ -29,7 +27,7 @@ api::body! {
         "imageRef" => image: OrBlank<Text<0, 255>>,
         "availability_zone" => zone: OrBlank<Text<0, 255>>,
         /// The name or the id of its type.
-        "volume_type" => of_type: OrBlank<Text<0, 255>>,
+        "volume_type" => volume_type: OrBlank<Text<0, 255>>,
         "metadata" => metadata: OrNull<Metadata>,
         /// The id of the source snapshot.
         "snapshot_id" => snapshot: OrBlank<Text<0, 255>>,
@@ -82,8 +80,8 @@ pub(crate) async fn write_response<S: Collection>(
     id: &str,
 ) -> Result<Json<Value>, Fault> {
     let Json(mut shown) = shown::<S>(cloud, cx, caller, id).await?;
-    for (_, whole) in shown.as_object_mut().into_iter().flatten() {
-        *whole = wire::without_extensions(whole.take());
+    for (_, resource) in shown.as_object_mut().into_iter().flatten() {
+        *resource = wire::without_extensions(resource.take());
     }
     Ok(Json(shown))
 }
@@ -95,10 +93,9 @@ async fn shown<S: Collection>(
     caller: &ScopedCaller,
     id: &str,
 ) -> Result<Json<Value>, Fault> {
-    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (S::RESOURCE_KIND, id))).await??;
-    let info = info.ok_or_else(|| fault::missing(S::RESOURCE_KIND, id))?;
+    let info = cloud.find(caller, (S::RESOURCE_KIND, id)).await?;
     let name = S::PLURAL.trim_end_matches('s');
-    Ok(Json(json!({ name: wire::whole(cx, caller, &info) })))
+    Ok(Json(json!({ name: wire::detail(cx, caller, &info) })))
 }
 
 /// `POST /volumes`
@@ -112,6 +109,7 @@ pub(crate) async fn create(
     let description = request.description.or(request.display_description).filter(|text| !text.is_empty());
     let metadata = request.metadata.unwrap_or_default();
     let gib = request.gib.map(i64::unsigned_abs);
+    let (zone, volume_type) = (request.zone, request.volume_type);
     let copied = [
         (ResourceKind::Snapshots, request.snapshot),
         (ResourceKind::Volumes, request.source),
@@ -121,30 +119,21 @@ pub(crate) async fn create(
     let created = match (copied.as_slice(), request.image) {
         ([], image) => {
             let gib = gib.ok_or_else(|| Fault::bad_request("Invalid volume: 'size' must be specified."))?;
-            let new =
-                NewVolume { name, description, gib, image, zone: request.zone, volume_type: request.of_type, metadata };
+            let new = NewVolume { name, description, gib, image, zone, volume_type, metadata };
             cloud.volumes.create(&caller, &new).await.map_err(fault::volume)?
         }
         ([(resource_kind, id)], None) => {
-            let new = NewCopy {
-                id: None,
-                name,
-                description,
-                gib,
-                volume_type: request.of_type,
-                metadata,
-                zone: request.zone,
-            };
+            let new = NewCopy { id: None, name, description, gib, volume_type, metadata, zone };
             let (call, mut span) = cloud.open(&cx, "POST /volumes", id);
-            span.note(cloud.servers.copy_volume(&call, &caller, (*resource_kind, id), &new).await)
-                .map_err(fault::accept)?
+            span.note(cloud.volumes.copy_volume(&call, &caller, (*resource_kind, id), &new).await)
+                .map_err(fault::volume)?
         }
         ([_, ..], _) => {
             let one = "A volume can have only one source: a snapshot, another volume, a backup or an image.";
             return Err(Fault::bad_request(one));
         }
     };
-    Ok((StatusCode::ACCEPTED, write_response::<Disks>(&cloud, &cx, &caller, &created.id.to_string()).await?))
+    Ok((StatusCode::ACCEPTED, write_response::<VolumeCollection>(&cloud, &cx, &caller, &created.id.to_string()).await?))
 }
 
 /// `GET /volumes/{id}` and `GET /snapshots/{id}`
@@ -171,7 +160,7 @@ pub(crate) async fn update(
         metadata: changed.metadata,
         ..Change::default()
     };
-    update_attributes::<Disks>(&cloud, &cx, &caller, &id, change).await
+    update_attributes::<VolumeCollection>(&cloud, &cx, &caller, &id, change).await
 }
 
 /// Updates the attributes of a volume or a snapshot, and returns it.
@@ -183,10 +172,9 @@ pub(crate) async fn update_attributes<S: Collection>(
     change: Change,
 ) -> Result<Json<Value>, Fault> {
     if change == Change::default() && cx.microversion.at_least(3, 53) {
-        return Err(Fault::bad_request("There is nothing to be changed."));
+        return Err(Fault::bad_request("The request has no attribute to update."));
     }
-    let mutate = |_: &Volume| Ok::<_, VolumeError>(change.clone());
-    cloud.volumes.update(caller, (S::RESOURCE_KIND, id), mutate).await.map_err(fault::volume)?;
+    cloud.update(caller, (S::RESOURCE_KIND, id), change).await?;
     write_response::<S>(cloud, cx, caller, id).await
 }
 
@@ -213,9 +201,9 @@ pub(crate) async fn delete(
     }
     let (call, mut span) = cloud.open(&cx, "DELETE /volumes/{id}", &id);
     let deleted = match flag(&pairs, "cascade")? {
-        true => cloud.servers.delete_with_snapshots(&call, &caller, &id).await,
-        false => cloud.servers.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await,
+        true => cloud.volumes.delete_with_snapshots(&call, &caller, &id).await,
+        false => cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await,
     };
-    span.note(deleted).map_err(fault::accept)?;
+    span.note(deleted).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -7,13 +7,12 @@ use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, 
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::Value;
-use servers::accept::NewSnapshot;
 use store::Record;
-use volumes::{Change, ResourceKind, Volume};
+use volumes::{Change, NewSnapshot, ResourceKind, VolumeRecord};
 
-use crate::collection::{Collection, Snapshots};
+use crate::collection::{Collection, SnapshotCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin};
-use crate::kinds::{Label, Metadata};
+use crate::fields::{Label, Metadata};
 use crate::records::{update_attributes, write_response};
 use crate::{BlockStorage, action, fault, list, metadata, records};
 
@@ -21,18 +20,18 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let path = |rest: &str| format!("{at}/snapshots{rest}");
     let (metadata, item) = (path("/{id}/metadata"), path("/{id}/metadata/{key}"));
     Routes::new(Dialect::Cinder)
-        .get(&path(""), list::brief::<Snapshots>)
-        .post(&path(""), create, Repeat::creates(Volume::TABLE, StatusCode::ACCEPTED))
-        .get(&path("/detail"), list::detail::<Snapshots>)
-        .get(&path("/{id}"), records::show::<Snapshots>)
+        .get(&path(""), list::brief::<SnapshotCollection>)
+        .post(&path(""), create, Repeat::creates(VolumeRecord::TABLE, StatusCode::ACCEPTED))
+        .get(&path("/detail"), list::detail::<SnapshotCollection>)
+        .get(&path("/{id}"), records::show::<SnapshotCollection>)
         .put(&path("/{id}"), update)
         .delete(&path("/{id}"), delete)
-        .get(&metadata, metadata::list::<Snapshots>)
-        .post(&metadata, metadata::merge::<Snapshots>, Repeat::updates(ReplayPath::Same))
-        .put(&metadata, metadata::replace::<Snapshots>)
-        .get(&item, metadata::show::<Snapshots>)
-        .put(&item, metadata::set::<Snapshots>)
-        .delete(&item, metadata::remove::<Snapshots>)
+        .get(&metadata, metadata::list::<SnapshotCollection>)
+        .post(&metadata, metadata::merge::<SnapshotCollection>, Repeat::updates(ReplayPath::Same))
+        .put(&metadata, metadata::replace::<SnapshotCollection>)
+        .get(&item, metadata::show::<SnapshotCollection>)
+        .put(&item, metadata::set::<SnapshotCollection>)
+        .delete(&item, metadata::remove::<SnapshotCollection>)
         .post(&path("/{id}/action"), run_action, Repeat::status_only(StatusCode::ACCEPTED))
 }
 
@@ -68,8 +67,11 @@ async fn create(
     };
     let (call, mut span) = cloud.open(&cx, "POST /snapshots", &request.volume);
     let created =
-        span.note(cloud.servers.snapshot(&call, &caller, &request.volume, &new).await).map_err(fault::accept)?;
-    Ok((StatusCode::ACCEPTED, write_response::<Snapshots>(&cloud, &cx, &caller, &created.id.to_string()).await?))
+        span.note(cloud.volumes.snapshot(&call, &caller, &request.volume, &new).await).map_err(fault::volume)?;
+    Ok((
+        StatusCode::ACCEPTED,
+        write_response::<SnapshotCollection>(&cloud, &cx, &caller, &created.id.to_string()).await?,
+    ))
 }
 
 api::body! {
@@ -97,7 +99,7 @@ async fn update(
         description: changed.description.or(changed.display_description).map(Some),
         ..Change::default()
     };
-    update_attributes::<Snapshots>(&cloud, &cx, &caller, &id, change).await
+    update_attributes::<SnapshotCollection>(&cloud, &cx, &caller, &id, change).await
 }
 
 /// `DELETE /snapshots/{id}`
@@ -108,8 +110,8 @@ async fn delete(
     Path(Id { id }): Path<Id>,
 ) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /snapshots/{id}", &id);
-    let deleted = cloud.servers.delete_volume(&call, &caller, (ResourceKind::Snapshots, &id)).await;
-    span.note(deleted).map_err(fault::accept)?;
+    let deleted = cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Snapshots, &id)).await;
+    span.note(deleted).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -139,7 +141,7 @@ async fn run_action(
     Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {
     admin(&caller)?;
-    if is_deletion::<Snapshots>(&cloud, &caller, &id, request).await? {
+    if is_deletion::<SnapshotCollection>(&cloud, &caller, &id, request).await? {
         return delete(State(cloud), cx, caller, Path(Id { id })).await;
     }
     Ok(StatusCode::ACCEPTED)

@@ -4,6 +4,7 @@ mod backups;
 mod dashboards;
 mod encryption;
 mod transfers;
+mod types;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,17 +17,18 @@ use async_trait::async_trait;
 use auth::{AuthError, ProjectScope};
 use axum::Router;
 use axum::body::Body;
+use dispatch::Owners;
 use http::{HeaderMap, Request};
 use http_body_util::BodyExt;
 use identity::record::{Extra, Project};
 use images::{Images, Limits};
 use names::Directory;
 use serde_json::{Value, json};
-use servers::{Owners, Servers};
+use servers::{ServerRecords, Servers};
 use store::{Record, Txn, View};
 use telemetry::Ring;
 use tower::ServiceExt;
-use volumes::{Attachment, AttachmentId, Phase, Volume, Volumes};
+use volumes::{Attachment, AttachmentId, Phase, VolumeRecord, Volumes};
 use world::{Wall, World};
 
 use crate::BlockStorage;
@@ -67,13 +69,13 @@ impl Authenticator for AnyToken {
     }
 }
 
-struct Answer {
+struct TestResponse {
     status: u16,
     headers: HeaderMap,
     body: Value,
 }
 
-impl Answer {
+impl TestResponse {
     #[track_caller]
     fn is(self, status: u16) -> Value {
         assert_eq!(self.status, status, "{}", self.body);
@@ -115,10 +117,11 @@ impl Cloud {
             replays: api::Replays::new(&world, &view),
         };
         let images = Images::open(&world, Arc::clone(&view), &dir.join("images"), Limits::default()).await.unwrap();
+        let owners: Owners = Arc::new(|| vec!["main".to_owned()]);
         let storage = Arc::new(BlockStorage {
             images: Arc::clone(&images),
-            volumes: Volumes::new(&world, &view),
-            servers: Servers::new(&view, &(Arc::new(|| vec!["main".to_owned()]) as Owners)),
+            volumes: Volumes::new(&world, &view, &owners, Arc::new(ServerRecords)),
+            servers: Servers::new(&view, &owners),
             directory: Directory::new(),
             ring: Ring::new(&world, "test"),
         });
@@ -130,7 +133,7 @@ impl Cloud {
         Cloud { router, table, view, world, image, dir }
     }
 
-    async fn send(&self, token: &str, line: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+    async fn send(&self, token: &str, line: &str, headers: &[(&str, &str)], body: Value) -> TestResponse {
         let (method, path) = line.split_once(' ').unwrap();
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/volume/v3/{path}") };
         let mut request = Request::builder().method(method).uri(path).header("content-type", "application/json");
@@ -145,15 +148,15 @@ impl Cloud {
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-        Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+        TestResponse { status: parts.status.as_u16(), headers: parts.headers, body }
     }
 
     /// Sends a request with the newest microversion.
-    async fn call(&self, token: &str, line: &str, body: Value) -> Answer {
+    async fn call(&self, token: &str, line: &str, body: Value) -> TestResponse {
         self.send(token, line, &[("openstack-api-version", "volume latest")], body).await
     }
 
-    async fn get(&self, token: &str, path: &str) -> Answer {
+    async fn get(&self, token: &str, path: &str) -> TestResponse {
         self.call(token, &format!("GET {path}"), Value::Null).await
     }
 
@@ -165,10 +168,10 @@ impl Cloud {
     }
 
     /// Changes a record as a node's operation would.
-    async fn change(&self, id: &str, change: impl Fn(&mut Volume)) {
+    async fn change(&self, id: &str, change: impl Fn(&mut VolumeRecord)) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
-            let (mut volume, revision) = reader.get::<Volume>(&id).unwrap().unwrap();
+            let (mut volume, revision) = reader.get::<VolumeRecord>(&id).unwrap().unwrap();
             change(&mut volume);
             txn.replace(volume.key(), revision, volume.encode());
         });
@@ -507,21 +510,21 @@ async fn copies_are_independent_and_count_against_quota() {
     }
 
     // An attached volume is copied only with `force`.
-    let attached = cloud.volume(BLUE, "held", json!({})).await["id"].as_str().unwrap().to_owned();
+    let attached = cloud.volume(BLUE, "attached", json!({})).await["id"].as_str().unwrap().to_owned();
     cloud.attach(&attached).await;
     snap(BLUE, json!({ "volume_id": attached })).await.is(400);
     // A failed copy is unusable, and reports why.
     cloud
         .change(of_volume_id(&cloud).await.as_str(), |volume| {
-            (volume.is_failed_copy, volume.fault) = (true, Some("no room".into()));
+            (volume.is_failed_copy, volume.fault) = (true, Some("no space".into()));
         })
         .await;
-    let void = of_volume_id(&cloud).await;
-    assert_eq!(cloud.get(BLUE, &format!("volumes/{void}")).await.is(200)["volume"]["status"], "error");
-    let refused = copy(json!({ "source_volid": void })).await.is(400);
-    assert!(refused["badRequest"]["message"].as_str().unwrap().contains("no room"), "{refused}");
+    let failed = of_volume_id(&cloud).await;
+    assert_eq!(cloud.get(BLUE, &format!("volumes/{failed}")).await.is(200)["volume"]["status"], "error");
+    let refused = copy(json!({ "source_volid": failed })).await.is(400);
+    assert!(refused["badRequest"]["message"].as_str().unwrap().contains("no space"), "{refused}");
     cloud
-        .call(ADMIN, &format!("POST volumes/{void}/action"), json!({ "os-reset_status": { "status": "available" } }))
+        .call(ADMIN, &format!("POST volumes/{failed}/action"), json!({ "os-reset_status": { "status": "available" } }))
         .await
         .is(409);
 }
@@ -530,95 +533,6 @@ async fn copies_are_independent_and_count_against_quota() {
 async fn of_volume_id(cloud: &Cloud) -> String {
     let found = cloud.get(BLUE, "volumes/detail?size=3").await.is(200);
     found["volumes"][0]["id"].as_str().unwrap().to_owned()
-}
-
-#[tokio::test]
-async fn types_enforce_access_quotas_and_qos() {
-    let cloud = Cloud::new().await;
-    let volume_type = async |body: Value| cloud.call(ADMIN, "POST types", json!({ "volume_type": body })).await;
-    cloud.call(BLUE, "POST types", json!({ "volume_type": { "name": "x" } })).await.is(403);
-    volume_type(json!({ "name": "" })).await.is(400);
-    let gold = volume_type(json!({ "name": "gold", "extra_specs": { "volume_backend_name": "local" } })).await.is(200);
-    let gold = gold["volume_type"]["id"].as_str().unwrap().to_owned();
-    volume_type(json!({ "name": "gold" })).await.is(409);
-    volume_type(json!({ "name": "far", "extra_specs": { "volume_backend_name": "ceph" } })).await.is(200);
-    volume_type(json!({ "name": "own", "os-volume-type-access:is_public": false })).await.is(200);
-    let names = async |token: &str, query: &str| {
-        let found = cloud.get(token, &format!("types{query}")).await.is(200);
-        let names = found["volume_types"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|volume_type| volume_type["name"].as_str().unwrap().to_owned());
-        names.collect::<Vec<_>>().join(" ")
-    };
-    assert_eq!(names(BLUE, "").await, "__DEFAULT__ far gold");
-    assert_eq!(names(ADMIN, "?is_public=None&sort=name:desc").await, "own gold far __DEFAULT__");
-    cloud.call(ADMIN, "POST types/own/action", json!({ "addProjectAccess": { "project": "blue" } })).await.is(202);
-    assert_eq!(names(BLUE, "?limit=2&offset=2").await, "gold own");
-    cloud.call(ADMIN, "PUT types/__DEFAULT__", json!({ "volume_type": { "name": "x" } })).await.is(400);
-
-    let refused =
-        cloud.call(BLUE, "POST volumes", json!({ "volume": { "size": 1, "volume_type": "far" } })).await.is(400);
-    assert!(refused["badRequest"]["message"].as_str().unwrap().contains("volume_backend_name=ceph"), "{refused}");
-    cloud.call(RED, "POST volumes", json!({ "volume": { "size": 1, "volume_type": "own" } })).await.is(404);
-    let limits = json!({ "quota_set": { "volumes_gold": 1, "gigabytes_gold": "2" } });
-    cloud.call(ADMIN, "PUT os-quota-sets/blue", limits).await.is(200);
-    cloud.call(ADMIN, "PUT os-quota-sets/blue", json!({ "quota_set": { "volumes_lead": 1 } })).await.is(400);
-    let volume = cloud.volume(BLUE, "a", json!({ "volume_type": "gold", "size": 2 })).await;
-    assert_eq!(volume["volume_type"], "gold");
-    let plain = cloud.volume(BLUE, "b", json!({})).await;
-    let act = async |volume: &Value, body: Value| {
-        cloud.call(BLUE, &format!("POST volumes/{}/action", volume["id"].as_str().unwrap()), body).await
-    };
-    act(&plain, json!({ "os-retype": { "new_type": "gold", "migration_policy": "never" } })).await.is(413);
-    act(&volume, json!({ "os-extend": { "new_size": 3 } })).await.is(413);
-    let usage = cloud.get(BLUE, "os-quota-sets/blue?usage=true").await.is(200)["quota_set"].clone();
-    assert_eq!(usage["gigabytes_gold"], json!({ "limit": 2, "in_use": 2, "reserved": 0 }));
-    assert_eq!(usage["gigabytes___DEFAULT__"], json!({ "limit": -1, "in_use": 1, "reserved": 0 }));
-    cloud.call(ADMIN, &format!("DELETE types/{gold}"), Value::Null).await.is(400);
-    act(&volume, json!({ "os-retype": { "new_type": "own", "migration_policy": "on-demand" } })).await.is(202);
-    act(&plain, json!({ "os-retype": { "new_type": "gold", "migration_policy": "never" } })).await.is(202);
-
-    let qos = |body: Value| cloud.call(ADMIN, "POST qos-specs", json!({ "qos_specs": body }));
-    qos(json!({ "name": "q", "consumer": "nobody" })).await.is(400);
-    let slow = qos(json!({ "name": "q", "consumer": "front-end", "read_iops_sec": "200" })).await.is(200);
-    assert_eq!(slow["qos_specs"]["specs"], json!({ "read_iops_sec": "200" }));
-    let slow = slow["qos_specs"]["id"].as_str().unwrap().to_owned();
-    cloud.get(ADMIN, &format!("qos-specs/{slow}/associate?vol_type_id={gold}")).await.is(202);
-    let wrong = json!({ "qos_specs": { "total_iop_sec": "5" } });
-    cloud.call(ADMIN, &format!("PUT qos-specs/{slow}"), wrong).await.is(400);
-    let found = cloud.get(ADMIN, &format!("qos-specs/{slow}/associations")).await.is(200);
-    assert_eq!(found["qos_associations"][0]["name"], "gold");
-    cloud.call(ADMIN, &format!("DELETE qos-specs/{slow}"), Value::Null).await.is(400);
-    cloud.call(ADMIN, &format!("DELETE qos-specs/{slow}?force=true"), Value::Null).await.is(202);
-    assert_eq!(cloud.get(ADMIN, &format!("types/{gold}")).await.is(200)["volume_type"]["qos_specs_id"], Value::Null);
-}
-
-#[tokio::test]
-async fn quotas_apply_immediately() {
-    let cloud = Cloud::new().await;
-    let set = json!({ "quota_set": { "volumes": 1, "snapshots": 7 } });
-    cloud.call(BLUE, "PUT os-quota-sets/blue", set.clone()).await.is(403);
-    cloud.call(ADMIN, "PUT os-quota-sets/nobody", set.clone()).await.is(400);
-    let shown = cloud.call(ADMIN, "PUT os-quota-sets/blue", set).await.is(200)["quota_set"].clone();
-    assert_eq!((&shown["volumes"], &shown["snapshots"], &shown["gigabytes"]), (&json!(1), &json!(7), &json!(1000)));
-    cloud.volume(BLUE, "one", json!({})).await;
-    let refused = cloud.call(BLUE, "POST volumes", json!({ "volume": { "size": 1 } })).await.is(413);
-    assert!(refused["overLimit"]["message"].is_string(), "{refused}");
-    cloud.get(BLUE, "os-quota-sets/red").await.is(403);
-    let single = json!({ "quota_set": { "volumes": 5, "per_volume_gigabytes": 2 } });
-    cloud.call(ADMIN, "PUT os-quota-sets/blue", single).await.is(200);
-    let small = cloud.volume(BLUE, "small", json!({ "size": 2 })).await;
-    cloud.call(BLUE, "POST volumes", json!({ "volume": { "size": 3 } })).await.is(413);
-    let larger = json!({ "os-extend": { "new_size": 3 } });
-    cloud.call(BLUE, &format!("POST volumes/{}/action", small["id"].as_str().unwrap()), larger).await.is(413);
-    cloud.call(ADMIN, "DELETE os-quota-sets/blue", Value::Null).await.is(200);
-    cloud.volume(BLUE, "two", json!({})).await;
-    let class = json!({ "quota_class_set": { "gigabytes": 2 } });
-    cloud.call(ADMIN, "PUT os-quota-class-sets/default", class).await.is(200);
-    cloud.call(BLUE, "POST volumes", json!({ "volume": { "size": 1 } })).await.is(413);
-    assert_eq!(cloud.get(RED, "os-quota-sets/red/defaults").await.is(200)["quota_set"]["gigabytes"], 2);
 }
 
 #[tokio::test]

@@ -9,10 +9,10 @@ use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
-use volumes::{ResourceKind, Transfer, Volume};
+use volumes::{ResourceKind, Transfer, VolumeRecord};
 
 use crate::common::{Cloud, Id, ScopedCaller, check_known_params, flag};
-use crate::kinds::Label;
+use crate::fields::Label;
 use crate::{BlockStorage, fault};
 
 /// The path since microversion 3.55.
@@ -64,7 +64,7 @@ fn summary(cx: &RequestCx, transfer: &Transfer) -> Value {
     ] })
 }
 
-fn whole(cx: &RequestCx, transfer: &Transfer, volume: &Volume) -> Value {
+fn detailed(cx: &RequestCx, transfer: &Transfer, volume: &VolumeRecord) -> Value {
     let mut out = summary(cx, transfer);
     out["created_at"] = json!(iso_micro(transfer.created));
     if cx.microversion.at_least(3, 55) {
@@ -91,7 +91,7 @@ fn visible_transfers(
     reader: &Reader<'_>,
     caller: &ScopedCaller,
     all: bool,
-) -> Result<Vec<(Transfer, Volume)>, DecodeError> {
+) -> Result<Vec<(Transfer, VolumeRecord)>, DecodeError> {
     let own = caller.project.as_ref().map(|scope| &scope.id);
     let mut found = Vec::new();
     for transfer in reader.all::<Transfer>() {
@@ -108,7 +108,7 @@ async fn list(
     cx: &RequestCx,
     caller: &ScopedCaller,
     pairs: &[(String, String)],
-    form: impl Fn(&(Transfer, Volume)) -> Value,
+    form: impl Fn(&(Transfer, VolumeRecord)) -> Value,
 ) -> Result<Json<Value>, Fault> {
     check_known_params::<ListParameters>(pairs, cx.microversion)?;
     let all = flag(pairs, "all_tenants")? && caller.is_admin();
@@ -133,7 +133,7 @@ async fn detail(
     caller: ScopedCaller,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &caller, &pairs, |(transfer, volume)| whole(&cx, transfer, volume)).await
+    list(&cloud, &cx, &caller, &pairs, |(transfer, volume)| detailed(&cx, transfer, volume)).await
 }
 
 /// `GET /os-volume-transfer/{id}`
@@ -146,7 +146,7 @@ async fn show(
     let found = cloud.volumes.read(|reader| visible_transfers(reader, &caller, true)).await??;
     let found = found.iter().find(|(transfer, _)| transfer.volume.to_string() == id.to_lowercase());
     let (transfer, volume) = found.ok_or_else(|| Fault::not_found(format!("Transfer {id:.64} could not be found.")))?;
-    Ok(Json(json!({ "transfer": whole(&cx, transfer, volume) })))
+    Ok(Json(json!({ "transfer": detailed(&cx, transfer, volume) })))
 }
 
 /// `POST /os-volume-transfer`
@@ -158,11 +158,11 @@ async fn create(
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer", &request.volume);
     let (name, no_snapshots) = (request.name.clone().unwrap_or_default(), request.no_snapshots.unwrap_or(false));
-    let offered = cloud.servers.create_transfer(&call, &caller, (&request.volume, &name), no_snapshots).await;
-    let (transfer, key) = span.note(offered).map_err(fault::accept)?;
+    let created = cloud.volumes.create_transfer(&call, &caller, (&request.volume, &name), no_snapshots).await;
+    let (transfer, key) = span.note(created).map_err(fault::volume)?;
     let found = cloud.volumes.read(|reader| volumes::visible(reader, &caller, &request.volume)).await??;
     let (volume, _) = found.ok_or_else(|| fault::missing(ResourceKind::Volumes, &request.volume))?;
-    let mut shown = whole(&cx, &transfer, &volume);
+    let mut shown = detailed(&cx, &transfer, &volume);
     shown["auth_key"] = json!(key);
     Ok((StatusCode::ACCEPTED, Json(json!({ "transfer": shown }))))
 }
@@ -175,7 +175,7 @@ async fn delete(
     Path(Id { id }): Path<Id>,
 ) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /os-volume-transfer/{id}", &id);
-    span.note(cloud.servers.delete_transfer(&call, &caller, &id).await).map_err(fault::accept)?;
+    span.note(cloud.volumes.delete_transfer(&call, &caller, &id).await).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -189,7 +189,7 @@ async fn accept_transfer(
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer/{id}/accept", &id);
     let accepted =
-        span.note(cloud.servers.accept_transfer(&call, &caller, &id, &request.key).await).map_err(fault::accept)?;
+        span.note(cloud.volumes.accept_transfer(&call, &caller, &id, &request.key).await).map_err(fault::volume)?;
     Ok((StatusCode::ACCEPTED, Json(json!({ "transfer": summary(&cx, &accepted) }))))
 }
 

@@ -17,7 +17,7 @@ use volumes::volume_type::{self, VolumeType};
 use volumes::{VolumeError, VolumeTypeId};
 
 use crate::common::{Cloud, Id, ScopedCaller, admin, last};
-use crate::kinds::{Label, Metadata};
+use crate::fields::{Label, Metadata};
 use crate::{BlockStorage, fault};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
@@ -259,12 +259,14 @@ async fn action(
     let admit = |volume_type: &mut VolumeType| {
         let text = |text: &str| format!("{text} for the volume type {} and the project {project}.", volume_type.id);
         if volume_type.public {
-            return Err(VolumeError::Taken(text("The type is public: there is no access list")));
+            return Err(VolumeError::Conflict(text("The type is public: there is no access list")));
         }
         let changed = if adds { volume_type.access.insert(of.clone()) } else { volume_type.access.remove(&of) };
         match (changed, adds) {
             (true, _) => Ok(()),
-            (false, true) => Err(VolumeError::Taken(format!("The project {project} has access already."))),
+            (false, true) => {
+                Err(VolumeError::Conflict(format!("Project {project} already has access to the volume type.")))
+            }
             (false, false) => Err(VolumeError::Missing { resource: "Volume type access of", id: project.clone() }),
         }
     };

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use api::{Dialect, Fault, Json, Repeat, Routes};
 use serde_json::{Value, json};
 
+use crate::BlockStorage;
 use crate::common::ScopedCaller;
-use crate::{BlockStorage, fault};
 
 /// The paths of the lists, and their keys in the responses.
 const LISTS: [(&str, &str); 9] = [
@@ -22,13 +22,15 @@ const LISTS: [(&str, &str); 9] = [
     ("/clusters", "clusters"),
 ];
 
-/// The create paths, and the unsupported feature of each.
+const NO_GROUPS: &str = "Volume groups are not supported.";
+
+/// The create paths, each with its error message.
 pub(crate) const UNSUPPORTED: [(&str, &str); 5] = [
-    ("/groups", "put volumes in groups"),
-    ("/group_snapshots", "put volumes in groups"),
-    ("/group_types", "put volumes in groups"),
-    ("/consistencygroups", "put volumes in groups"),
-    ("/attachments", "attach volumes through the volume API. Use `openstack server add volume`"),
+    ("/groups", NO_GROUPS),
+    ("/group_snapshots", NO_GROUPS),
+    ("/group_types", NO_GROUPS),
+    ("/consistencygroups", NO_GROUPS),
+    ("/attachments", "Attaching through the volume API is not supported. Use `openstack server add volume`."),
 ];
 
 /// Alias and name of the fully implemented extensions.
@@ -55,8 +57,8 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
         routes = routes.get(&format!("{at}{path}"), list);
     }
-    for (path, feature) in UNSUPPORTED {
-        let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(fault::not_yet(feature)));
+    for (path, message) in UNSUPPORTED {
+        let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)));
         routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless());
     }
     routes

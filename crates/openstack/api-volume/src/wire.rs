@@ -4,41 +4,41 @@ use api::RequestCx;
 use api::time::iso_micro;
 use auth::Caller;
 use serde_json::{Value, json};
-use volumes::{CopyOf, Phase, ResourceKind, VolumeId};
+use volumes::{Backup, CopyOf, Phase, Resource, Snapshot, Volume, VolumeStatus};
 
 use crate::hosts::{BACKEND, SHARED};
-use crate::info::{Status, VolumeInfo};
+use crate::info::VolumeInfo;
 
 /// The representation in lists without details.
 pub(crate) fn brief(cx: &RequestCx, info: &VolumeInfo) -> Value {
-    let of = match info.volume.resource_kind() {
-        ResourceKind::Volumes => "volumes",
-        ResourceKind::Backups => "backups",
-        ResourceKind::Snapshots => return without_extensions(snapshot(cx, info)),
+    let collection = match &info.volume.resource {
+        Resource::Volume(_) => "volumes",
+        Resource::Backup(_) => "backups",
+        Resource::Snapshot(it) => return without_extensions(snapshot(cx, info, it)),
     };
     let id = info.volume.id.to_string();
-    json!({ "id": id, "name": info.volume.name, "links": links(cx, of, &id) })
+    json!({ "id": id, "name": info.volume.name, "links": links(cx, collection, &id) })
 }
 
-fn links(cx: &RequestCx, of: &str, id: &str) -> Value {
+fn links(cx: &RequestCx, collection: &str, id: &str) -> Value {
     let url = &cx.platform.public_url;
     json!([
-        { "rel": "self", "href": format!("{url}/volume/v3/{of}/{id}") },
-        { "rel": "bookmark", "href": format!("{url}/volume/{of}/{id}") },
+        { "rel": "self", "href": format!("{url}/volume/v3/{collection}/{id}") },
+        { "rel": "bookmark", "href": format!("{url}/volume/{collection}/{id}") },
     ])
 }
 
 /// A boolean as a string, for attributes that are strings in Cinder.
-pub(crate) fn truth(flag: bool) -> &'static str {
+pub(crate) fn bool_text(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
 }
 
 /// Removes Cinder's extension attributes, which create and update responses omit.
-pub(crate) fn without_extensions(mut whole: Value) -> Value {
-    if let Some(members) = whole.as_object_mut() {
+pub(crate) fn without_extensions(mut resource: Value) -> Value {
+    if let Some(members) = resource.as_object_mut() {
         members.retain(|name, _| !name.contains(':') && name != "volume_image_metadata");
     }
-    whole
+    resource
 }
 
 /// Cinder's `host@backend#pool` name for a node's local storage.
@@ -51,112 +51,101 @@ pub(crate) fn host_name_of_pool(pool: &str) -> String {
     format!("{SHARED}@{pool}#{pool}")
 }
 
-/// The detailed representation of a volume or a snapshot for the caller.
-pub(crate) fn whole(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
-    match info.volume.resource_kind() {
-        ResourceKind::Volumes => volume(cx, caller, info),
-        ResourceKind::Snapshots => snapshot(cx, info),
-        ResourceKind::Backups => backup(cx, caller, info),
+/// The detailed representation of a volume, a snapshot or a backup for the caller.
+pub(crate) fn detail(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    match &info.volume.resource {
+        Resource::Volume(it) => volume(cx, caller, info, it),
+        Resource::Snapshot(it) => snapshot(cx, info, it),
+        Resource::Backup(it) => backup(cx, caller, info, it),
     }
 }
 
-fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
-    let (backup, version) = (&info.volume, cx.microversion);
-    let snapshot = backup.copy_of.and_then(|of| match of {
-        CopyOf::Snapshot(id) => Some(id.to_string()),
-        CopyOf::Volume(_) => None,
-    });
+fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -> Value {
+    let (record, version) = (&info.volume, cx.microversion);
     let mut out = json!({
-        "id": backup.id.to_string(),
-        "name": backup.name,
-        "description": backup.description,
-        "volume_id": backup.backup_of.map(|volume| volume.to_string()),
-        "snapshot_id": snapshot,
+        "id": record.id.to_string(),
+        "name": record.name,
+        "description": record.description,
+        "volume_id": backup.volume.to_string(),
+        "snapshot_id": backup.snapshot.map(|id| id.to_string()),
         "status": info.status.as_str(),
-        "size": backup.gib,
+        "size": record.gib,
         "availability_zone": info.zone,
         "container": null,
         "object_count": 1,
         "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
-        "fail_reason": backup.fault,
-        "created_at": iso_micro(backup.created),
-        "updated_at": iso_micro(backup.updated),
-        "data_timestamp": iso_micro(backup.created),
-        "links": links(cx, "backups", &backup.id.to_string()),
+        "fail_reason": record.fault,
+        "created_at": iso_micro(record.created),
+        "updated_at": iso_micro(record.updated),
+        "data_timestamp": iso_micro(record.created),
+        "links": links(cx, "backups", &record.id.to_string()),
     });
     if version.at_least(3, 18) && caller.is_admin() {
-        out["os-backup-project-attr:project_id"] = json!(backup.project.as_str());
+        out["os-backup-project-attr:project_id"] = json!(record.project.as_str());
     }
     if version.at_least(3, 43) {
-        out["metadata"] = json!(backup.metadata);
+        out["metadata"] = json!(record.metadata);
     }
     if version.at_least(3, 56) {
-        out["user_id"] = json!(backup.user.as_str());
+        out["user_id"] = json!(record.user.as_str());
     }
     out
 }
 
-fn snapshot(cx: &RequestCx, info: &VolumeInfo) -> Value {
-    let (snapshot, version) = (&info.volume, cx.microversion);
+fn snapshot(cx: &RequestCx, info: &VolumeInfo, snapshot: &Snapshot) -> Value {
+    let (record, version) = (&info.volume, cx.microversion);
     let mut out = json!({
-        "id": snapshot.id.to_string(),
-        "name": snapshot.name,
-        "description": snapshot.description,
-        "volume_id": snapshot.snapshot_of.map(|volume| volume.to_string()),
+        "id": record.id.to_string(),
+        "name": record.name,
+        "description": record.description,
+        "volume_id": snapshot.volume.to_string(),
         "status": info.status.as_str(),
-        "size": snapshot.gib,
-        "metadata": snapshot.metadata,
-        "created_at": iso_micro(snapshot.created),
-        "updated_at": iso_micro(snapshot.updated),
-        "os-extended-snapshot-attributes:project_id": snapshot.project.as_str(),
-        "os-extended-snapshot-attributes:progress": if info.status == Status::Creating { "0%" } else { "100%" },
+        "size": record.gib,
+        "metadata": record.metadata,
+        "created_at": iso_micro(record.created),
+        "updated_at": iso_micro(record.updated),
+        "os-extended-snapshot-attributes:project_id": record.project.as_str(),
+        "os-extended-snapshot-attributes:progress": if info.status == VolumeStatus::Creating { "0%" } else { "100%" },
     });
     if version.at_least(3, 14) {
         out["group_snapshot_id"] = Value::Null;
     }
     if version.at_least(3, 41) {
-        out["user_id"] = json!(snapshot.user.as_str());
+        out["user_id"] = json!(record.user.as_str());
     }
     out
 }
 
 /// The detailed representation of a volume. Times have no zone: some clients cannot parse them otherwise.
-fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
-    let (volume, version) = (&info.volume, cx.microversion);
-    let copied = |id: fn(CopyOf) -> Option<VolumeId>| volume.copy_of.and_then(id).map(|id| id.to_string());
+fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, volume: &Volume) -> Value {
+    let (record, version) = (&info.volume, cx.microversion);
     let mut out = json!({
-        "id": volume.id.to_string(),
-        "name": volume.name,
-        "description": volume.description,
+        "id": record.id.to_string(),
+        "name": record.name,
+        "description": record.description,
         "status": info.status.as_str(),
-        "size": volume.gib,
+        "size": record.gib,
         "volume_type": info.volume_type.name,
         "availability_zone": info.zone,
-        "bootable": truth(volume.bootable),
+        "bootable": bool_text(record.bootable),
         "encrypted": is_encrypted(info),
         "multiattach": false,
-        "metadata": volume.metadata,
-        "snapshot_id": copied(|of| match of {
-            CopyOf::Snapshot(id) => Some(id),
-            CopyOf::Volume(_) => None,
-        }),
-        "source_volid": copied(|of| match of {
-            CopyOf::Volume(id) => Some(id),
-            CopyOf::Snapshot(_) => None,
-        }),
+        "metadata": record.metadata,
+        "snapshot_id": volume.copy_of.and_then(CopyOf::snapshot).map(|id| id.to_string()),
+        "source_volid": volume.copy_of.and_then(CopyOf::volume).map(|id| id.to_string()),
         "consistencygroup_id": null,
         "replication_status": null,
         "migration_status": null,
-        "user_id": volume.user.as_str(),
-        "created_at": iso_micro(volume.created),
-        "updated_at": iso_micro(volume.updated),
+        "user_id": record.user.as_str(),
+        "created_at": iso_micro(record.created),
+        "updated_at": iso_micro(record.updated),
         "attachments": attachments(caller, info),
-        "links": links(cx, "volumes", &volume.id.to_string()),
-        "os-vol-tenant-attr:tenant_id": volume.project.as_str(),
+        "links": links(cx, "volumes", &record.id.to_string()),
+        "os-vol-tenant-attr:tenant_id": record.project.as_str(),
     });
-    let image_metadata = volume.image_metadata();
+    let image_metadata = record.image_metadata();
     if !image_metadata.is_empty() {
         out["volume_image_metadata"] = json!(image_metadata);
     }
@@ -172,8 +161,8 @@ fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
     }
     if caller.is_admin() {
         out["os-vol-host-attr:host"] = {
-            let pool = volume.pool.as_deref().filter(|_| volume.node.is_some());
-            json!(volume.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
+            let pool = record.pool.as_deref().filter(|_| record.node.is_some());
+            json!(record.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
         };
         out["os-vol-mig-status-attr:migstat"] = Value::Null;
         out["os-vol-mig-status-attr:name_id"] = Value::Null;

@@ -8,14 +8,14 @@ use super::{ADMIN, BLUE, Cloud, RED};
 async fn transfer_is_accepted_with_its_auth_key() {
     let cloud = Cloud::new().await;
     let id = cloud.volume(BLUE, "data", json!({ "size": 2 })).await["id"].as_str().unwrap().to_owned();
-    let offer = json!({ "transfer": { "volume_id": id, "name": "for red" } });
-    cloud.call(RED, "POST os-volume-transfer", offer.clone()).await.is(404);
-    let offered = cloud.call(BLUE, "POST os-volume-transfer", offer.clone()).await.is(202)["transfer"].clone();
-    let (transfer, key) = (offered["id"].as_str().unwrap(), offered["auth_key"].as_str().unwrap());
+    let create = json!({ "transfer": { "volume_id": id, "name": "for red" } });
+    cloud.call(RED, "POST os-volume-transfer", create.clone()).await.is(404);
+    let created = cloud.call(BLUE, "POST os-volume-transfer", create.clone()).await.is(202)["transfer"].clone();
+    let (transfer, key) = (created["id"].as_str().unwrap(), created["auth_key"].as_str().unwrap());
     assert_eq!(cloud.get(BLUE, &format!("volumes/{id}")).await.is(200)["volume"]["status"], "awaiting-transfer");
 
     // The transfer blocks other operations, and is invisible to other projects.
-    cloud.call(BLUE, "POST os-volume-transfer", offer.clone()).await.is(409);
+    cloud.call(BLUE, "POST os-volume-transfer", create.clone()).await.is(409);
     cloud.call(BLUE, &format!("DELETE volumes/{id}"), Value::Null).await.is(409);
     cloud.get(RED, &format!("os-volume-transfer/{transfer}")).await.is(404);
     assert_eq!(cloud.get(RED, "os-volume-transfer").await.is(200)["transfers"], json!([]));
@@ -40,9 +40,9 @@ async fn transfer_is_accepted_with_its_auth_key() {
     assert_eq!((used(BLUE, "blue").await, used(RED, "red").await), (json!(0), json!(2)));
 
     // Cancelling a transfer leaves the volume unchanged.
-    let offered = cloud.call(RED, "POST os-volume-transfer", offer).await.is(202)["transfer"].clone();
+    let created = cloud.call(RED, "POST os-volume-transfer", create).await.is(202)["transfer"].clone();
     cloud.call(BLUE, &format!("DELETE os-volume-transfer/{id}"), Value::Null).await.is(404);
     cloud.call(RED, &format!("DELETE os-volume-transfer/{id}"), Value::Null).await.is(202);
-    cloud.call(BLUE, &accept, json!({ "accept": { "auth_key": offered["auth_key"] } })).await.is(404);
+    cloud.call(BLUE, &accept, json!({ "accept": { "auth_key": created["auth_key"] } })).await.is(404);
     cloud.call(RED, &format!("DELETE volumes/{id}"), Value::Null).await.is(202);
 }

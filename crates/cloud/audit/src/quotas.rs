@@ -7,13 +7,13 @@
 //! ports that it took over, until the node confirms. An idempotent request is charged from its commit until its record
 //! is removed.
 
+use keypairs::KEY_PAIRS;
 use networks::quota::Resource;
-use networks::{Holder as Behind, Port};
-use placement::{Holder as HeldBy, quota};
+use networks::{Holder as PortHolder, Port};
+use placement::{Holder as ClaimHolder, quota};
+use servers::GROUP_MEMBERS;
 use servers::Server;
-use servers::accept::GROUP_MEMBERS;
 use servers::group::SERVER_GROUPS;
-use servers::keypair::KEY_PAIRS;
 use servers::operation::DELETE;
 use store::{Key, KeyRange, Reader, Record};
 use volumes::volume;
@@ -22,11 +22,11 @@ use crate::account::{Account, FindingKind, Holder, Ledger};
 use crate::capacity;
 use crate::snapshot::RecordSnapshot;
 
-/// Everything that is counted under `quota/used/`, but for volumes.
+/// Everything that is counted under `quota/used/`, except volumes.
 const COUNTED: [&str; 6] = ["instances", "cores", "ram", GROUP_MEMBERS, SERVER_GROUPS, KEY_PAIRS];
 
-pub(crate) fn enter(reader: &Reader<'_>, snapshot: &RecordSnapshot, ledger: &mut Ledger) {
-    for (record, account, charge) in &snapshot.repeatable {
+pub(crate) fn post_all(reader: &Reader<'_>, snapshot: &RecordSnapshot, ledger: &mut Ledger) {
+    for (record, account, charge) in &snapshot.idempotency_records {
         let holder = Holder::Consumer(format!("request under {record}"));
         ledger.post(account.clone(), holder, *charge, record.clone());
     }
@@ -70,24 +70,24 @@ fn of_server(snapshot: &RecordSnapshot, server: &Server, ledger: &mut Ledger) {
 /// or not at all because that server was removed during an unfinished boot.
 fn port_holder(snapshot: &RecordSnapshot, port: &Port) -> Option<Holder> {
     match &port.holder {
-        Behind::Server { server, created_for_server: true, .. } => {
+        PortHolder::Server { server, created_for_server: true, .. } => {
             if snapshot.servers.contains_key(server.as_uuid()) {
                 return None;
             }
             let claim = snapshot.claims.get(server.as_uuid())?;
             match (&claim.holder, capacity::holder(claim)) {
-                (HeldBy::Operation(_), Holder::Operation(operation)) => {
+                (ClaimHolder::Operation(_), Holder::Operation(operation)) => {
                     let deletes = snapshot.operations.get(&operation).is_some_and(|operation| operation.kind == DELETE);
                     deletes.then_some(Holder::Operation(operation))
                 }
-                (HeldBy::Operation(_) | HeldBy::Consumer, holder) => Some(holder),
+                (ClaimHolder::Operation(_) | ClaimHolder::Consumer, holder) => Some(holder),
             }
         }
-        Behind::Server { created_for_server: false, .. } | Behind::Free { .. } | Behind::Router(_) => {
+        PortHolder::Server { created_for_server: false, .. } | PortHolder::Free { .. } | PortHolder::Router(_) => {
             Some(Holder::Consumer(format!("port {}", port.id)))
         }
         // It belongs to no project.
-        Behind::Gateway(_) | Behind::Floating(_) => None,
+        PortHolder::Gateway(_) | PortHolder::Floating(_) => None,
     }
 }
 

@@ -1,0 +1,53 @@
+//! The operations on volumes: their stored names and versions.
+
+use dispatch::{AssignedOperation, OperationRequest, Owners, VERSION};
+use node_spec::VolumeId;
+use proto::release::Format;
+use proto::volume::state::v1::VolumeOperation;
+use store::Reader;
+use telemetry::Cx;
+
+use crate::error::VolumeError;
+
+/// Attaches a volume to a server.
+pub const VOLUME_ATTACH: &str = "volume.attach";
+/// Detaches a volume from a server.
+pub const VOLUME_DETACH: &str = "volume.detach";
+/// Extends a volume.
+pub const VOLUME_EXTEND: &str = "volume.extend";
+/// Creates a volume or a snapshot as a copy of another.
+pub const VOLUME_COPY: &str = "volume.copy";
+/// Uploads a volume as an image.
+pub const VOLUME_UPLOAD: &str = "volume.upload";
+/// Creates a backup of a volume or a snapshot.
+pub const VOLUME_BACKUP: &str = "volume.backup";
+/// Overwrites a volume with the data of a backup.
+pub const VOLUME_RESTORE: &str = "volume.restore";
+/// Reverts a volume to one of its snapshots.
+pub const VOLUME_REVERT: &str = "volume.revert";
+/// Migrates a volume to the backend of its new type.
+pub const VOLUME_RETYPE: &str = "volume.move"; // The released name, for compatibility.
+/// Migrates a detached volume or a snapshot from the disk of one node to that of another.
+pub const VOLUME_MIGRATE: &str = "volume.migrate";
+/// Notifies nodes that an attachment has ended.
+pub const VOLUME_FORGET: &str = "volume.forget";
+/// Deletes a volume or a snapshot with its data.
+pub const VOLUME_DELETE: &str = "volume.delete";
+
+/// The version of restores that verify the backup before they erase the volume.
+pub(crate) const RESTORE_VERIFIED: u32 = 2;
+
+/// An operation on `volume`, assigned to one of `owners`.
+pub fn new(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    owners: &Owners,
+    volume: VolumeId,
+    kind: &'static str,
+    input: &VolumeOperation,
+) -> Result<AssignedOperation, VolumeError> {
+    let verifies = kind == VOLUME_RESTORE && store_format::mark::level(reader).0 > Format::PREVIOUS;
+    let version = if verifies { RESTORE_VERIFIED } else { VERSION };
+    let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input) };
+    request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))
+}

@@ -1,0 +1,48 @@
+//! Which nodes can reach a volume pool, and which support a command.
+
+use config::{ConfigLocation, pools};
+use node_spec::CEPH;
+use node_spec::commands::Level;
+use pki::Role;
+use placement::Node;
+use store::{DecodeError, Reader};
+
+/// Why `node` cannot use volumes in `pool`, if it cannot.
+pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
+    let scope =
+        ConfigLocation { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) };
+    if !pools::at(reader, &scope).has(pool) {
+        return Some(format!("{} does not reach the pool {pool}, according to volume.pools", node.name));
+    }
+    let has_programs = node.facts.contains_key(CEPH);
+    (!has_programs).then(|| {
+        format!("{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra", node.name)
+    })
+}
+
+/// The nodes that can use volumes in `pool`.
+pub fn nodes(reader: &Reader<'_>, pool: &str) -> Result<Vec<String>, DecodeError> {
+    let mut capable = Vec::new();
+    for found in reader.all::<Node>() {
+        let (node, _) = found?;
+        if !node.is_retired() && pool_obstacle(reader, &node, pool).is_none() {
+            capable.push(node.name);
+        }
+    }
+    Ok(capable)
+}
+
+/// All pools, each with these nodes.
+pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
+    let with_nodes = |pool: String| (pool.clone(), nodes(reader, &pool).unwrap_or_default());
+    pools::known(reader).into_iter().map(with_nodes).collect()
+}
+
+/// Rejects a node whose agent does not support commands of this level.
+pub fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
+    let found = reader.get::<Node>(&node).map_err(|error| error.to_string())?;
+    match found.is_some_and(|(node, _)| level.is_supported_by(&node.facts)) {
+        true => Ok(()),
+        false => Err(format!("the agent of {node} is of an earlier release, which does not support this operation")),
+    }
+}

@@ -1,0 +1,82 @@
+//! Creates a backup. Its record, and an image that awaits the data, have existed since the request was accepted.
+//!
+//! `Upload` (call): the node uploads a point-in-time copy of the data. `RecordBackup` (store): the backup becomes
+//! usable. On failure the record stays with the reason, and no longer references the image, which is therefore deleted.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::VERSION;
+use images::{Image, ImageId};
+use store::{Record, Txn};
+
+use super::upload::send;
+use super::{Context, step};
+use crate::fields::uuid;
+use crate::operation::VOLUME_BACKUP;
+use crate::resource::Backup;
+use crate::volume::{Origin, VolumeRecord};
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_BACKUP, VERSION).step(Upload(context.clone())).step(RecordBackup).build(BackupConclusion)
+}
+
+/// Nothing to undo: partly uploaded data is deleted with the image.
+struct Upload(Context);
+
+#[async_trait]
+impl Step<()> for Upload {
+    const NAME: &'static str = "upload the data";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let input = step::input(cx)?;
+        let from = step::source(cx)?;
+        let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
+        let (source, revision) =
+            found.ok_or_else(|| StepError::refused("the source of the backup no longer exists"))?;
+        if let Some(reassigned) = step::reassign_node(&self.0, cx, (&source, revision), false).await? {
+            return Ok(reassigned);
+        }
+        send(&self.0, cx, &source, input).await?;
+        Ok(Advance::nothing())
+    }
+}
+
+struct RecordBackup;
+
+#[async_trait]
+impl Step<()> for RecordBackup {
+    const NAME: &'static str = "record backup";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (backup, revision) = step::required_volume(cx).await?;
+        let image = ImageId::from_uuid(uuid(&step::input(cx)?.image).map_err(StepError::fatal)?);
+        let found = cx.view.read(|reader| reader.get::<Image>(&image)).await??;
+        let content = found.as_ref().and_then(|(image, _)| image.content());
+        let content = content.ok_or_else(|| StepError::refused("the data was not uploaded"))?;
+        let image_metadata = backup.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
+        let origin = Some(Origin::of(image, Backup::FORMAT, content, image_metadata));
+        let mut txn = Txn::new();
+        txn.replace(
+            backup.key(),
+            revision,
+            VolumeRecord { image: origin, updated: cx.cx.world().wall(), ..backup }.encode(),
+        );
+        Ok(Advance::Done(txn))
+    }
+}
+
+struct BackupConclusion;
+
+#[async_trait]
+impl Conclusion<()> for BackupConclusion {
+    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let (Outcome::Failed(reason), Some((backup, revision))) = (outcome, step::volume(cx).await?) {
+            let failed = VolumeRecord { is_failed_copy: true, fault: Some(reason.clone()), ..backup };
+            txn.replace(failed.key(), revision, failed.encode());
+        }
+        Ok(txn)
+    }
+}

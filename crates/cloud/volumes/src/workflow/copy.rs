@@ -1,0 +1,85 @@
+//! Creates a volume or a snapshot as a copy of another. Its record and its claim have existed since the request was
+//! accepted.
+//!
+//! `Copy` (call): the node takes a point-in-time copy, even while a guest writes to the source. `MarkAvailable`
+//! (store): it becomes usable. On failure the record stays with the reason and without a claim; its owner deletes it.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
+use dispatch::VERSION;
+use proto::agent::v1::{self as wire, perform_request::Action};
+use store::{Record, Txn};
+
+use super::{Context, step};
+use crate::fields::bytes;
+use crate::node::detached_disk;
+use crate::operation::VOLUME_COPY;
+use crate::volume::VolumeRecord;
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_COPY, VERSION).undoable(Copy(context.clone())).step(MarkAvailable).build(CopyConclusion)
+}
+
+struct Copy(Context);
+
+#[async_trait]
+impl UndoableStep<()> for Copy {
+    const NAME: &'static str = "copy the data";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (copy, revision) = step::required_volume(cx).await?;
+        if let Some(reassigned) = step::reassign_node(&self.0, cx, (&copy, revision), false).await? {
+            return Ok(reassigned);
+        }
+        let from = step::source(cx)?;
+        let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
+        let Some((source, _)) = found.filter(|(source, _)| source.host() == copy.host()) else {
+            // The node may have copied it before.
+            return Err(StepError::fatal("the source of the copy no longer exists"));
+        };
+        let node = copy.node.as_deref().unwrap_or_default();
+        let volume = Some(detached_disk(&copy, true));
+        let command = Action::Copy(wire::Copy { from: bytes(from.as_uuid()), volume, from_pool: None });
+        let subject = step::read_subject(&self.0, cx, &source).await?;
+        dispatch::send(&self.0.sessions, cx, node, subject, command).await?.done_or_fail(cx)?;
+        Ok(Advance::nothing())
+    }
+
+    async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (copy, _) = step::required_volume(cx).await?;
+        let Some(node) = &copy.node else { return Ok(Advance::nothing()) };
+        let command = Action::Erase(wire::Erase { pool: copy.pool.clone().unwrap_or_default() });
+        dispatch::send(&self.0.sessions, cx, node, copy.id, command).await?.done_or_retry()?;
+        Ok(Advance::nothing())
+    }
+}
+
+struct MarkAvailable;
+
+#[async_trait]
+impl Step<()> for MarkAvailable {
+    const NAME: &'static str = "mark volume available";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (copy, revision) = step::required_volume(cx).await?;
+        let mut txn = Txn::new();
+        txn.replace(copy.key(), revision, VolumeRecord { updated: cx.cx.world().wall(), ..copy }.encode());
+        Ok(Advance::Done(txn))
+    }
+}
+
+struct CopyConclusion;
+
+#[async_trait]
+impl Conclusion<()> for CopyConclusion {
+    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
+        let Outcome::Failed(reason) = outcome else { return Ok(Txn::new()) };
+        let Some((copy, revision)) = step::volume(cx).await? else { return Ok(Txn::new()) };
+        let mut txn = step::release_claim(cx, &copy).await?;
+        let failed = VolumeRecord { node: None, is_failed_copy: true, fault: Some(reason.clone()), ..copy };
+        txn.replace(failed.key(), revision, failed.encode());
+        Ok(txn)
+    }
+}

@@ -1,0 +1,221 @@
+//! Migrates a detached volume or a snapshot from the disk of one node to that of another.
+//!
+//! `Export` (call): the source serves the data by NBD. `Copy` (call): the destination copies it, compares both, and syncs.
+//! `Switch` (store): the copy is the volume; this is the point of no return. `Erase` (call): the source removes its data.
+//!
+//! A cell that was restored from a backup does not know which copy is current. It erases neither, and `audit` reports the spare one.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
+use dispatch::{CommandOutcome, OperationRequest, VERSION, host_of, is_member};
+use node_spec::{Exporter, VolumeExport};
+use placement::Node;
+use planted::Bug;
+use prost::Message;
+use proto::agent::v1::{self as wire, perform_request::Action};
+use proto::volume::state::v1::VolumeMigration;
+use store::{Reader, Record, Revision, Txn};
+
+use super::Context;
+use super::step::{self, End};
+use crate::allocation::KeySource;
+use crate::attachment::Attachment;
+use crate::fields::bytes;
+use crate::node::disk;
+use crate::operation::VOLUME_MIGRATE;
+use crate::volume::{FailedMigration, VolumeRecord};
+use crate::{claim, content};
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    let migrate = || Migrate(context.clone());
+    Workflow::builder(VOLUME_MIGRATE, VERSION)
+        .undoable(Export(migrate()))
+        .undoable(CopyData(migrate()))
+        .step(Switch)
+        .no_return()
+        .step(EraseSource(migrate()))
+        .step(End)
+        .build(MigrationConclusion)
+}
+
+/// Adds to `txn` the operation that migrates `volume` to `destination`.
+pub fn begin(
+    context: &Context,
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    ((volume, revision), destination): ((VolumeRecord, Revision), String),
+    txn: &mut Txn,
+) -> Result<(), StepError> {
+    let key = KeySource { world: cx.cx.world(), vault: &context.vault }.generate();
+    let source = volume.node.clone().unwrap_or_default();
+    let input = VolumeMigration { source, destination, key, ..VolumeMigration::default() };
+    txn.absent(Attachment::key_of(&volume.id));
+    // Written, so that a concurrent attachment, snapshot or backup sees the migration.
+    txn.replace(volume.key(), revision, VolumeRecord { failed_migration: None, ..volume.clone() }.encode());
+    OperationRequest::new(VOLUME_MIGRATE, volume.id, &input).follow_up(cx, reader)?.begin(&cx.cx, txn);
+    Ok(())
+}
+
+struct Migrate(Context);
+
+fn input(cx: &StepCx) -> Result<VolumeMigration, StepError> {
+    VolumeMigration::decode(cx.input.clone()).map_err(StepError::fatal)
+}
+
+/// The input, for a step before the point of no return.
+fn input_unless_restored(cx: &StepCx) -> Result<VolumeMigration, StepError> {
+    let input = input(cx)?;
+    if cx.restored { Err(StepError::fatal("the cell was restored from a backup meanwhile")) } else { Ok(input) }
+}
+
+struct Export(Migrate);
+
+#[async_trait]
+impl UndoableStep<VolumeMigration> for Export {
+    const NAME: &'static str = "export the volume";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        self.0.export(cx, &input_unless_restored(cx)?, state).await?;
+        step::journalled(cx).await
+    }
+
+    async fn undo(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        let input = input(cx)?;
+        if is_member(cx, &input.source).await? {
+            let end = VolumeExport { attachment_epoch: cx.created.as_u64(), key: None, node: String::new() };
+            self.0.send_command(cx, &input.source, Action::Export((&end).into())).await?.done_or_retry()?;
+        }
+        Ok(Advance::nothing())
+    }
+}
+
+struct CopyData(Migrate);
+
+#[async_trait]
+impl UndoableStep<VolumeMigration> for CopyData {
+    const NAME: &'static str = "copy and compare";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        self.0.copy(cx, &input_unless_restored(cx)?, state).await?;
+        Ok(Advance::nothing())
+    }
+
+    async fn undo(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        self.0.erase(cx, &input(cx)?.destination).await?;
+        Ok(Advance::nothing())
+    }
+}
+
+struct Switch;
+
+#[async_trait]
+impl Step<VolumeMigration> for Switch {
+    const NAME: &'static str = "switch hosts";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        let input = input_unless_restored(cx)?;
+        let (volume, revision) = step::required_volume(cx).await?;
+        let switched = cx.view.read(|reader| {
+            let destination = reader.get::<Node>(&input.destination)?.filter(|(node, _)| !node.is_retired());
+            let removed = || StepError::refused(format!("node {} was removed", input.destination));
+            let (node, node_revision) = destination.ok_or_else(removed)?;
+            let mut txn = Txn::new();
+            txn.unchanged(node.key(), node_revision);
+            claim::relocate(reader, (volume.clone(), revision), &node, &mut txn).map_err(StepError::refused)?;
+            Ok(Advance::Done(txn))
+        });
+        switched.await?
+    }
+}
+
+struct EraseSource(Migrate);
+
+#[async_trait]
+impl Step<VolumeMigration> for EraseSource {
+    const NAME: &'static str = "erase the source";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
+        self.0.erase(cx, &input(cx)?.source).await?;
+        Ok(Advance::nothing())
+    }
+}
+
+impl Migrate {
+    async fn send_command(&self, cx: &StepCx, node: &str, action: Action) -> Result<CommandOutcome, StepError> {
+        dispatch::send(&self.0.sessions, cx, node, step::subject(cx)?, action).await
+    }
+
+    /// Sends a command whose failure ends the migration. A node may have done a part of a command that it refuses.
+    async fn attempt(&self, cx: &StepCx, node: &String, action: Action) -> Result<u32, StepError> {
+        if !is_member(cx, node).await? {
+            return Err(StepError::fatal(format!("node {node} was removed")));
+        }
+        match self.send_command(cx, node, action).await? {
+            CommandOutcome::Refused(reason) => Err(StepError::fatal(format!("{node}: {reason}"))),
+            outcome @ (CommandOutcome::Done(_) | CommandOutcome::Unreachable(_)) => Ok(outcome.done_or_fail(cx)?.port),
+        }
+    }
+
+    async fn export(&self, cx: &StepCx, input: &VolumeMigration, state: &mut VolumeMigration) -> Result<(), StepError> {
+        let id = step::subject(cx)?;
+        if let Some(operation) = cx.view.read(|reader| content::readers(reader, &*self.0.servers, id).pop()).await? {
+            let reason = format!("the operation {} of {} still reads the data", operation.kind, operation.subject);
+            return Err(StepError::Retry { reason, unknown: false });
+        }
+        let export = VolumeExport {
+            attachment_epoch: cx.created.as_u64(),
+            key: Some(input.key.clone()),
+            node: input.destination.clone(),
+        };
+        state.port = self.attempt(cx, &input.source, Action::Export((&export).into())).await?;
+        let unreachable =
+            || StepError::Retry { reason: format!("node {} is unreachable", input.source), unknown: true };
+        host_of(&self.0.sessions.target(&input.source).ok_or_else(unreachable)?.endpoint).clone_into(&mut state.host);
+        Ok(())
+    }
+
+    async fn copy(&self, cx: &StepCx, input: &VolumeMigration, state: &VolumeMigration) -> Result<(), StepError> {
+        let (volume, _) = step::required_volume(cx).await?;
+        let port = u16::try_from(state.port).map_err(StepError::fatal)?;
+        let exporter = Exporter { node: input.source.clone(), host: state.host.clone(), port, key: input.key.clone() };
+        // Not fresh: the agent must not erase the destination by itself, which may be the only copy by then.
+        let to = disk(&volume, <_>::default(), false, (false, cx.created.as_u64()));
+        let to = node_spec::Volume { exporter: Some(exporter), ..to };
+        let command = wire::Copy { from: bytes(volume.id.as_uuid()), volume: Some((&to).into()), from_pool: None };
+        match self.attempt(cx, &input.destination, Action::Copy(command)).await {
+            Err(StepError::Failed { .. }) if planted::is(Bug::IgnoresFailedCopy) => Ok(()),
+            copied => copied.map(drop),
+        }
+    }
+
+    async fn erase(&self, cx: &StepCx, node: &String) -> Result<(), StepError> {
+        if !cx.restored && is_member(cx, node).await? {
+            self.send_command(cx, node, Action::Erase(wire::Erase::default())).await?.done_or_retry()?;
+        }
+        Ok(())
+    }
+}
+
+struct MigrationConclusion;
+
+#[async_trait]
+impl Conclusion<VolumeMigration> for MigrationConclusion {
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        _state: &VolumeMigration,
+        outcome: &Outcome,
+        _times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let (Outcome::Failed(reason), Some((volume, revision))) = (outcome, step::volume(cx).await?) {
+            let failed_migration = Some(FailedMigration { revision: cx.created.as_u64(), reason: reason.clone() });
+            txn.replace(volume.key(), revision, VolumeRecord { failed_migration, ..volume }.encode());
+        }
+        Ok(txn)
+    }
+}

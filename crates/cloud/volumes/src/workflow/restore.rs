@@ -1,0 +1,108 @@
+//! Replaces the data of a volume with that of a backup.
+//!
+//! `Verify` (call): every blob of the backup has a replica with the right checksum; otherwise the volume is unchanged.
+//! `Erase` (call): the node erases the data. `ResetToBackup` (store): the volume has no host, and is populated from the
+//! backup at its next attachment. Version 1, which release 0.1.0 runs, lacks `Verify`.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
+use dispatch::VERSION;
+use images::{Image, verify};
+use node_spec::VolumeId;
+use planted::Bug;
+use store::{DecodeError, Record, Txn};
+
+use super::Context;
+use super::delete::Erase;
+use super::step::{self, RecordFault};
+use crate::fields::uuid;
+use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
+use crate::volume::VolumeRecord;
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_RESTORE, RESTORE_VERIFIED)
+        .step(Verify)
+        .no_return()
+        .step(Erase(context.clone()))
+        .step(ResetToBackup)
+        .build(RecordFault)
+}
+
+pub(super) fn first_version(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_RESTORE, VERSION)
+        .no_return()
+        .step(Erase(context.clone()))
+        .step(ResetToBackup)
+        .build(NoConclusion)
+}
+
+struct Verify;
+
+#[async_trait]
+impl Step<()> for Verify {
+    const NAME: &'static str = "verify the backup";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let backup = VolumeId::from_uuid(uuid(&step::input(cx)?.source).map_err(StepError::refused)?);
+        let refused = |why: &str| {
+            StepError::refused(format!("backup {backup} was not restored, and the volume is unchanged: {why}"))
+        };
+        if cx.restored {
+            return Err(refused("the cloud was recovered from its own backup meanwhile"));
+        }
+        let blobs = cx.view.read(|reader| {
+            let (backup, _) = reader.get::<VolumeRecord>(&backup)?.ok_or_else(|| refused("it was deleted"))?;
+            let Some(image) = backup.backing_image() else { return Ok(Vec::new()) };
+            let (image, _) = reader.get::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
+            Ok::<_, StepError>(image.blobs())
+        });
+        for blob in blobs.await?? {
+            let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
+            // A verification leaves nothing to undo, regardless of the call's outcome.
+            let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
+            if !verify::has_good_replica(&replicas) && !planted::is(Bug::RestoresUnverified) {
+                return Err(refused("its content is missing, damaged or unreachable"));
+            }
+        }
+        step::journalled(cx).await
+    }
+}
+
+struct ResetToBackup;
+
+#[async_trait]
+impl Step<()> for ResetToBackup {
+    const NAME: &'static str = "reset volume to backup";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (volume, revision) = step::required_volume(cx).await?;
+        let backup = step::source(cx)?;
+        let now = cx.cx.world().wall();
+        let decided = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            placement::claim::release(reader, volume.consumer(), &mut txn)?;
+            let next = match reader.get::<VolumeRecord>(&backup)? {
+                Some((backup, backup_revision)) => {
+                    txn.unchanged(backup.key(), backup_revision);
+                    volume.restored_from(&backup, now)
+                }
+                None => {
+                    let fault = Some("the backup was deleted before the volume had its data".to_owned());
+                    VolumeRecord {
+                        image: None,
+                        node: None,
+                        is_failed_copy: true,
+                        fault,
+                        updated: now,
+                        ..volume.clone()
+                    }
+                }
+            };
+            txn.replace(next.key(), revision, next.encode());
+            Ok::<_, DecodeError>(txn)
+        });
+        Ok(Advance::Done(decided.await??))
+    }
+}

@@ -1,0 +1,163 @@
+//! The lookups and steps that the workflows on volumes share.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
+use dispatch::Subject;
+use node_spec::{GuestId, VolumeId};
+use prost::Message;
+use proto::volume::state::v1::VolumeOperation;
+use store::{Record, Revision, Txn};
+
+use super::Context;
+use crate::attachment::{Attachment, Phase};
+use crate::fields::uuid;
+use crate::reach;
+use crate::volume::VolumeRecord;
+
+/// The subject of a command that does not relocate a volume: the guest that has it attached, or else the volume itself.
+pub(super) async fn command_subject(
+    context: &Context,
+    cx: &StepCx,
+    volume: &VolumeRecord,
+) -> Result<Subject, StepError> {
+    let found = cx.view.read(|reader| reader.get::<Attachment>(&volume.id)).await??;
+    // A node that exports a volume handles it without a guest.
+    let local = found.filter(|(attachment, _)| attachment.phase != Phase::Attaching && attachment.export.is_none());
+    // A shelved server has no guest.
+    let has_guest = |id: &GuestId| {
+        let server = cx.view.peek(|reader| context.servers.find(reader, *id));
+        server.is_ok_and(|server| server.is_none_or(|server| server.has_node))
+    };
+    let guest = local.map(|(attachment, _)| attachment.server).filter(has_guest);
+    Ok(guest.map_or(Subject::Volume(volume.id), Subject::Guest))
+}
+
+/// The subject of a command that reads a volume. For a volume in a pool, no guest is involved.
+pub(super) async fn read_subject(context: &Context, cx: &StepCx, volume: &VolumeRecord) -> Result<Subject, StepError> {
+    if volume.pool.is_some() { Ok(Subject::Volume(volume.id)) } else { command_subject(context, cx, volume).await }
+}
+
+/// Reassigns a detached pool volume to another node if its own is unreachable. A command that may already have been
+/// sent stays with its node, unless `is_idempotent` allows several nodes to execute it.
+pub(super) async fn reassign_node(
+    context: &Context,
+    cx: &StepCx,
+    (volume, revision): (&VolumeRecord, Revision),
+    is_idempotent: bool,
+) -> Result<Option<Advance>, StepError> {
+    let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
+    if context.sessions.target(node).is_some() || (cx.maybe_sent && !is_idempotent) {
+        return Ok(None);
+    }
+    let capable = cx.view.read(|reader| match reader.entry(&Attachment::key_of(&volume.id)) {
+        Some(_) => Ok(Vec::new()),
+        None => reach::nodes(reader, pool),
+    });
+    let connected = context.sessions.all();
+    let other = capable.await??.into_iter().find(|node| connected.contains(node));
+    Ok(other.map(|other| {
+        let mut txn = Txn::new();
+        txn.replace(volume.key(), revision, VolumeRecord { node: Some(other), ..volume.clone() }.encode());
+        Advance::Again(txn)
+    }))
+}
+
+/// Ends a call step with a journal entry of its own. Otherwise the next call could have its effect, and after a crash this step
+/// could run again and fail, as if nothing had followed it.
+pub(super) async fn journalled(cx: &StepCx) -> Result<Advance, StepError> {
+    let ((volume, revision), mut txn) = (required_volume(cx).await?, Txn::new());
+    txn.replace(volume.key(), revision, volume.encode());
+    Ok(Advance::Done(txn))
+}
+
+/// The volume that the operation is about.
+pub fn subject(cx: &StepCx) -> Result<VolumeId, StepError> {
+    cx.subject.parse().map_err(StepError::fatal)
+}
+
+/// The operation's input.
+pub fn input(cx: &StepCx) -> Result<VolumeOperation, StepError> {
+    VolumeOperation::decode(cx.input.clone()).map_err(StepError::fatal)
+}
+
+/// The volume, snapshot or backup that the operation reads.
+pub(super) fn source(cx: &StepCx) -> Result<VolumeId, StepError> {
+    uuid(&input(cx)?.source).map(VolumeId::from_uuid).map_err(StepError::fatal)
+}
+
+/// The server that the volume is attached to or detached from.
+pub fn server(cx: &StepCx) -> Result<GuestId, StepError> {
+    uuid(&input(cx)?.server).map(GuestId::from_uuid).map_err(StepError::fatal)
+}
+
+/// The volume's record; `None` if it was deleted with its server.
+pub async fn volume(cx: &StepCx) -> Result<Option<(VolumeRecord, Revision)>, StepError> {
+    let id = subject(cx)?;
+    Ok(cx.view.read(|reader| reader.get::<VolumeRecord>(&id)).await??)
+}
+
+/// The same, but a missing record is an error.
+pub async fn required_volume(cx: &StepCx) -> Result<(VolumeRecord, Revision), StepError> {
+    volume(cx).await?.ok_or_else(|| StepError::refused("the volume no longer exists"))
+}
+
+/// Its attachment to this operation's server; `None` if it was deleted with the server.
+pub async fn attachment(cx: &StepCx) -> Result<Option<(Attachment, Revision)>, StepError> {
+    let (id, server) = (subject(cx)?, server(cx)?);
+    let found = cx.view.read(|reader| reader.get::<Attachment>(&id)).await??;
+    Ok(found.filter(|(attachment, _)| attachment.server == server))
+}
+
+/// A transaction that releases the volume's disk capacity.
+pub(super) async fn release_claim(cx: &StepCx, volume: &VolumeRecord) -> Result<Txn, StepError> {
+    let released = cx.view.read(|reader| {
+        let mut txn = Txn::new();
+        placement::claim::release(reader, volume.consumer(), &mut txn).map(|_| txn)
+    });
+    Ok(released.await??)
+}
+
+/// A last step without effect, whose commit journals the call before it.
+pub(super) struct End;
+
+#[async_trait]
+impl<S: Send> Step<S> for End {
+    const NAME: &'static str = "end";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, _cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
+        Ok(Advance::nothing())
+    }
+}
+
+/// Makes the volume available for other operations again.
+pub(super) struct ReleaseVolume;
+
+#[async_trait]
+impl<S: Send> Step<S> for ReleaseVolume {
+    const NAME: &'static str = "release volume";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
+        let mut txn = Txn::new();
+        // The volume may have been deleted with its server.
+        if let Some((volume, revision)) = volume(cx).await? {
+            txn.replace(volume.key(), revision, VolumeRecord { fault: None, ..volume }.encode());
+        }
+        Ok(Advance::Done(txn))
+    }
+}
+
+/// A failure leaves the volume's data unchanged, and is recorded as its fault.
+pub(super) struct RecordFault;
+
+#[async_trait]
+impl<S: Send + Sync> Conclusion<S> for RecordFault {
+    async fn ended(&self, cx: &StepCx, _state: &S, outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let (Outcome::Failed(reason), Some((volume, revision))) = (outcome, volume(cx).await?) {
+            txn.replace(volume.key(), revision, VolumeRecord { fault: Some(reason.clone()), ..volume }.encode());
+        }
+        Ok(txn)
+    }
+}
