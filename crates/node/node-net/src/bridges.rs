@@ -8,18 +8,18 @@ use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 
 use crate::error::NetError;
-use crate::tools;
+use crate::rtnetlink;
 
 /// The netlink multicast group for link events.
 const RTMGRP_LINK: u32 = 1;
 
 /// The host's current bridges.
-pub fn bridges() -> Result<BTreeSet<String>, NetError> {
-    Ok(tools::links(None)?.into_iter().filter(|(_, link)| link.is_bridge).map(|(name, _)| name).collect())
+pub(crate) fn list() -> Result<BTreeSet<String>, NetError> {
+    Ok(rtnetlink::links(None)?.into_iter().filter(|(_, link)| link.is_bridge).map(|(name, _)| name).collect())
 }
 
 /// Calls `notify` at once and after each change of the host's devices, on a separate thread, until it returns false.
-pub fn when_devices_change(mut notify: impl FnMut() -> bool + Send + 'static) -> io::Result<()> {
+pub(crate) fn when_devices_change(mut notify: impl FnMut() -> bool + Send + 'static) -> io::Result<()> {
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     bind(&socket, &SocketAddrNetlink::new(0, RTMGRP_LINK))?;
     let follow = move || {

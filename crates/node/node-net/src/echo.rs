@@ -22,7 +22,7 @@ fn types(address: IpAddr) -> (u8, u8) {
 
 /// Whether `address` answers a packet of `bytes`, including its IP header. `id` distinguishes these requests from
 /// others of this host. Needs root, and blocks for seconds if there is no reply.
-pub fn answers(address: IpAddr, bytes: u16, id: u16) -> io::Result<bool> {
+pub(crate) fn answers(address: IpAddr, bytes: u16, id: u16) -> io::Result<bool> {
     let (domain, protocol, ip_header) = match address {
         IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, 20),
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, 40),

@@ -16,7 +16,7 @@ use crate::error::NetError;
 use crate::names::{Mac, Tag};
 use crate::netlink::elements::{Change, Element};
 use crate::netlink::octets;
-use crate::tools;
+use crate::nft;
 
 /// The VNI of a network or router.
 pub(crate) type Segment = u32;
@@ -141,7 +141,7 @@ impl Guard {
             }
         };
         if known.vxlan_endpoint.as_ref() != Some(&vxlan_endpoint) {
-            tools::nft_on_host(&chains(&known.table, &vxlan_endpoint))?;
+            nft::apply_on_host(&chains(&known.table, &vxlan_endpoint))?;
             known.vxlan_endpoint = Some(vxlan_endpoint);
         }
         known.replace(segment, &wanted)?;
@@ -184,19 +184,19 @@ impl Guard {
 
 /// Removes the rules of the agents of a cell.
 pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
-    let tables: Vec<String> = tools::tables_of_host()?.into_iter().filter(|table| owns(table)).collect();
+    let tables: Vec<String> = nft::tables_of_host()?.into_iter().filter(|table| owns(table)).collect();
     let lines: Vec<String> = tables.iter().map(|table| format!("delete table inet {table}\n")).collect();
-    if lines.is_empty() { Ok(()) } else { tools::nft_on_host(&lines.concat()) }
+    if lines.is_empty() { Ok(()) } else { nft::apply_on_host(&lines.concat()) }
 }
 
 /// Reads the table that an earlier process installed.
 fn read(table: String) -> Result<GuardTable, NetError> {
     let mut known = GuardTable { table, vxlan_endpoint: None, segments: BTreeMap::new() };
-    if !tools::tables_of_host()?.contains(&known.table) {
+    if !nft::tables_of_host()?.contains(&known.table) {
         return Ok(known);
     }
     for set in SETS {
-        for element in tools::elements(&known.table, set)? {
+        for element in nft::elements(&known.table, set)? {
             if let Some((segment, entry)) = entry(&element) {
                 known.segments.entry(segment).or_default().insert(entry);
             }

@@ -28,7 +28,8 @@ use driver::{NetworkState, PortState};
 
 pub use guest::Guest;
 
-use crate::{Config, NodeNet, destroy_all, names, netns, tools};
+use crate::rtnetlink::{self, Change, LinkType};
+use crate::{Config, NodeNet, destroy_all, names, netns, programs};
 
 /// Timeout long enough for a loaded machine. Passing tests do not wait this long.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,7 +84,7 @@ impl Lab {
         let namespace = format!("msg-{}-{node}{}-{}", self.tag, network.spec.name, port.host_name);
         netns::ensure(&namespace).unwrap();
         let settings = [("ipv6/conf/default/accept_dad", "0"), ("ipv6/conf/default/router_solicitation_delay", "0")];
-        netns::settings(&namespace, &settings.map(|(name, value)| (name.to_string(), value))).unwrap();
+        netns::settings(&namespace, &settings).unwrap();
         self.net.plug_veth(network.spec.id, port.id, &namespace).unwrap();
         let guest = Guest { namespace, mac: port.mac.clone(), addresses: port.addresses.clone() };
         guest.ip(&["link", "set", "lo", "up"]);
@@ -104,8 +105,13 @@ impl Drop for Lab {
 /// device). Returns false if neither is available.
 pub fn create_wireguard(device: &str) -> bool {
     let fallback = || Command::new("wireguard-go").arg(device).env("LOG_LEVEL", "silent").output();
-    tools::ip(&["link", "add", "name", device, "type", "wireguard"]).is_ok()
+    rtnetlink::apply(None, &[Change::AddLink(device, Vec::new(), LinkType::WireGuard)]).is_ok()
         || fallback().is_ok_and(|ended| ended.status.success())
+}
+
+/// Runs `ip` commands, one per line, in `namespace` or on the host, and returns their output.
+pub(crate) fn ip(namespace: Option<&str>, commands: &str) -> String {
+    programs::run(namespace, "ip", &["-batch", "-"], &format!("{commands}\n")).unwrap()
 }
 
 fn open(tag: &str, node: Option<&str>) -> NodeNet {

@@ -11,7 +11,7 @@
 //! or removed. Guests keep their taps while this process is down; only DHCP, advertisements and metadata pause. After a
 //! restart the caller ensures each network again.
 //!
-//! Calls run `ip` and `nft` and block for tens of milliseconds, so they belong on a blocking thread. Calls for
+//! Calls use rtnetlink, run `nft`, and block for tens of milliseconds, so they belong on a blocking thread. Calls for
 //! different networks may run concurrently. The most frequent change is the location of remote ports: if nothing else
 //! changed, only the difference is sent to the kernel and no program is run (`node/remote.rs`).
 //!
@@ -39,16 +39,18 @@ mod metadata;
 mod names;
 mod netlink;
 mod netns;
+mod network;
+mod nft;
 mod node;
 mod overlay;
+mod paths;
 mod plan;
 mod programs;
 mod router;
+mod rtnetlink;
 mod rules;
 mod service;
 mod sys;
-mod tools;
-mod traffic;
 mod tunnel;
 mod zone;
 
@@ -59,11 +61,9 @@ use driver::{NetworkId, PortId};
 use ipnet::IpNet;
 use names::Tag;
 
-pub use bridges::{bridges, when_devices_change};
-pub use echo::answers;
 pub use error::NetError;
+pub use network::NodeNetwork;
 pub use node::NodeNet;
-pub use traffic::Traffic;
 
 #[cfg(doc)]
 use driver::NetworkState;
@@ -92,7 +92,7 @@ pub struct FoundNetwork {
 /// The ranges that this machine already has or routes, excluding default routes. A network with host access must not
 /// overlap any of them. Does not require root.
 pub fn reached_by_host() -> Result<Vec<IpNet>, NetError> {
-    host::routed_ranges()
+    Ok(host::specific_routes()?.iter().map(|route| route.to).collect())
 }
 
 /// Removes all namespaces and links created by agents of the cell with this tag. Used to tear down a cell after its
@@ -102,7 +102,7 @@ pub fn destroy_all(tag: &str) -> Result<(), NetError> {
     let namespaces: Vec<(String, Tag)> =
         netns::list()?.into_iter().filter_map(|name| Tag::owner_of(tag, &name).map(|owner| (name, owner))).collect();
     let owns = |link: &String| alone.owns_link(link) || namespaces.iter().any(|(_, owner)| owner.owns_link(link));
-    for link in tools::links(None)?.into_keys().filter(owns) {
+    for link in rtnetlink::links(None)?.into_keys().filter(owns) {
         host::remove(&link)?;
     }
     for (namespace, _) in namespaces {

@@ -51,12 +51,6 @@ impl Mac {
         (parts.next().is_none() && bytes[0] & 1 == 0).then_some(Mac(bytes))
     }
 
-    /// Parses any MAC address, including multicast and all zeros.
-    pub(crate) fn any(text: &str) -> Option<Mac> {
-        let bytes: Vec<u8> = text.split(':').map(|part| u8::from_str_radix(part, 16)).collect::<Result<_, _>>().ok()?;
-        bytes.try_into().ok().map(Mac)
-    }
-
     /// Its IPv6 interface identifier (modified EUI-64).
     pub(crate) fn interface_id(self) -> [u8; 8] {
         let [a, b, c, d, e, f] = self.0;

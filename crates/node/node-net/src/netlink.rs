@@ -1,79 +1,83 @@
-//! Updates single kernel entries over netlink, without running a program per change.
-//!
-//! Remote ports change constantly, and each run of `ip`, `bridge` or `nft` costs milliseconds. So the few kinds of
-//! entries that track remote ports are written directly: FDB entries, routes and set elements. Everything else, and
-//! nearly all reads, use the programs (`tools.rs`).
+//! A synchronous netlink socket, for rtnetlink (`rtnetlink.rs`) and netfilter.
 //!
 //! A message consists of a header, a type-specific fixed part, and attributes. Changes are applied by the time a call
 //! returns.
 
 pub(crate) mod elements;
-pub(crate) mod forwarding;
-pub(crate) mod routes;
 
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
+use netlink_packet_core::{
+    DefaultNla, Emitable, NLA_HEADER_SIZE, NLM_F_ACK, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
+    NetlinkHeader, NlasIterator,
+};
 use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::sys::enable_option;
 
 /// Maximum bytes per write. Sockets accept somewhat more, unless their buffers were reduced.
 const BATCH_BYTES_MAX: usize = 200_000;
+/// The kernel sends a dump in datagrams of at most this size.
+const REPLY_BYTES_MAX: usize = 32 * 1024;
 /// The kernel replies before a call returns, unless the reply is dropped for lack of memory.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
-const HEADER: usize = 16;
-const REQUEST: u16 = 1;
-const WITH_ACK: u16 = 4;
-/// Creates the entry if it is missing.
-pub(crate) const CREATE: u16 = 0x400;
-/// Replaces the existing entry.
-const REPLACE: u16 = 0x100;
-/// Adds the entry next to existing ones.
-const APPEND: u16 = 0x800;
-
-/// Sequence number of messages that request an ACK. All others use 0 and get a reply only on failure.
-const ACK_SEQUENCE: u32 = 1;
+const HEADER_BYTES: usize = 16;
+/// The attribute of an extended ACK that explains the error.
+const NLMSGERR_ATTR_MSG: u16 = 1;
 
 /// A message to the kernel.
-pub(crate) struct Message(Vec<u8>);
+pub(crate) struct Message {
+    kind: u16,
+    flags: u16,
+    payload: Vec<u8>,
+}
 
 impl Message {
-    pub(crate) fn new(kind: u16, flags: u16, fixed: &[u8]) -> Message {
-        let mut bytes = Vec::with_capacity(96);
-        bytes.extend_from_slice(&[0; 4]);
-        bytes.extend_from_slice(&kind.to_ne_bytes());
-        bytes.extend_from_slice(&(REQUEST | flags).to_ne_bytes());
-        bytes.extend_from_slice(&[0; 8]);
-        bytes.extend_from_slice(fixed);
-        Message(bytes)
+    pub(crate) fn new(kind: u16, flags: u16, payload: Vec<u8>) -> Message {
+        Message { kind, flags, payload }
     }
 
     pub(crate) fn with(mut self, kind: u16, value: &[u8]) -> Message {
-        attribute(&mut self.0, kind, value);
+        self.payload.extend(attribute(kind, value));
         self
     }
 
-    fn with_ack(mut self) -> Message {
-        let flags = u16::from_ne_bytes([self.0[6], self.0[7]]) | WITH_ACK;
-        self.0[6..8].copy_from_slice(&flags.to_ne_bytes());
-        self.0[8..12].copy_from_slice(&ACK_SEQUENCE.to_ne_bytes());
-        self
+    fn length(&self) -> usize {
+        HEADER_BYTES + self.payload.len()
     }
 
-    fn append_to(&self, transfer: &mut Vec<u8>) {
-        let length = u32::try_from(self.0.len()).expect("a message has few attributes, and none has more than 64 KiB");
-        transfer.extend_from_slice(&length.to_ne_bytes());
-        transfer.extend_from_slice(&self.0[4..]);
+    fn append_to(&self, datagram: &mut Vec<u8>) {
+        let mut header = NetlinkHeader::default();
+        header.length = u32::try_from(self.length()).expect("a message has few attributes, of at most 64 KiB each");
+        (header.message_type, header.flags) = (self.kind, NLM_F_REQUEST | self.flags);
+        datagram.extend(emit(&header));
+        datagram.extend(&self.payload);
     }
 }
 
-/// Appends an attribute, aligned to 4 bytes.
-fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    let length = u16::try_from(4 + value.len()).expect("lists are split before they exceed 64 KiB");
-    to.extend_from_slice(&length.to_ne_bytes());
-    to.extend_from_slice(&kind.to_ne_bytes());
-    to.extend_from_slice(value);
-    to.resize(to.len().next_multiple_of(4), 0);
+/// The wire format of a header or of attributes.
+pub(crate) fn emit(part: &impl Emitable) -> Vec<u8> {
+    let mut bytes = vec![0; part.buffer_len()];
+    part.emit(&mut bytes);
+    bytes
+}
+
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    emit(&DefaultNla::new(kind, value.to_vec()))
+}
+
+/// The value of one attribute in a list. The others are not decoded, so an unfamiliar one cannot fail a query.
+pub(crate) fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let found = NlasIterator::new(attributes).flatten().find(|attribute| attribute.kind() == kind)?;
+    found.into_inner().get(NLA_HEADER_SIZE..found.length().into())
+}
+
+/// The value of a string attribute.
+pub(crate) fn text(value: &[u8]) -> String {
+    String::from_utf8_lossy(value).trim_end_matches('\0').to_owned()
 }
 
 /// The bytes of an address.
@@ -84,23 +88,18 @@ pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// A netlink socket, bound to the namespace of the thread that opened it.
+/// A netlink socket, bound to the namespace of the thread that opened it. It must not be used after an error.
 pub(crate) struct NetlinkSocket(Socket);
 
 impl NetlinkSocket {
-    /// The rtnetlink socket: devices, neighbours and routes.
-    pub(crate) fn routing() -> io::Result<NetlinkSocket> {
-        NetlinkSocket::open(libc::NETLINK_ROUTE)
-    }
-
-    /// The netfilter socket: rules and conntrack.
-    pub(crate) fn filter() -> io::Result<NetlinkSocket> {
-        NetlinkSocket::open(libc::NETLINK_NETFILTER)
-    }
-
-    fn open(part: i32) -> io::Result<NetlinkSocket> {
-        let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(Protocol::from(part)))?;
+    /// Opens a socket for `NETLINK_ROUTE` or `NETLINK_NETFILTER`.
+    pub(crate) fn open(protocol: i32) -> io::Result<NetlinkSocket> {
+        let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(Protocol::from(protocol)))?;
         socket.set_read_timeout(Some(ACK_TIMEOUT))?;
+        // Errors carry an explanation instead of the request, and the kernel applies the filters of dumps.
+        for option in [libc::NETLINK_CAP_ACK, libc::NETLINK_EXT_ACK, libc::NETLINK_GET_STRICT_CHK] {
+            enable_option(socket.as_fd(), libc::SOL_NETLINK, option)?;
+        }
         Ok(NetlinkSocket(socket))
     }
 
@@ -109,45 +108,67 @@ impl NetlinkSocket {
         Ok(rustix::net::netdevice::name_to_index(&self.0, name)?)
     }
 
-    /// Sends all messages in order. After an error any of them may have been applied, including later ones.
-    pub(crate) fn send(&mut self, messages: Vec<Message>) -> io::Result<()> {
-        parts(messages).into_iter().try_for_each(|part| self.transfer(part, None))
+    /// The name of a device, unless it was deleted.
+    pub(crate) fn ifname(&self, index: u32) -> Option<String> {
+        rustix::net::netdevice::index_to_name(&self.0, index).ok()
     }
 
-    /// Writes the messages, requesting an ACK for the last, and waits for that ACK or the first error. `end` is a
-    /// trailing message.
-    fn transfer(&mut self, mut messages: Vec<Message>, end: Option<Message>) -> io::Result<()> {
-        let last = messages.pop().map(Message::with_ack);
-        let mut transfer = Vec::new();
-        messages.iter().chain(&last).chain(&end).for_each(|message| message.append_to(&mut transfer));
-        self.0.write_all(&transfer)?;
+    /// Sends all messages in order. After an error any of them may have been applied, including later ones.
+    pub(crate) fn send(&self, messages: Vec<Message>) -> io::Result<()> {
+        batches(messages).into_iter().try_for_each(|batch| self.transfer(batch, None).map(drop))
+    }
+
+    /// Writes the messages, requesting an ACK for the last, and returns the payloads of the replies. `end` is a trailing
+    /// message. The other messages get a reply only on failure, and the end of a dump replaces its ACK.
+    pub(crate) fn transfer(&self, mut messages: Vec<Message>, end: Option<Message>) -> io::Result<Vec<Vec<u8>>> {
+        if let Some(last) = messages.last_mut() {
+            last.flags |= NLM_F_ACK;
+        }
+        let mut datagram = Vec::new();
+        messages.iter().chain(&end).for_each(|message| message.append_to(&mut datagram));
+        (&self.0).write_all(&datagram)?;
+        let (mut replies, mut buffer) = (Vec::new(), vec![0; REPLY_BYTES_MAX]);
         loop {
-            let mut answer = [0; 256];
-            let length = self.0.read(&mut answer)?;
-            let number = |at: usize| answer[..length].get(at..at + 4)?.try_into().ok().map(u32::from_ne_bytes);
-            // The header is followed by a negative errno, or zero.
-            match (number(8), number(HEADER).map(u32::cast_signed)) {
-                (Some(ACK_SEQUENCE), Some(0)) => return Ok(()),
-                (_, Some(0)) => {}
-                (_, Some(error)) => return Err(io::Error::from_raw_os_error(-error)),
-                (_, None) => return Err(io::Error::other("the netlink reply is too short")),
+            let length = (&self.0).read(&mut buffer)?;
+            let mut rest = &buffer[..length];
+            while !rest.is_empty() {
+                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                match reply.message_type() {
+                    NLMSG_ERROR => return status(reply.payload(), HEADER_BYTES).map(|()| replies),
+                    NLMSG_DONE => return status(reply.payload(), 0).map(|()| replies),
+                    _ => replies.push(reply.payload().to_vec()),
+                }
+                rest = rest.get((HEADER_BYTES + reply.payload_length()).next_multiple_of(4)..).unwrap_or_default();
             }
         }
     }
 }
 
+/// Decodes a final reply: a negative errno or zero, `echoed` bytes of the request, and attributes.
+fn status(payload: &[u8], echoed: usize) -> io::Result<()> {
+    let (code, rest) = payload.split_first_chunk().ok_or_else(|| io::Error::other("the netlink reply is too short"))?;
+    let error = match i32::from_ne_bytes(*code) {
+        0.. => return Ok(()),
+        code => io::Error::from_raw_os_error(-code),
+    };
+    match rest.get(echoed..).and_then(|attributes| find(attributes, NLMSGERR_ATTR_MSG)) {
+        Some(explanation) => Err(io::Error::new(error.kind(), format!("{}: {error}", text(explanation)))),
+        None => Err(error),
+    }
+}
+
 /// Splits messages into batches that each fit in one write.
-fn parts(messages: Vec<Message>) -> Vec<Vec<Message>> {
-    let (mut parts, mut length) = (Vec::<Vec<Message>>::new(), 0);
+fn batches(messages: Vec<Message>) -> Vec<Vec<Message>> {
+    let (mut batches, mut length) = (Vec::<Vec<Message>>::new(), 0);
     for message in messages {
-        length += message.0.len();
-        match parts.last_mut().filter(|_| length <= BATCH_BYTES_MAX) {
-            Some(part) => part.push(message),
+        length += message.length();
+        match batches.last_mut().filter(|_| length <= BATCH_BYTES_MAX) {
+            Some(batch) => batch.push(message),
             None => {
-                length = message.0.len();
-                parts.push(vec![message]);
+                length = message.length();
+                batches.push(vec![message]);
             }
         }
     }
-    parts
+    batches
 }

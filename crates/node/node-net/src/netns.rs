@@ -4,8 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::error::NetError;
+use crate::programs::run;
+use crate::rtnetlink::{self, Change};
 use crate::sys::{has_ipv6, in_namespace};
-use crate::{programs, tools};
 
 const DIRECTORY: &str = "/run/netns";
 
@@ -37,24 +38,36 @@ pub(crate) fn ensure(name: &str) -> Result<bool, NetError> {
         if in_namespace(&path(name), || Ok(())).is_ok() {
             return Ok(false);
         }
-        tools::ip(&["netns", "delete", name])?;
+        run(None, "ip", &["netns", "delete", name], "")?;
     }
-    tools::ip(&["netns", "add", name])?;
+    run(None, "ip", &["netns", "add", name], "")?;
     Ok(true)
 }
 
 /// Writes sysctls inside the namespace: (path below `/proc/sys/net`, value). IPv6 settings are skipped if the kernel
 /// has no IPv6.
-pub(crate) fn settings(name: &str, values: &[(String, &str)]) -> Result<(), NetError> {
+pub(crate) fn settings(name: &str, values: &[(&str, &str)]) -> Result<(), NetError> {
     let ipv6 = has_ipv6();
-    let write = || {
-        for (setting, value) in values.iter().filter(|(setting, _)| ipv6 || !setting.starts_with("ipv6/")) {
-            std::fs::write(Path::new("/proc/sys/net").join(setting), value)
-                .map_err(|error| io::Error::new(error.kind(), format!("net/{setting}: {error}")))?;
-        }
-        Ok(())
-    };
+    let write = || write_settings(values, ipv6);
     in_namespace(&path(name), write).map_err(NetError::io(format!("set up the namespace {name}")))
+}
+
+/// Sets these IPv6 sysctls of a device to 0: inside the namespace, or on the host.
+pub(crate) fn clear_ipv6_settings(namespace: Option<&str>, device: &str, names: &[&str]) -> Result<(), NetError> {
+    let paths: Vec<String> = names.iter().map(|name| format!("ipv6/conf/{device}/{name}")).collect();
+    let values: Vec<(&str, &str)> = paths.iter().map(|path| (path.as_str(), "0")).collect();
+    match namespace {
+        Some(namespace) => settings(namespace, &values),
+        None => write_settings(&values, has_ipv6()).map_err(NetError::io(format!("set up the device {device}"))),
+    }
+}
+
+fn write_settings(values: &[(&str, &str)], ipv6: bool) -> io::Result<()> {
+    for (setting, value) in values.iter().filter(|(setting, _)| ipv6 || !setting.starts_with("ipv6/")) {
+        std::fs::write(Path::new("/proc/sys/net").join(setting), value)
+            .map_err(|error| io::Error::new(error.kind(), format!("net/{setting}: {error}")))?;
+    }
+    Ok(())
 }
 
 /// Removes the namespace and all its devices. A guest may still hold a tap's descriptor, which stops working.
@@ -64,13 +77,12 @@ pub(crate) fn remove(name: &str) -> Result<(), NetError> {
     }
     // The kernel keeps a namespace and its devices as long as any descriptor refers to it. Deleting the devices by name
     // avoids waiting for that.
-    if let Ok(links) = tools::links(Some(name)) {
-        let devices = links.into_keys().filter(|device| device != "lo");
-        let lines: String = devices.map(|device| format!("link delete dev {device}\n")).collect();
-        // A device may already have been deleted with its veth peer; continue with the next.
-        let _gone = programs::run(Some(name), "ip", &["-force", "-batch", "-"], &lines);
+    if let Ok(links) = rtnetlink::links(Some(name)) {
+        let changes: Vec<_> = links.keys().filter(|name| *name != "lo").map(|name| Change::DeleteLink(name)).collect();
+        // A device may already have been deleted with its veth peer; the batch continues with the next.
+        let _gone = rtnetlink::apply_batch(name, "delete the devices", &changes);
     }
-    tools::ip(&["netns", "delete", name]).map(drop)
+    run(None, "ip", &["netns", "delete", name], "").map(drop)
 }
 
 /// Ensures that netfilter can see bridged packets, loading the kernel module if necessary.
@@ -79,7 +91,7 @@ pub(crate) fn prepare_bridge_filter() -> Result<(), NetError> {
     if ours.exists() {
         return Ok(());
     }
-    tools::modprobe("br_netfilter")?;
+    run(None, "modprobe", &["br_netfilter"], "")?;
     // Loading it also enables filtering on the host's own bridges, which did not have it before.
     for setting in ["bridge-nf-call-iptables", "bridge-nf-call-ip6tables", "bridge-nf-call-arptables"] {
         std::fs::write(ours.join(setting), "0").map_err(NetError::io(format!("set net/bridge/{setting}")))?;

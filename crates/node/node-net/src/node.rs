@@ -17,11 +17,11 @@ use crate::metadata::Tree;
 use crate::names::{BRIDGE, OVERLAY, Tag};
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
 use crate::router::{Agent, Routers};
+use crate::rtnetlink::{self, RouteFilter, Vxlan};
 use crate::rules::members::{self, Members};
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
-use crate::tools::Vxlan;
 use crate::zone::Zones;
-use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, rules, tools, tunnel};
+use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, tunnel};
 
 /// The host's resolver configuration.
 const RESOLVERS: &str = "/etc/resolv.conf";
@@ -152,26 +152,26 @@ impl NodeNet {
         let rules = rules::network_ruleset(plan);
         if network.rules.as_ref() != Some(&rules) {
             // If this fails, or the process dies meanwhile, the old rules remain intact.
-            tools::nft(&namespace, &rules)?;
+            nft::apply(&namespace, &rules)?;
             network.rules = Some(rules);
             network.members = members::all(plan);
         }
-        let found = tools::links(Some(&namespace))?;
+        let found = rtnetlink::links(Some(&namespace))?;
         let bridge = devices::create_bridge(plan, &found);
-        let new_bridge = !bridge.is_empty();
-        tools::ip_batch(Some(&namespace), &bridge)?;
+        let new_bridge = bridge.is_some();
+        rtnetlink::apply(Some(&namespace), bridge.as_slice())?;
         // Also for an existing bridge: its creator may have been killed before this point.
-        netns::settings(&namespace, &bridge_settings())?;
+        let of_bridge = ["accept_ra", "accept_dad", "accept_redirects", "disable_ipv6"];
+        netns::clear_ipv6_settings(Some(&namespace), BRIDGE, &of_bridge)?;
         if new_bridge {
             network.current = None;
         }
-        let mut lines = devices::configure(plan, &found);
-        for family in ["-4", "-6"] {
-            let selection = ["dev", BRIDGE, "proto", "static"];
-            let routes = if new_bridge { Vec::new() } else { tools::routes(Some(&namespace), family, &selection)? };
-            lines.extend(devices::routes(plan, family == "-6", &routes));
+        let mut changes = devices::configure(plan, &found);
+        for ipv6 in [false, true] {
+            let routes = rtnetlink::routes(Some(&namespace), ipv6, RouteFilter::StaticOn(BRIDGE))?;
+            changes.extend(devices::routes(plan, ipv6, &routes));
         }
-        tools::ip_batch(Some(&namespace), &lines)?;
+        rtnetlink::apply(Some(&namespace), &changes)?;
         self.ensure_overlay(known.map(|known| &known.remote), plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)?;
         host::ensure(&self.tag, &namespace, plan)?;
@@ -201,7 +201,7 @@ impl NodeNet {
         host::remove(&self.tag.host_link(id))?;
         if netns::path(&namespace).exists() {
             netns::ensure(&namespace)?;
-            if let Some(Vxlan { id, local, .. }) = tools::link(Some(&namespace), OVERLAY)?.and_then(|it| it.vxlan) {
+            if let Some(Vxlan { id, local }) = rtnetlink::link(Some(&namespace), OVERLAY)?.and_then(|it| it.vxlan) {
                 self.guard.close(&self.tag, local.is_ipv6(), id)?;
             }
             self.routers.leave(&self.agent(), &namespace, id)?;
@@ -219,7 +219,8 @@ impl NodeNet {
         for namespace in netns::list()? {
             if let Some(id) = self.tag.network_of(&namespace) {
                 // An empty namespace name left by a crash counts too, so that it can be removed.
-                let taps = tools::links(Some(&namespace)).map(|links| devices::ports_of(&links)).unwrap_or_default();
+                let taps =
+                    rtnetlink::links(Some(&namespace)).map(|links| devices::ports_of(&links)).unwrap_or_default();
                 all.push(FoundNetwork { id, taps });
             }
         }
@@ -232,9 +233,9 @@ impl NodeNet {
 }
 
 /// The sysctls of a network's namespace. All are safe to rewrite at any time.
-fn settings(plan: &Plan<'_>) -> Vec<(String, &'static str)> {
+fn settings(plan: &Plan<'_>) -> Vec<(&'static str, &'static str)> {
     let forward = if plan.spec.host_access { "1" } else { "0" };
-    let values = [
+    vec![
         // Without these two, stateful rules would not see bridged packets.
         ("bridge/bridge-nf-call-iptables", "1"),
         ("bridge/bridge-nf-call-ip6tables", "1"),
@@ -252,13 +253,7 @@ fn settings(plan: &Plan<'_>) -> Vec<(String, &'static str)> {
         ("ipv6/conf/default/disable_ipv6", "1"),
         ("ipv6/conf/default/accept_dad", "0"),
         ("ipv6/conf/default/accept_ra", "0"),
-    ];
-    values.into_iter().map(|(setting, value)| (setting.to_string(), value)).collect()
-}
-
-fn bridge_settings() -> Vec<(String, &'static str)> {
-    let values = [("accept_ra", "0"), ("accept_dad", "0"), ("accept_redirects", "0"), ("disable_ipv6", "0")];
-    values.into_iter().map(|(setting, value)| (format!("ipv6/conf/{BRIDGE}/{setting}"), value)).collect()
+    ]
 }
 
 fn answers(plan: &Plan<'_>) -> Answers {

@@ -18,7 +18,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// Runs the program `name` with `input` on stdin. A failure returns its stderr as the error.
 pub(crate) fn run(namespace: Option<&str>, name: &str, arguments: &[&str], input: &str) -> Result<String, NetError> {
     #[cfg(test)]
-    assert!(!crate::tests::WITHOUT_PROGRAMS.get(), "{name} {arguments:?} was run unexpectedly");
+    assert!(!crate::tests::INCREMENTAL_ONLY.get(), "{name} {arguments:?} was run unexpectedly");
     let what = || [&[name], arguments].concat().join(" ");
     let missing = |source| NetError::Io {
         what: format!(

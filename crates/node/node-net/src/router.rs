@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use driver::{NetworkId, PortLocation, RouterState, Underlay};
-use ipnet::IpNet;
 
 use crate::devices;
 use crate::error::NetError;
@@ -33,8 +32,8 @@ use crate::guard::Guard;
 use crate::locks::Locks;
 use crate::names::{Mac, Tag};
 use crate::plan::Plan;
+use crate::rtnetlink::{self, Link, Links};
 use crate::service::Services;
-use crate::tools::{self, Link, Links};
 
 use sync::AppliedState;
 use tables::Tables;
@@ -85,9 +84,7 @@ impl Router<'_> {
 
     /// The interface whose subnet contains `address`.
     fn interface_to(&self, address: IpAddr) -> Option<&str> {
-        let has = |link: &Link| {
-            link.addresses.iter().any(|(own, length)| IpNet::new(*own, *length).is_ok_and(|net| net.contains(&address)))
-        };
+        let has = |link: &Link| link.addresses.iter().any(|own| own.contains(&address));
         inner_ends(self.links).find(|(_, link)| has(link)).map(|(name, _)| name.as_str())
     }
 }
@@ -142,7 +139,7 @@ impl Routers {
 
     /// Removes all router interfaces of a network that is about to be deleted.
     pub(crate) fn leave(&self, agent: &Agent<'_>, namespace: &str, network: NetworkId) -> Result<(), NetError> {
-        let found = tools::links(Some(namespace))?;
+        let found = rtnetlink::links(Some(namespace))?;
         let stale = devices::stale_interfaces(None, &found);
         self.remove_interfaces(agent, (network, namespace), &stale, &found, &BTreeSet::new())?;
         self.sweep(agent)
@@ -175,28 +172,26 @@ fn joined<'p>(plan: &'p Plan<'_>) -> BTreeSet<&'p String> {
     plan.interfaces.iter().map(|interface| &interface.router).collect()
 }
 
-fn settings() -> Vec<(String, &'static str)> {
-    let values = [
-        ("ipv4/ip_forward", "1"),
-        ("ipv6/conf/all/forwarding", "1"),
-        ("ipv6/conf/default/forwarding", "1"),
-        // Routing to other nodes may be asymmetric.
-        ("ipv4/conf/all/rp_filter", "0"),
-        ("ipv4/conf/default/rp_filter", "0"),
-        // The router's other nodes send from its external address.
-        ("ipv4/conf/all/accept_local", "1"),
-        // Answer ARP only on the device that has the address.
-        ("ipv4/conf/all/arp_ignore", "1"),
-        ("ipv4/conf/all/send_redirects", "0"),
-        ("ipv4/conf/default/send_redirects", "0"),
-        ("ipv4/conf/all/accept_redirects", "0"),
-        ("ipv4/conf/default/accept_redirects", "0"),
-        ("ipv6/conf/default/accept_redirects", "0"),
-        ("ipv6/conf/default/accept_ra", "0"),
-        ("ipv6/conf/default/accept_dad", "0"),
-        // Guests may have cached another MAC address for the gateway; notify them when an interface comes up.
-        ("ipv4/conf/default/arp_notify", "1"),
-        ("ipv6/conf/default/ndisc_notify", "1"),
-    ];
-    values.into_iter().map(|(setting, value)| (setting.to_string(), value)).collect()
-}
+/// The sysctls of a router's namespace.
+const SETTINGS: &[(&str, &str)] = &[
+    ("ipv4/ip_forward", "1"),
+    ("ipv6/conf/all/forwarding", "1"),
+    ("ipv6/conf/default/forwarding", "1"),
+    // Routing to other nodes may be asymmetric.
+    ("ipv4/conf/all/rp_filter", "0"),
+    ("ipv4/conf/default/rp_filter", "0"),
+    // The router's other nodes send from its external address.
+    ("ipv4/conf/all/accept_local", "1"),
+    // Answer ARP only on the device that has the address.
+    ("ipv4/conf/all/arp_ignore", "1"),
+    ("ipv4/conf/all/send_redirects", "0"),
+    ("ipv4/conf/default/send_redirects", "0"),
+    ("ipv4/conf/all/accept_redirects", "0"),
+    ("ipv4/conf/default/accept_redirects", "0"),
+    ("ipv6/conf/default/accept_redirects", "0"),
+    ("ipv6/conf/default/accept_ra", "0"),
+    ("ipv6/conf/default/accept_dad", "0"),
+    // Guests may have cached another MAC address for the gateway; notify them when an interface comes up.
+    ("ipv4/conf/default/arp_notify", "1"),
+    ("ipv6/conf/default/ndisc_notify", "1"),
+];

@@ -1,5 +1,5 @@
 //! The few calls without a safe wrapper: taps, raw frames, datagram destination addresses and raw socket readiness.
-//! Also entering a network namespace.
+//! Also the threads that block or enter a network namespace.
 #![expect(unsafe_code, reason = "TUNSETIFF, packet sockets, control messages and AsyncFd have no safe form")]
 
 use std::fs::{File, OpenOptions};
@@ -13,6 +13,19 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use socket2::{SockAddr, Socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+
+use crate::error::NetError;
+
+/// Runs the blocking `action` on a dedicated thread.
+pub(crate) async fn off_thread<T: Send + 'static>(
+    name: &str,
+    action: impl FnOnce() -> Result<T, NetError> + Send + 'static,
+) -> Result<T, NetError> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || drop(done.send(action()))).map_err(NetError::io("start a thread"))?;
+    result.await.map_err(|_| NetError::io(name)(io::Error::other("its thread panicked")))?
+}
 
 /// Runs `f` inside the network namespace at `path`, on a dedicated thread. Sockets, taps and processes that `f` creates
 /// stay in that namespace.
@@ -114,6 +127,11 @@ pub(crate) fn frame_socket(name: &str, receive: bool) -> io::Result<OwnedFd> {
 pub(crate) fn receive_targets(socket: BorrowedFd<'_>, ipv6: bool) -> io::Result<()> {
     let (level, option) =
         if ipv6 { (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO) } else { (libc::IPPROTO_IP, libc::IP_PKTINFO) };
+    enable_option(socket, level, option)
+}
+
+/// Sets a boolean socket option.
+pub(crate) fn enable_option(socket: BorrowedFd<'_>, level: i32, option: i32) -> io::Result<()> {
     let on: libc::c_int = 1;
     let length = libc::socklen_t::try_from(size_of::<libc::c_int>()).map_err(io::Error::other)?;
     // SAFETY: the pointer and the length describe `on`, which lives until the call returns.
@@ -121,9 +139,9 @@ pub(crate) fn receive_targets(socket: BorrowedFd<'_>, ipv6: bool) -> io::Result<
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// A datagram that was received.
+/// The length and addresses of a received datagram.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Received {
+pub(crate) struct Datagram {
     pub(crate) length: usize,
     pub(crate) from: SocketAddr,
     /// The destination address in its header.
@@ -131,7 +149,7 @@ pub(crate) struct Received {
 }
 
 /// Receives one datagram.
-pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<Received> {
+pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<Datagram> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
     // u64 elements give the control message headers their required alignment.
     let mut control = [0u64; 8];
@@ -154,7 +172,7 @@ pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<R
     let (length, from) = received?;
     let from = from.as_socket().ok_or_else(|| io::Error::other("a datagram came without a sender"))?;
     // SAFETY: the kernel has filled in the message, whose control buffer is still alive.
-    Ok(Received { length, from, to: unsafe { target(&message) } })
+    Ok(Datagram { length, from, to: unsafe { target(&message) } })
 }
 
 /// The destination address of a received message, from its control messages.

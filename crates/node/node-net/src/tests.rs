@@ -12,7 +12,7 @@ mod frames;
 mod incremental;
 mod killed;
 mod lab;
-mod life;
+mod lifecycle;
 mod outside;
 mod physical;
 mod reach;
@@ -24,8 +24,8 @@ use crate::lab::joined;
 pub(crate) use crate::lab::{hosts, samples};
 
 std::thread_local! {
-    /// Whether this thread must not run any program.
-    pub(crate) static WITHOUT_PROGRAMS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    /// Whether this thread must neither run a program nor list devices or neighbours.
+    pub(crate) static INCREMENTAL_ONLY: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
     /// Whether this thread simulates a kernel without IPv6.
     pub(crate) static WITHOUT_IPV6: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }

@@ -4,18 +4,20 @@
 //! An existing device with the right name is reused, regardless of its implementation (`wireguard-go` serves where the
 //! kernel has none).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use driver::Underlay;
 use driver::underlay::Tunnel;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 
 use crate::error::NetError;
 use crate::names::Tag;
+use crate::rtnetlink::{self, Change, LinkType, RouteFilter, Setting, Verb};
 use crate::sys::has_ipv6;
-use crate::{programs, tools};
+use crate::{devices, programs};
 
 /// Peers per `wg` command.
 const PEERS_PER_COMMAND: usize = 64;
@@ -31,8 +33,8 @@ pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
         return Err(NetError::Config("the kernel of this host has no IPv6".into()));
     }
     let device = tag.tunnel();
-    if tools::link(None, &device)?.is_none() {
-        tools::ip(&["link", "add", "name", &device, "type", "wireguard"])?;
+    if rtnetlink::link(None, &device)?.is_none() {
+        rtnetlink::apply(None, &[Change::AddLink(&device, Vec::new(), LinkType::WireGuard)])?;
     }
     let known = wg(&["show", &device, "public-key"], "")?;
     // An unset key is shown as all zeros in base64.
@@ -44,17 +46,37 @@ pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
     Ok(wg(&["show", &device, "public-key"], "")?.trim().to_owned())
 }
 
-/// The output of `wg show dump`: one line for the device and one per peer.
-pub(crate) fn dump(tag: &Tag) -> Result<String, NetError> {
-    wg(&["show", &tag.tunnel(), "dump"], "")
+/// A peer's cumulative byte counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Traffic {
+    /// Bytes received.
+    pub(crate) received: u64,
+    /// Bytes sent.
+    pub(crate) sent: u64,
+    /// Time of the last handshake, in Unix seconds. A handshake needs both directions, and traffic soon stops without
+    /// one.
+    pub(crate) last_handshake: u64,
+}
+
+/// The traffic with each other host, by its address inside the tunnel.
+pub(crate) fn traffic(tag: &Tag) -> Result<BTreeMap<IpAddr, Traffic>, NetError> {
+    let dump = wg(&["show", &tag.tunnel(), "dump"], "")?;
+    // Peer fields: key, preshared key, endpoint, allowed IPs, last handshake, bytes received and sent.
+    let of_peer = |line: &str| {
+        let mut parts = line.split('\t').skip(3);
+        let address = parts.next()?.split('/').next()?.parse().ok()?;
+        let mut number = || parts.next()?.parse().ok();
+        let (last_handshake, received, sent) = (number()?, number()?, number()?);
+        Some((address, Traffic { received, sent, last_handshake }))
+    };
+    Ok(dump.lines().skip(1).filter_map(of_peer).collect())
 }
 
 /// Removes the device.
 pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
-    let all = tools::links(None)?;
-    let lines: Vec<String> =
-        all.keys().filter(|name| owns(name)).map(|name| format!("link delete dev {name}")).collect();
-    tools::ip_batch(None, &lines)
+    let all = rtnetlink::links(None)?;
+    let changes: Vec<_> = all.keys().filter(|name| owns(name)).map(|name| Change::DeleteLink(name)).collect();
+    rtnetlink::apply(None, &changes)
 }
 
 impl Device {
@@ -67,29 +89,20 @@ impl Device {
         }
         *applied = None;
         let device = tag.tunnel();
-        let link = tools::link(None, &device)?.unwrap_or_default();
-        let address = (own.ip(), if own.is_ipv4() { 32 } else { 128 });
-        let mut lines: Vec<String> = link
-            .addresses
-            .iter()
-            .filter(|known| **known != address)
-            .map(|(known, length)| format!("address delete {known}/{length} dev {device}"))
-            .collect();
+        let link = rtnetlink::link(None, &device)?.unwrap_or_default();
+        let address = IpNet::from(own.ip());
+        let stale = link.addresses.iter().filter(|known| **known != address);
+        let mut changes: Vec<_> = stale.map(|known| Change::Address(Verb::Delete, &device, *known)).collect();
         if !link.addresses.contains(&address) {
-            lines.push(format!("address add {}/{} dev {device}", address.0, address.1));
+            changes.push(Change::Address(Verb::Add, &device, address));
         }
-        lines.push(format!("link set dev {device} up"));
-        tools::ip_batch(None, &lines)?;
+        changes.push(Change::SetLink(&device, vec![Setting::Up]));
+        rtnetlink::apply(None, &changes)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;
         self::peers(&device, underlay)?;
-        let wanted: BTreeSet<String> =
-            underlay.peers.values().map(|peer| peer.vxlan_endpoint.ip().to_string()).collect();
-        let known = tools::routes(None, "-6", &["dev", &device, "proto", "static"])?;
-        let known: BTreeSet<String> = known.into_iter().map(|route| route.dst).collect();
-        let change = |verb, peer: &String| format!("route {verb} {peer} dev {device} proto static");
-        let gone = known.difference(&wanted).map(|peer| change("delete", peer));
-        let routes: Vec<String> = gone.chain(wanted.difference(&known).map(|peer| change("add", peer))).collect();
-        tools::ip_batch(None, &routes)?;
+        let wanted = underlay.peers.values().map(|peer| IpNet::from(peer.vxlan_endpoint.ip())).collect();
+        let found = rtnetlink::routes(None, true, RouteFilter::StaticOn(&device))?;
+        rtnetlink::apply(None, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
         *applied = Some(Arc::clone(underlay));
         Ok(())
     }
@@ -119,7 +132,7 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
         changes.push(["peer", key, "remove"].map(str::to_owned).into());
     }
     for (key, (endpoint, address)) in wanted {
-        let allowed = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+        let allowed = IpNet::from(address).to_string();
         if known.get(key) != Some(&(Some(endpoint), &*allowed)) {
             let words = ["peer", key, "endpoint", &endpoint.to_string(), "allowed-ips", &allowed];
             changes.push(words.map(str::to_owned).into());

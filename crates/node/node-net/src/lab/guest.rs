@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::{SILENCE, TIMEOUT};
 use crate::sys::in_namespace;
-use crate::{netns, tools};
+use crate::{netns, programs};
 
 /// An endpoint in a network namespace.
 pub struct Guest {
@@ -28,7 +28,7 @@ impl Guest {
 
     /// Runs `ip` in it.
     pub fn ip(&self, arguments: &[&str]) -> String {
-        tools::ip(&[&["-n", &self.namespace], arguments].concat()).unwrap()
+        programs::run(Some(&self.namespace), "ip", arguments, "").unwrap()
     }
 
     /// Runs `f` in the guest's namespace. Sockets that it opens stay in that namespace.

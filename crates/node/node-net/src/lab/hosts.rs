@@ -8,10 +8,10 @@ use driver::underlay::{Peer, Tunnel};
 use driver::{NetworkState, PortLocation, PortState, RemoteState, Underlay};
 
 use super::guest::echoes;
-use super::{Guest, Lab};
+use super::{Guest, Lab, ip};
 use crate::names::Mac;
 use crate::sys::in_namespace;
-use crate::{NetError, netns, tools};
+use crate::{NetError, netns};
 
 /// The VXLAN port of all hosts.
 pub const PORT: u16 = 5010;
@@ -33,17 +33,13 @@ impl Hosts {
         hosts.clear();
         let cable = hosts.cable();
         create_namespace(&cable);
-        tools::ip_batch(Some(&cable), &["link add br0 type bridge".into(), "link set br0 up".into()]).unwrap();
+        ip(Some(&cable), "link add br0 type bridge\nlink set br0 up");
         for number in 0..hosts.count() {
             let host = hosts.host(number);
             create_namespace(&host);
-            let plug = [
-                format!("link add name p{number} type veth peer name eth0 netns {host}"),
-                format!("link set dev p{number} master br0 up"),
-            ];
-            tools::ip_batch(Some(&cable), &plug).unwrap();
-            let own = [format!("address add {}/24 dev eth0", at(number).ip()), "link set dev eth0 up".into()];
-            tools::ip_batch(Some(&host), &own).unwrap();
+            ip(Some(&cable), &format!("link add name p{number} type veth peer name eth0 netns {host}"));
+            ip(Some(&cable), &format!("link set dev p{number} master br0 up"));
+            ip(Some(&host), &format!("address add {}/24 dev eth0\nlink set dev eth0 up", at(number).ip()));
         }
         hosts
     }
@@ -121,9 +117,9 @@ impl Drop for Hosts {
 /// Creates a namespace whose bridges bypass netfilter, as on a host.
 fn create_namespace(namespace: &str) {
     netns::ensure(namespace).unwrap();
-    let firewall = ["iptables", "ip6tables", "arptables"].map(|part| (format!("bridge/bridge-nf-call-{part}"), "0"));
-    netns::settings(namespace, &firewall).unwrap();
-    tools::ip_batch(Some(namespace), &["link set dev lo up".into()]).unwrap();
+    let firewall = ["iptables", "ip6tables", "arptables"].map(|part| format!("bridge/bridge-nf-call-{part}"));
+    netns::settings(namespace, &firewall.each_ref().map(|name| (name.as_str(), "0"))).unwrap();
+    ip(Some(namespace), "link set dev lo up");
 }
 
 /// A host's VXLAN endpoint.

@@ -6,8 +6,8 @@ use driver::{FloatingAddress, Gateway};
 
 use super::hosts::Hosts;
 use super::joined::{Joined, node_index};
-use super::{Guest, samples};
-use crate::{netns, tools};
+use super::{Guest, ip, samples};
+use crate::netns;
 
 /// The hosts' bridge for it.
 pub const BRIDGE: &str = "br-ex";
@@ -24,8 +24,7 @@ impl Physical {
     /// Connects these hosts.
     pub fn new(hosts: &Hosts, on: &[usize]) -> Physical {
         let world = hosts.unknown_endpoint("world", &["192.0.2.80/32", "2001:db8:80::80/128"]);
-        let no_dad = [("ipv6/conf/default/accept_dad".to_owned(), "0")];
-        netns::settings(&world.namespace, &no_dad).unwrap();
+        netns::settings(&world.namespace, &[("ipv6/conf/default/accept_dad", "0")]).unwrap();
         let own = [
             "link add br0 type bridge forward_delay 0 mcast_snooping 0".to_owned(),
             "link set br0 up".into(),
@@ -34,20 +33,20 @@ impl Physical {
             format!("address add {WORLD}/32 dev lo"),
             "address add 2001:db8:80::80/128 dev lo nodad".into(),
         ];
-        tools::ip_batch(Some(&world.namespace), &own).unwrap();
+        ip(Some(&world.namespace), &own.join("\n"));
         for number in on {
             let host = hosts.host(*number);
             let plug = [
                 format!("link add name o{number} type veth peer name eth1 netns {host}"),
                 format!("link set dev o{number} master br0 up"),
             ];
-            tools::ip_batch(Some(&world.namespace), &plug).unwrap();
+            ip(Some(&world.namespace), &plug.join("\n"));
             let bridge = [
                 format!("link add {BRIDGE} type bridge forward_delay 0 mcast_snooping 0"),
                 format!("link set dev eth1 master {BRIDGE} up"),
                 format!("link set dev {BRIDGE} up"),
             ];
-            tools::ip_batch(Some(&host), &bridge).unwrap();
+            ip(Some(&host), &bridge.join("\n"));
         }
         Physical(world)
     }
@@ -64,7 +63,7 @@ impl Physical {
             format!("address add 203.0.113.1/24 dev {device}"),
             format!("address add 2001:db8:113::1/64 dev {device} nodad"),
         ];
-        tools::ip_batch(Some(&self.0.namespace), &moved).unwrap();
+        ip(Some(&self.0.namespace), &moved.join("\n"));
     }
 
     /// Disconnects a host from the physical network.

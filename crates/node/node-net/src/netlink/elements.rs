@@ -3,8 +3,9 @@
 use std::io;
 
 use ipnet::IpNet;
+use netlink_packet_core::{NLA_F_NESTED as NESTED, NLM_F_CREATE};
 
-use super::{CREATE, Message, NetlinkSocket, attribute, octets, parts};
+use super::{Message, NetlinkSocket, attribute, batches, octets};
 
 /// Elements per message: few enough to always fit in a 64 KiB list.
 const ELEMENTS_PER_MESSAGE: usize = 512;
@@ -24,7 +25,6 @@ const ELEMENT: u16 = 1 | NESTED;
 const KEY: u16 = 1 | NESTED;
 const VALUE: u16 = 1;
 const FLAGS: u16 = 3;
-const NESTED: u16 = 1 << 15;
 const ENDS_RANGE: u32 = 1;
 
 /// A set element in the kernel's representation.
@@ -58,13 +58,9 @@ impl Element {
     }
 
     fn append_to(&self, list: &mut Vec<u8>) {
-        let (mut key, mut element) = (Vec::with_capacity(32), Vec::with_capacity(48));
-        attribute(&mut key, VALUE, &self.key);
-        if self.ends_range {
-            attribute(&mut element, FLAGS, &ENDS_RANGE.to_be_bytes());
-        }
-        attribute(&mut element, KEY, &key);
-        attribute(list, ELEMENT, &element);
+        let mut element = if self.ends_range { attribute(FLAGS, &ENDS_RANGE.to_be_bytes()) } else { Vec::new() };
+        element.extend(attribute(KEY, &attribute(VALUE, &self.key)));
+        list.extend(attribute(ELEMENT, &element));
     }
 }
 
@@ -91,12 +87,12 @@ impl<'a> Change<'a> {
 
     /// Adds elements; some may be there already.
     pub(crate) fn add(&mut self, set: &str, elements: impl IntoIterator<Item = Element>) {
-        self.list(ADD, CREATE, set, elements);
+        self.list(ADD, NLM_F_CREATE, set, elements);
     }
 
     fn message(&self, kind: u16, flags: u16, set: &str) -> Message {
         let name = |text: &str| [text.as_bytes(), &[0]].concat();
-        Message::new(kind, flags, &[INET, 0, 0, 0]).with(TABLE, &name(self.table)).with(SET, &name(set))
+        Message::new(kind, flags, vec![INET, 0, 0, 0]).with(TABLE, &name(self.table)).with(SET, &name(set))
     }
 
     fn list(&mut self, kind: u16, flags: u16, set: &str, elements: impl IntoIterator<Item = Element>) {
@@ -110,11 +106,11 @@ impl<'a> Change<'a> {
 
     /// Applies the changes in this thread's namespace: atomically, unless they exceed one write.
     pub(crate) fn apply(self) -> io::Result<()> {
-        let mut kernel = NetlinkSocket::filter()?;
-        let edge = |kind| Message::new(kind, 0, &[0, 0, 0, TABLES]);
-        for mut part in parts(self.messages) {
-            part.insert(0, edge(BEGIN));
-            kernel.transfer(part, Some(edge(END)))?;
+        let socket = NetlinkSocket::open(libc::NETLINK_NETFILTER)?;
+        let edge = |kind| Message::new(kind, 0, vec![0, 0, 0, TABLES]);
+        for mut batch in batches(self.messages) {
+            batch.insert(0, edge(BEGIN));
+            socket.transfer(batch, Some(edge(END)))?;
         }
         Ok(())
     }

@@ -5,10 +5,11 @@ use driver::{NetworkState, RemoteState};
 use super::{Network, NodeNet};
 use crate::error::NetError;
 use crate::locations::LocationDiff;
+use crate::names::OVERLAY;
 use crate::plan::Plan;
 use crate::rules::members;
 use crate::zone::Zones;
-use crate::{guard, overlay, tools};
+use crate::{guard, overlay, rtnetlink};
 
 /// Whether a description differs from the last one only in remote state.
 pub(super) fn differs_only_remotely(before: &NetworkState, now: &NetworkState) -> bool {
@@ -45,7 +46,7 @@ impl NodeNet {
             }
             known = plan.remote;
         }
-        let found = tools::links(Some(&namespace))?;
+        let found = rtnetlink::links(Some(&namespace))?;
         self.ensure_overlay(Some(known), plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)
     }
@@ -56,7 +57,7 @@ impl NodeNet {
         known: Option<&RemoteState>,
         plan: &Plan<'_>,
         namespace: &str,
-        found: &tools::Links,
+        found: &rtnetlink::Links,
     ) -> Result<(), NetError> {
         self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
         let created = overlay::ensure_device(namespace, plan, found)?;
@@ -76,8 +77,8 @@ impl NodeNet {
             && overlay::same_transport(&known.underlay, underlay)
         {
             let (previous, now) = if known.underlay.peers == underlay.peers {
-                let moved = LocationDiff::between(previous.values(), locations.values(), []);
-                (overlay::stations(&moved.before, underlay), overlay::stations(&moved.now, underlay))
+                let diff = LocationDiff::between(previous.values(), locations.values(), []);
+                (overlay::stations(&diff.before, underlay), overlay::stations(&diff.now, underlay))
             } else {
                 (overlay::stations(previous.values(), &known.underlay), overlay::stations(locations.values(), underlay))
             };
@@ -91,6 +92,6 @@ impl NodeNet {
         let wanted = overlay::stations(locations.values(), underlay);
         let own = at.0;
         self.guard.allow(&self.tag, at, segment, overlay::senders(&wanted))?;
-        overlay::update_fdb(namespace, &overlay::read_fdb(namespace, own.port())?, &wanted)
+        overlay::update_fdb(namespace, &rtnetlink::fdb(namespace, OVERLAY, own.port())?, &wanted)
     }
 }

@@ -9,7 +9,7 @@ use driver::{NetworkId, PortId};
 use super::NodeNet;
 use crate::error::NetError;
 use crate::plan::{Plan, PlannedPort};
-use crate::tools::{self, Link};
+use crate::rtnetlink::{self, Change, Link, Setting};
 use crate::{devices, names, netns, sys};
 
 /// Retries for a tap that another process still has open. An exiting process releases it within this time.
@@ -34,7 +34,7 @@ impl NodeNet {
         let _one_at_a_time = network.lock();
         let (namespace, name) = (self.tag.network(id), names::tap(port));
         let tap = open_tap(&namespace, &name, port)?;
-        tools::ip_batch(Some(&namespace), &[format!("link set dev {name} alias {port}")])?;
+        rtnetlink::apply(Some(&namespace), &[Change::SetLink(&name, vec![Setting::Alias(port.to_string())])])?;
         Ok(tap)
     }
 
@@ -43,10 +43,10 @@ impl NodeNet {
     #[cfg(any(test, feature = "lab"))]
     pub(crate) fn plug_veth(&self, id: NetworkId, port: PortId, guest: &str) -> Result<(), NetError> {
         self.on_port(id, port, |namespace, planned, mtu| {
-            let (tap, mac) = (&planned.tap, planned.mac);
-            let pair =
-                format!("link add name {tap} mtu {mtu} type veth peer name eth0 address {mac} mtu {mtu} netns {guest}");
-            tools::ip_batch(Some(namespace), &[pair])?;
+            let size = || Setting::Mtu(mtu.into());
+            let peer = vec![Setting::MacAddress(planned.mac), size(), Setting::Namespace(guest)];
+            let pair = Change::AddLink(&planned.tap, vec![size()], rtnetlink::LinkType::Veth("eth0", peer));
+            rtnetlink::apply(Some(namespace), &[pair])?;
             self.enslave(namespace, planned, mtu)
         })
     }
@@ -67,8 +67,8 @@ impl NodeNet {
     }
 
     fn enslave(&self, namespace: &str, port: &PlannedPort<'_>, mtu: u16) -> Result<(), NetError> {
-        let line = devices::enslave(&port.tap, &Link::default(), mtu, &port.state.id.to_string());
-        tools::ip_batch(Some(namespace), line.as_slice())
+        let change = devices::enslave(&port.tap, &Link::default(), mtu, &port.state.id.to_string());
+        rtnetlink::apply(Some(namespace), change.as_slice())
     }
 
     /// Removes a port's tap, if any. A process that has it open receives no more frames.
@@ -77,10 +77,10 @@ impl NodeNet {
         let _one_at_a_time = network.lock();
         let namespace = self.tag.network(id);
         let tap = names::tap(port);
-        if !netns::path(&namespace).exists() || tools::link(Some(&namespace), &tap)?.is_none() {
+        if !netns::path(&namespace).exists() || rtnetlink::link(Some(&namespace), &tap)?.is_none() {
             return Ok(());
         }
-        tools::ip_batch(Some(&namespace), &[format!("link delete dev {tap}")])
+        rtnetlink::apply(Some(&namespace), &[Change::DeleteLink(&tap)])
     }
 }
 

@@ -12,8 +12,9 @@ use crate::error::NetError;
 use crate::guard;
 use crate::names::{Mac, ROUTER_OVERLAY as DEVICE, router_node_mac};
 use crate::overlay;
+use crate::rtnetlink::Setting::{MacAddress, Mtu, Up};
+use crate::rtnetlink::{self, Change, Verb, Vxlan};
 use crate::sys::has_ipv6;
-use crate::tools::{self, Vxlan};
 
 /// The IPv4 range on which a router's nodes reach each other: first address and prefix length.
 pub(super) const LINKS: (Ipv4Addr, u8) = (Ipv4Addr::new(169, 254, 128, 0), 17);
@@ -55,8 +56,8 @@ pub(super) fn peers(router: &Router<'_>) -> Vec<Peer> {
 /// The device and its MAC address, if this node can have one.
 fn wanted(router: &Router<'_>) -> Option<(Vxlan, Mac)> {
     let node_index = router.state.node_index.filter(|node_index| *node_index <= MAX_NODE_INDEX)?;
-    let (id, own) = router.state.segment.zip(router.underlay.own)?;
-    Some((Vxlan::at(own, id), router_node_mac(&router.state.id, DEVICE, node_index)))
+    let (id, local) = router.state.segment.zip(router.underlay.own)?;
+    Some((Vxlan { id, local }, router_node_mac(&router.state.id, DEVICE, node_index)))
 }
 
 /// Whether the router has an overlay to other nodes.
@@ -68,33 +69,29 @@ pub(super) fn has_overlay(router: &Router<'_>) -> bool {
 pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>, peers: &[Peer]) -> Result<(), NetError> {
     let (namespace, wanted) = (router.namespace, wanted(router));
     let existing = router.links.get(DEVICE);
-    let fits = existing.is_some_and(|link| {
-        let is_it =
-            |(vxlan, mac): &(Vxlan, Mac)| link.vxlan.as_ref() == Some(vxlan) && Mac::any(&link.mac) == Some(*mac);
-        wanted.as_ref().is_some_and(is_it)
-    });
+    let fits = wanted.is_some() && existing.and_then(|link| link.vxlan.zip(link.mac)) == wanted;
     if let Some(link) = existing.filter(|_| !fits) {
-        tools::ip_batch(Some(namespace), &[format!("link delete dev {DEVICE}")])?;
-        close(agent, link.vxlan.as_ref())?;
+        rtnetlink::apply(Some(namespace), &[Change::DeleteLink(DEVICE)])?;
+        close(agent, link.vxlan)?;
     }
     let at = guard::vxlan_endpoint(agent.tag, router.underlay);
     let Some(((vxlan, mac), at)) = wanted.zip(at) else { return Ok(()) };
     let mtu = router.mtu();
     if !fits {
-        overlay::create(namespace, DEVICE, mtu, &vxlan)?;
+        overlay::create(namespace, DEVICE, mtu, vxlan)?;
     }
     if !existing.is_some_and(|link| fits && link.up && link.mtu == u32::from(mtu)) {
         // Without any local address, the kernel rejects an IPv4 on-link next hop.
-        let lines = ["link set dev lo up".to_owned(), format!("link set dev {DEVICE} address {mac} mtu {mtu} up")];
-        tools::ip_batch(Some(namespace), &lines)?;
+        let configure = Change::SetLink(DEVICE, vec![MacAddress(mac), Mtu(mtu.into()), Up]);
+        rtnetlink::apply(Some(namespace), &[Change::SetLink("lo", vec![Up]), configure])?;
     }
     // The host accepts a peer's traffic before sending to it, so that replies pass.
     agent.guard.allow(agent.tag, at, vxlan.id, peers.iter().map(|peer| (peer.at.ip(), Some(peer.mac))))?;
-    program_peers(namespace, vxlan.port, peers)
+    program_peers(namespace, vxlan.local.port(), peers)
 }
 
 /// Stops accepting traffic for a deleted device.
-pub(super) fn close(agent: &Agent<'_>, vxlan: Option<&Vxlan>) -> Result<(), NetError> {
+pub(super) fn close(agent: &Agent<'_>, vxlan: Option<Vxlan>) -> Result<(), NetError> {
     let Some(vxlan) = vxlan else { return Ok(()) };
     agent.guard.close(agent.tag, vxlan.local.is_ipv6(), vxlan.id)
 }
@@ -102,22 +99,18 @@ pub(super) fn close(agent: &Agent<'_>, vxlan: Option<&Vxlan>) -> Result<(), NetE
 /// Programs the FDB and neighbour entries of the peers.
 fn program_peers(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetError> {
     let wanted: BTreeSet<(Mac, SocketAddr)> = peers.iter().map(|peer| (peer.mac, peer.at)).collect();
-    let found: BTreeSet<(Mac, SocketAddr)> = tools::forwarding(namespace, DEVICE, port)?.into_iter().collect();
-    let entry = |(mac, at): &(Mac, SocketAddr)| format!("{mac} dev {DEVICE} dst {} port {} self", at.ip(), at.port());
-    let gone = found.difference(&wanted).map(|it| format!("fdb delete {}", entry(it)));
-    let new = wanted.difference(&found).map(|it| format!("fdb replace {} permanent", entry(it)));
-    tools::bridge_batch(namespace, &gone.chain(new).collect::<Vec<_>>())?;
+    let found = rtnetlink::fdb(namespace, DEVICE, port)?;
+    let gone = found.difference(&wanted).map(|(mac, at)| Change::VxlanFdb(Verb::Delete, DEVICE, *mac, *at));
+    let new = wanted.difference(&found).map(|(mac, at)| Change::VxlanFdb(Verb::Replace, DEVICE, *mac, *at));
+    rtnetlink::apply(Some(namespace), &gone.chain(new).collect::<Vec<_>>())?;
 
     let ipv6 = has_ipv6();
     let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.node_index, v6), peer.mac)));
     let wanted: BTreeSet<(IpAddr, Mac)> = both.filter(|(address, _)| ipv6 || address.is_ipv4()).collect();
-    let found = tools::neighbours(namespace, DEVICE)?;
-    let found: BTreeSet<(IpAddr, Mac)> =
-        found.iter().filter_map(|it| Some((it.dst, Mac::any(it.mac.as_deref()?)?))).collect();
+    let found = rtnetlink::neighbours(namespace, DEVICE)?;
     let is_wanted = |address: &IpAddr| wanted.iter().any(|(other, _)| other == address);
     let gone = found.iter().filter(|(address, _)| !is_wanted(address));
-    let gone = gone.map(|(address, _)| format!("neighbour delete {address} dev {DEVICE}"));
-    let new = wanted.difference(&found);
-    let new = new.map(|(address, mac)| format!("neighbour replace {address} lladdr {mac} dev {DEVICE} nud permanent"));
-    tools::ip_batch(Some(namespace), &gone.chain(new).collect::<Vec<_>>())
+    let gone = gone.map(|(address, mac)| Change::Neighbour(Verb::Delete, DEVICE, *address, *mac));
+    let new = wanted.difference(&found).map(|(address, mac)| Change::Neighbour(Verb::Replace, DEVICE, *address, *mac));
+    rtnetlink::apply(Some(namespace), &gone.chain(new).collect::<Vec<_>>())
 }

@@ -33,20 +33,20 @@ pub(super) fn mark_from(address: Ipv4Addr) -> u32 {
 pub(super) fn end(namespace: &str, address: IpAddr) -> Result<(), NetError> {
     // IPv6 is not translated.
     let IpAddr::V4(address) = address else { return Ok(()) };
-    let forget = || {
-        forget(mark_to(address), 0xffff_0000)?;
-        forget(mark_from(address), 0x0000_ffff)
+    let flush = || {
+        flush(mark_to(address), 0xffff_0000)?;
+        flush(mark_from(address), 0x0000_ffff)
     };
-    in_namespace(&netns::path(namespace), forget)
+    in_namespace(&netns::path(namespace), flush)
         .map_err(NetError::io(format!("delete the conntrack entries of {address}")))
 }
 
 /// Deletes the conntrack entries of this thread's namespace that have these bits in their mark.
-fn forget(mark: u32, mask: u32) -> io::Result<()> {
+fn flush(mark: u32, mask: u32) -> io::Result<()> {
     const DELETE_CONNECTIONS: u16 = 1 << 8 | 2;
     const MARK: u16 = 8;
     const MARK_MASK: u16 = 21;
-    let message = Message::new(DELETE_CONNECTIONS, 0, &[0; 4]);
+    let message = Message::new(DELETE_CONNECTIONS, 0, vec![0; 4]);
     let message = message.with(MARK, &mark.to_be_bytes()).with(MARK_MASK, &mask.to_be_bytes());
-    NetlinkSocket::filter()?.send(vec![message])
+    NetlinkSocket::open(libc::NETLINK_NETFILTER)?.send(vec![message])
 }

@@ -7,14 +7,15 @@ use std::sync::atomic::Ordering;
 use driver::NetworkId;
 
 use super::tables::Tables;
-use super::{Agent, RouterRecord, Routers, across, floating, inner_ends, outside, settings};
+use super::{Agent, RouterRecord, Routers, SETTINGS, across, floating, inner_ends, outside};
 use crate::devices;
 use crate::error::NetError;
 use crate::names::{ROUTER_OVERLAY, Tag};
-use crate::netns;
 use crate::plan::{Interface, Plan};
+use crate::rtnetlink::Setting::{MacAddress, Mtu, Namespace};
+use crate::rtnetlink::{self, Change, Link, LinkType, Links};
 use crate::rules::router_ruleset;
-use crate::tools::{self, Link, Links};
+use crate::{netns, nft};
 
 /// Creates an interface, and its router if it is the first.
 pub(super) fn ensure(
@@ -27,30 +28,28 @@ pub(super) fn ensure(
     let router = tag.router(&interface.router);
     let mtu = plan.device_mtu();
     let created = netns::ensure(&router)?;
-    let inside = if created { None } else { tools::link(Some(&router), &interface.inside)? };
+    let inside = if created { None } else { rtnetlink::link(Some(&router), &interface.inside)? };
     if created || inside.is_none() {
-        netns::settings(&router, &settings())?;
-        tools::nft(&router, router_ruleset())?;
+        netns::settings(&router, SETTINGS)?;
+        nft::apply(&router, router_ruleset())?;
     }
     let (outside, inside) = match (found.get(&interface.outside), inside) {
         (Some(outside), Some(inside)) => (outside.clone(), inside),
         // One end without its peer: the peer's namespace was lost and recreated. Such an end is useless.
         (outside, _) => {
-            let mut lines = Vec::new();
-            lines.extend(outside.map(|_| format!("link delete dev {}", interface.outside)));
-            lines.push(format!(
-                "link add name {} mtu {mtu} type veth peer name {} address {} mtu {mtu} netns {router}",
-                interface.outside, interface.inside, interface.mac
-            ));
-            tools::ip_batch(Some(namespace), &lines)?;
-            let inside = Link { mac: interface.mac.to_string(), mtu: u32::from(mtu), ..Link::default() };
+            rtnetlink::apply(Some(namespace), outside.map(|_| Change::DeleteLink(&interface.outside)).as_slice())?;
+            let peer = vec![MacAddress(interface.mac), Mtu(mtu.into()), Namespace(&router)];
+            let peer = LinkType::Veth(&interface.inside, peer);
+            rtnetlink::apply(Some(namespace), &[Change::AddLink(&interface.outside, vec![Mtu(mtu.into())], peer)])?;
+            let inside = Link { mac: Some(interface.mac), mtu: u32::from(mtu), ..Link::default() };
             (Link::default(), inside)
         }
     };
-    let lines: Vec<String> =
-        devices::enslave(&interface.outside, &outside, mtu, &interface.router).into_iter().collect();
-    tools::ip_batch(Some(namespace), &lines)?;
-    tools::ip_batch(Some(&router), &devices::configure_interface(interface, &inside, mtu))
+    rtnetlink::apply(
+        Some(namespace),
+        devices::enslave(&interface.outside, &outside, mtu, &interface.router).as_slice(),
+    )?;
+    rtnetlink::apply(Some(&router), &devices::configure_interface(interface, &inside, mtu))
 }
 
 impl Routers {
@@ -65,16 +64,16 @@ impl Routers {
         joined: &BTreeSet<&String>,
     ) -> Result<(), NetError> {
         // Their alias is the router's id.
-        let mut by_router: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();
+        let mut by_router: BTreeMap<Option<&String>, Vec<Change<'_>>> = BTreeMap::new();
         for interface in stale {
             let router = found.get(interface).and_then(|link| link.alias.as_ref());
-            by_router.entry(router).or_default().push(format!("link delete dev {interface}"));
+            by_router.entry(router).or_default().push(Change::DeleteLink(interface));
         }
-        for (router, lines) in by_router {
+        for (router, deletions) in by_router {
             let Some(router) = router else {
                 // A crash happened before the alias was set. Its router may be left without interfaces.
                 self.swept.store(false, Ordering::Relaxed);
-                tools::ip_batch(Some(namespace), &lines)?;
+                rtnetlink::apply(Some(namespace), &deletions)?;
                 continue;
             };
             self.with(router, |known| {
@@ -83,7 +82,7 @@ impl Routers {
                 }
                 known.applied = None;
                 // Last, since leftover interfaces are how a crash is detected.
-                tools::ip_batch(Some(namespace), &lines)?;
+                rtnetlink::apply(Some(namespace), &deletions)?;
                 remove_unused(agent, known, router)
             })?;
         }
@@ -120,9 +119,9 @@ fn remove_unused(agent: &Agent<'_>, known: &mut RouterRecord, router: &str) -> R
     if !netns::path(&namespace).exists() {
         return Ok(());
     }
-    let links = tools::links(Some(&namespace))?;
+    let links = rtnetlink::links(Some(&namespace))?;
     if inner_ends(&links).next().is_none() {
-        across::close(agent, links.get(ROUTER_OVERLAY).and_then(|link| link.vxlan.as_ref()))?;
+        across::close(agent, links.get(ROUTER_OVERLAY).and_then(|link| link.vxlan))?;
         netns::remove(&namespace)?;
         *known = RouterRecord::default();
         tracing::info!(namespace, "removed a router without interfaces");

@@ -16,8 +16,10 @@ use super::tables::Table;
 use super::{Agent, Router, RouterRecord};
 use crate::error::NetError;
 use crate::names::{Mac, ROUTER_UPLINK as DEVICE, router_node_mac};
+use crate::rtnetlink::Setting::{Alias, MacAddress, Master, Mtu, Namespace, NoLinkLocal, Parent, Up};
+use crate::rtnetlink::{self, Change, Link, LinkType};
 use crate::sys::{frame_socket, has_ipv6, in_namespace};
-use crate::{advert, devices, host, netns, tools};
+use crate::{advert, devices, host, netns};
 
 /// The veth end that carries the VLAN device, if there is one.
 const TRUNK: &str = "trunk";
@@ -69,7 +71,7 @@ pub(super) fn local_uplink<'a>(router: &Router<'a>, peers: &[Peer], is_direct: b
 fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> Result<bool, NetError> {
     let (namespace, id) = (router.namespace, &router.state.id);
     let Some(name) = &gateway.bridge else { return Ok(false) };
-    let Some(bridge) = tools::link(None, name)?.filter(|link| link.is_bridge) else {
+    let Some(bridge) = rtnetlink::link(None, name)?.filter(|link| link.is_bridge) else {
         tracing::warn!(
             router = id,
             bridge = name,
@@ -79,34 +81,31 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
     };
     let end = agent.tag.uplink(id);
     let inner = router.links.get(DEVICE).filter(|link| link.vlan == gateway.vlan);
-    let mut outer = tools::link(None, &end)?;
+    let mut outer = rtnetlink::link(None, &end)?;
     let mtu = u32::from(gateway.mtu).min(bridge.mtu);
+    // The host's end has the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of its
+    // ports.
+    let like_bridge = || bridge.mac.map(MacAddress).into_iter().chain([Mtu(bridge.mtu)]);
     if outer.is_none() || inner.is_none() {
         // Deleting one end also deletes its peer and any VLAN device on it.
-        let mut lines: Vec<String> = outer.take().map(|_| format!("link delete dev {end}")).into_iter().collect();
-        // Use the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of its ports.
-        lines.push(format!(
-            "link add name {end} address {} mtu {} type veth peer name {} address {} mtu {mtu} netns {namespace}",
-            bridge.mac,
-            bridge.mtu,
-            if gateway.vlan.is_some() { TRUNK } else { DEVICE },
-            own_mac(router)
-        ));
-        tools::ip_batch(None, &lines)?;
+        rtnetlink::apply(None, outer.take().map(|_| Change::DeleteLink(&end)).as_slice())?;
+        let peer = if gateway.vlan.is_some() { TRUNK } else { DEVICE };
+        let peer = LinkType::Veth(peer, vec![MacAddress(own_mac(router)), Mtu(mtu), Namespace(namespace)]);
+        rtnetlink::apply(None, &[Change::AddLink(&end, like_bridge().collect(), peer)])?;
         if let Some(vlan) = gateway.vlan {
-            let create = format!("link add link {TRUNK} name {DEVICE} type vlan id {vlan}");
-            tools::ip_batch(Some(namespace), &[create, format!("link set dev {TRUNK} up")])?;
+            // The VLAN device is last: after a crash, its presence means that the trunk is up.
+            let create = Change::AddLink(DEVICE, vec![Parent(TRUNK)], LinkType::Vlan(vlan));
+            rtnetlink::apply(Some(namespace), &[Change::SetLink(TRUNK, vec![Up]), create])?;
         }
     }
-    let is_on = |link: &tools::Link| link.up && link.mtu == bridge.mtu && link.master.as_ref() == Some(name);
+    let is_on = |link: &Link| link.up && link.mtu == bridge.mtu && link.master.as_ref() == Some(name);
     if !outer.as_ref().is_some_and(is_on) {
-        let silent = has_ipv6().then(|| format!("link set dev {end} addrgenmode none"));
-        let (mac, mtu) = (&bridge.mac, bridge.mtu);
-        let joined = format!("link set dev {end} alias {id} address {mac} mtu {mtu} master {name} up");
-        tools::ip_batch(None, &silent.into_iter().chain([joined]).collect::<Vec<_>>())?;
+        rtnetlink::apply(None, has_ipv6().then(|| Change::SetLink(&end, vec![NoLinkLocal])).as_slice())?;
+        let settings = like_bridge().chain([Alias(id.clone()), Master(name), Up]).collect();
+        rtnetlink::apply(None, &[Change::SetLink(&end, settings)])?;
     }
     if !inner.is_some_and(|link| link.up && link.mtu == mtu) || outer.is_none() {
-        tools::ip_batch(Some(namespace), &[format!("link set dev {DEVICE} mtu {mtu} up")])?;
+        rtnetlink::apply(Some(namespace), &[Change::SetLink(DEVICE, vec![Mtu(mtu), Up])])?;
     }
     Ok(true)
 }
@@ -124,10 +123,9 @@ fn own_mac(router: &Router<'_>) -> Mac {
 /// Sets the device's MAC address. An earlier release gave the gateway node a different one.
 pub(super) fn ensure_mac(router: &Router<'_>) -> Result<(), NetError> {
     let mac = own_mac(router);
-    let found = tools::link(Some(router.namespace), DEVICE)?;
-    let other = found.filter(|link| Mac::any(&link.mac) != Some(mac));
-    let line = other.map(|_| format!("link set dev {DEVICE} address {mac}"));
-    tools::ip_batch(Some(router.namespace), line.as_slice())
+    let found = rtnetlink::link(Some(router.namespace), DEVICE)?;
+    let change = found.filter(|link| link.mac != Some(mac)).map(|_| Change::SetLink(DEVICE, vec![MacAddress(mac)]));
+    rtnetlink::apply(Some(router.namespace), change.as_slice())
 }
 
 /// Keeps internal addresses out of external ARP requests: without an external address, the sender IP is 0.0.0.0.
@@ -162,13 +160,12 @@ pub(super) fn set_addresses(
     addresses: &BTreeSet<IpAddr>,
     fresh: bool,
 ) -> Result<(), NetError> {
-    let Some(device) = tools::link(Some(namespace), DEVICE)? else { return Ok(()) };
-    let whole = |address: &IpAddr| (*address, IpNet::from(*address).max_prefix_len());
-    let lines = devices::addresses(DEVICE, &device.addresses, addresses.iter().chain([&PLACEHOLDER]).map(whole));
-    tools::ip_batch(Some(namespace), &lines)?;
-    let Some(mac) = Mac::any(&device.mac).filter(|_| fresh) else { return Ok(()) };
+    let Some(device) = rtnetlink::link(Some(namespace), DEVICE)? else { return Ok(()) };
+    let wanted = addresses.iter().copied().chain([PLACEHOLDER]).map(IpNet::from);
+    rtnetlink::apply(Some(namespace), &devices::addresses(DEVICE, &device.addresses, wanted))?;
+    let Some(mac) = device.mac.filter(|_| fresh) else { return Ok(()) };
     // Addresses that the device did not have are new, even if they were announced for an earlier device.
-    known.announced.retain(|(address, _)| device.addresses.contains(&whole(address)));
+    known.announced.retain(|(address, _)| device.addresses.contains(&IpNet::from(*address)));
     let all: BTreeSet<(IpAddr, Mac)> = addresses.iter().map(|address| (*address, mac)).collect();
     let new: Vec<Vec<u8>> =
         all.difference(&known.announced).map(|(address, mac)| advert::announcement(*mac, *address)).collect();

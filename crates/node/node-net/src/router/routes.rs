@@ -6,7 +6,6 @@
 //! routing tables. Only the difference from the kernel's state is applied.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -17,22 +16,21 @@ use super::outside::Uplink;
 use super::shared::BY_GATEWAY_NODE;
 use crate::error::NetError;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
-use crate::netlink::{Message, NetlinkSocket, routes};
-use crate::netns;
-use crate::sys::{has_ipv6, in_namespace};
-use crate::tools::{self, Route};
+use crate::rtnetlink::{self, Change, MAIN_TABLE, Route, RouteFilter, Verb};
+use crate::sys::has_ipv6;
 
 /// A routing table, by its kernel id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Table(u32);
 
 /// The kernel's main table.
-const INSIDE: Table = Table(254);
+const INSIDE: Table = Table(MAIN_TABLE);
 /// For traffic that leaves through the gateway node although this node has its own uplink.
 const GATEWAY_NODE: Table = Table(5021);
 const OUTSIDE: Table = Table(5022);
-/// Priorities of the policy routing rules, after the main table's.
-const RULE_PRIORITIES: [u32; 2] = [40_000, 40_001];
+/// The policy routing rules that apply when the main table has no route: priority, packet mark and table.
+const POLICY_RULES: [(u32, Option<u32>, Table); 2] =
+    [(40_000, Some(BY_GATEWAY_NODE), GATEWAY_NODE), (40_001, None, OUTSIDE)];
 
 /// A next hop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,71 +129,35 @@ pub(super) fn ensure(namespace: &str, wanted: &Routes) -> Result<(), NetError> {
 
 /// Updates the namespace's routes from `had` to `wanted`.
 pub(super) fn update(namespace: &str, had: &Routes, wanted: &Routes) -> Result<(), NetError> {
-    let change = || {
-        let mut kernel = NetlinkSocket::routing()?;
-        let messages = changes(&kernel, had, wanted)?;
-        kernel.send(messages)
-    };
-    if had == wanted {
-        return Ok(());
+    let ipv6 = has_ipv6();
+    let is_supported = |to: &IpNet| ipv6 || matches!(to, IpNet::V4(_));
+    let route = |(table, to): &(Table, IpNet), device| Route { table: table.0, ..Route::new(*to, device) };
+    let gone = had.keys().filter(|key| is_supported(&key.1) && !wanted.contains_key(key));
+    let mut changes: Vec<_> = gone.map(|key| Change::Route(Verb::Delete, route(key, None))).collect();
+    for (key, hop) in wanted.iter().filter(|(key, hop)| is_supported(&key.1) && had.get(key) != Some(hop)) {
+        let route = match hop {
+            Hop::Via(gateway, device) => Route { gateway: *gateway, ..route(key, Some(device)) },
+            Hop::Unreachable => route(key, None),
+        };
+        changes.push(Change::Route(Verb::Replace, route));
     }
-    in_namespace(&netns::path(namespace), change).map_err(NetError::io(format!("change the routes of {namespace}")))
+    rtnetlink::apply_batch(namespace, "change the routes", &changes)
 }
 
 /// Reads the existing routes, and adds the policy rules that the wanted tables need.
 fn read_routes(namespace: &str, wanted: &Routes) -> Result<Routes, NetError> {
     let mut all = Routes::new();
-    for (family, v6) in [("-4", false), ("-6", true)] {
-        let found = tools::routes(Some(namespace), family, &["table", "all", "proto", "static"])?;
-        all.extend(found.iter().filter_map(|route| read(route, v6)));
-        if wanted.keys().any(|(table, to)| *table != INSIDE && matches!(to, IpNet::V6(_)) == v6) {
-            add_policy_rules(namespace, family)?;
+    for ipv6 in [false, true] {
+        for route in rtnetlink::routes(Some(namespace), ipv6, RouteFilter::Static)? {
+            let hop = route.device.map_or(Hop::Unreachable, |device| Hop::Via(route.gateway, device));
+            all.insert((Table(route.table), route.to), hop);
+        }
+        if wanted.keys().any(|(table, to)| *table != INSIDE && matches!(to, IpNet::V6(_)) == ipv6) {
+            let found = rtnetlink::rule_priorities(namespace, ipv6)?;
+            let missing = POLICY_RULES.into_iter().filter(|(priority, ..)| !found.contains(priority));
+            let rules = missing.map(|(priority, mark, Table(table))| Change::AddRule { ipv6, priority, mark, table });
+            rtnetlink::apply(Some(namespace), &rules.collect::<Vec<_>>())?;
         }
     }
     Ok(all)
-}
-
-fn changes(kernel: &NetlinkSocket, had: &Routes, wanted: &Routes) -> io::Result<Vec<Message>> {
-    let ipv6 = has_ipv6();
-    let is_known = |to: &IpNet| ipv6 || matches!(to, IpNet::V4(_));
-    let gone = had.keys().filter(|key| is_known(&key.1) && !wanted.contains_key(key));
-    let gone = gone.map(|(table, to)| Ok(routes::delete(table.0, *to)));
-    let new = wanted.iter().filter(|(key, hop)| is_known(&key.1) && had.get(key) != Some(hop));
-    let new = new.map(|((table, to), hop)| {
-        let by = match hop {
-            Hop::Via(neighbour, device) => Some((kernel.ifindex(device)?, *neighbour)),
-            Hop::Unreachable => None,
-        };
-        Ok(routes::replace(table.0, *to, by))
-    });
-    gone.chain(new).collect()
-}
-
-/// Adds policy rules that consult the external tables when the main table has no route.
-fn add_policy_rules(namespace: &str, family: &str) -> Result<(), NetError> {
-    let found = tools::rule_priorities(namespace, family)?;
-    let [by_gateway_node, all] = RULE_PRIORITIES.map(|priority| priority.to_string());
-    let (mark, gateway_node, outside) =
-        (BY_GATEWAY_NODE.to_string(), GATEWAY_NODE.0.to_string(), OUTSIDE.0.to_string());
-    let rules: [&[&str]; 2] = [
-        &["priority", &by_gateway_node, "fwmark", &mark, "lookup", &gateway_node],
-        &["priority", &all, "lookup", &outside],
-    ];
-    for (_, rule) in RULE_PRIORITIES.iter().zip(rules).filter(|(priority, _)| !found.contains(priority)) {
-        tools::ip(&[&["-n", namespace, family, "rule", "add"], rule].concat())?;
-    }
-    Ok(())
-}
-
-fn read(route: &Route, v6: bool) -> Option<((Table, IpNet), Hop)> {
-    let to = match &*route.dst {
-        "default" => default_route(v6),
-        to => to.parse().ok().or_else(|| to.parse::<IpAddr>().ok().map(IpNet::from))?,
-    };
-    let table = route.table.as_ref().and_then(|table| table.parse().ok()).map_or(INSIDE, Table);
-    let hop = match (&route.kind, &route.dev) {
-        (None, Some(device)) => Hop::Via(route.gateway, device.clone()),
-        _ => Hop::Unreachable,
-    };
-    Some(((table, to), hop))
 }

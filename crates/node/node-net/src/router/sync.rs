@@ -9,13 +9,13 @@ use driver::{RemoteRouter, Underlay};
 
 use super::across::{self, Peer};
 use super::tables::Tables;
-use super::{Agent, Router, RouterRecord, claims, floating, outside, routes, settings, shared};
+use super::{Agent, Router, RouterRecord, SETTINGS, claims, floating, outside, routes, shared};
 use crate::error::NetError;
 use crate::locations::LocationDiff;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
 use crate::netns;
 use crate::overlay::same_transport;
-use crate::tools::{self, Links};
+use crate::rtnetlink::{self, Links};
 
 /// All inputs of a router's devices, rules and routes, and the devices that already existed.
 #[derive(PartialEq)]
@@ -40,7 +40,7 @@ pub(super) fn ensure(
         return Ok(());
     }
     let namespace = agent.tag.router(&state.id);
-    let links = tools::links(Some(&namespace))?;
+    let links = rtnetlink::links(Some(&namespace))?;
     if desired.locations.is_none() && [ROUTER_OVERLAY, ROUTER_UPLINK].iter().any(|device| links.contains_key(*device)) {
         // No locations received yet: keep the existing state.
         return Ok(());
@@ -60,7 +60,7 @@ pub(super) fn ensure(
     }
     known.applied = None;
     // An earlier release may have created the namespace.
-    netns::settings(&namespace, &settings())?;
+    netns::settings(&namespace, SETTINGS)?;
     tables.ensure(&claims::table(&peers))?;
     if !peers.is_empty() {
         claims::fill(&namespace, &claims::all(&router, &peers))?;

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::connections;
 use crate::error::NetError;
 use crate::names::digest;
-use crate::tools;
+use crate::nft;
 
 const TEXT: &str = "text_";
 const ANSWERS: &str = "answers_";
@@ -51,7 +51,7 @@ pub(super) struct Tables<'a> {
 impl<'a> Tables<'a> {
     pub(super) fn read(namespace: &'a str) -> Result<Tables<'a>, NetError> {
         let mut chains: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for (table, chain) in tools::chains(namespace)? {
+        for (table, chain) in nft::chains(namespace)? {
             chains.entry(table).or_default().insert(chain);
         }
         Ok(Tables { namespace, chains })
@@ -78,7 +78,7 @@ impl<'a> Tables<'a> {
         let marks = ending.iter().map(|address| format!("{ENDING}{address}"));
         let empty: String =
             records.iter().cloned().chain(marks).map(|chain| format!("  chain {chain} {{ }}\n")).collect();
-        tools::nft(self.namespace, &format!("table {name}\ndelete table {name}\ntable {name} {{\n{empty}{text}}}\n"))?;
+        nft::apply(self.namespace, &format!("table {name}\ndelete table {name}\ntable {name} {{\n{empty}{text}}}\n"))?;
         for address in ending.iter().filter_map(|address| self::address(address)) {
             connections::end(self.namespace, address)?;
         }
@@ -88,7 +88,7 @@ impl<'a> Tables<'a> {
             ending.iter().map(|address| format!("delete chain {name} {ENDING}{address}\n")).collect()
         };
         if !done.is_empty() {
-            tools::nft(self.namespace, &done)?;
+            nft::apply(self.namespace, &done)?;
         }
         self.chains.insert(name.clone(), records);
         Ok(())

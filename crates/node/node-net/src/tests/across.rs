@@ -11,7 +11,7 @@ use super::lab::{Guest, Lab, SILENCE, await_that, echoes};
 use super::samples;
 use crate::names::OVERLAY;
 use crate::sys::{frame_socket, in_namespace};
-use crate::{netns, tools};
+use crate::{netns, rtnetlink};
 
 /// Whether a broadcast from `speaker` reaches `listener`.
 fn receives_broadcast(listener: &Guest, speaker: &Guest) -> bool {
@@ -70,11 +70,11 @@ fn guests_of_one_network_reach_each_other_across_hosts() {
     await_that("traffic from the other host is dropped", || b.cannot_connect(a.v4(), 7));
 
     let namespace = format!("ms-ax-{}", whole.spec.id);
-    assert_eq!(tools::forwarding(&namespace, OVERLAY, 1).unwrap(), []);
+    assert_eq!(rtnetlink::fdb(&namespace, OVERLAY, 1).unwrap(), [].into());
 
     // A process that never created the network removes all of it.
     hosts.ensure(0, &NetworkState { version: 3, ..states[0].clone() }).unwrap();
-    let allowed = |_: &Lab| crate::tools::elements("mainstay_ax_4", "senders").unwrap().len();
+    let allowed = |_: &Lab| crate::nft::elements("mainstay_ax_4", "senders").unwrap().len();
     assert_eq!(hosts.on(0, allowed), 1);
     hosts.first.restart();
     hosts.on(0, |lab| lab.net.remove(whole.spec.id)).unwrap();

@@ -91,8 +91,8 @@ fn connections_end_with_their_floating_address() {
 
 /// The number of external addresses that the first host's router answers for.
 fn answered(_: &Lab) -> usize {
-    let link = crate::tools::link(Some("msr-fy-r104"), crate::names::ROUTER_UPLINK).unwrap().unwrap();
-    link.addresses.iter().filter(|(address, _)| !address.is_loopback()).count()
+    let link = crate::rtnetlink::link(Some("msr-fy-r104"), crate::names::ROUTER_UPLINK).unwrap().unwrap();
+    link.addresses.iter().filter(|address| !address.addr().is_loopback()).count()
 }
 
 fn reaches_at(from: &super::lab::Guest, to: IpAddr, port: u16) -> bool {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use driver::{Direction, Protocol, Rule};
 
-use super::WITHOUT_PROGRAMS;
+use super::INCREMENTAL_ONLY;
 use super::hosts::{Hosts, reaches};
 use super::joined::Joined;
-use super::lab::await_that;
+use super::lab::{await_that, ip};
 use super::physical::{Physical, gateway};
 use super::samples;
 use crate::names::{OVERLAY, ROUTER_OVERLAY, Tag};
-use crate::{programs, tools};
+use crate::programs;
 
 const TAG: &str = "qx";
 
@@ -37,10 +37,10 @@ fn kernel_state(hosts: &Hosts, joined: &Joined) -> Vec<String> {
     found
 }
 
-/// Updates the first host, which must not run any program to do so.
+/// Updates the first host, which must not need a full sync.
 fn update_incrementally(hosts: &Hosts, joined: &Joined) {
     hosts.on(0, |lab| {
-        WITHOUT_PROGRAMS.set(true);
+        INCREMENTAL_ONLY.set(true);
         joined.on(0).iter().for_each(|state| lab.net.ensure(state).unwrap());
     });
 }
@@ -107,7 +107,7 @@ fn failed_incremental_update_triggers_full_sync() {
 
     // The device that the update must change was deleted externally.
     let namespace = Tag::parse("qy", None).unwrap().network(joined.networks[0].0.spec.id);
-    tools::ip(&["-n", &namespace, "link", "delete", "dev", OVERLAY]).unwrap();
+    ip(Some(&namespace), &format!("link delete dev {OVERLAY}"));
     joined.networks[0].0.ports.push(Arc::new(samples::port(124, 99)));
     joined.networks[0].1.push(1);
     joined.ensure(&hosts);

@@ -12,7 +12,7 @@ use super::lab::Lab;
 use super::physical::{BRIDGE, Physical, WORLD, gateway, seen_as};
 use super::samples;
 use crate::sys::in_namespace;
-use crate::{Config, NodeNet, netns, tools};
+use crate::{Config, NodeNet, netns, rtnetlink};
 
 const TAG: &str = "kx";
 const VICTIM: &str = "NODE_NET_ROUTER_VICTIM";
@@ -57,7 +57,7 @@ fn run_victim() {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
-fn killed_anywhere_a_way_outside_is_made_whole_again() {
+fn uplink_recovers_after_kill_at_any_point() {
     if std::env::var_os(VICTIM).is_some() {
         run_victim();
     }
@@ -65,13 +65,13 @@ fn killed_anywhere_a_way_outside_is_made_whole_again() {
     let world = Physical::new(&hosts, &[0]);
     world.report_client_addresses(7);
     let ports = |hosts: &Hosts| {
-        let links = tools::links(Some(&hosts.host(0))).unwrap();
+        let links = rtnetlink::links(Some(&hosts.host(0))).unwrap();
         links.values().filter(|link| link.master.as_deref() == Some(BRIDGE)).count()
     };
     for step in STEPS {
         for delay in [0, 30, 70, 120] {
             let mut victim = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "--nocapture", "tests::killed::killed_anywhere_a_way_outside_is_made_whole_again"])
+                .args(["--exact", "--nocapture", "tests::killed::uplink_recovers_after_kill_at_any_point"])
                 .env(VICTIM, "1")
                 .stdout(Stdio::piped())
                 .spawn()

@@ -5,9 +5,9 @@ use std::net::{SocketAddrV6, TcpStream, UdpSocket};
 use std::time::Duration;
 
 pub(super) use crate::lab::guest::{connect, echoes};
-pub(super) use crate::lab::{Guest, Lab, SILENCE, TIMEOUT, resolvers};
+pub(super) use crate::lab::{Guest, Lab, SILENCE, TIMEOUT, ip, resolvers};
 use crate::sys::frame_socket;
-use crate::{names, netns, tools};
+use crate::{names, netns, rtnetlink};
 
 impl Lab {
     /// The names of this lab's namespaces and links that exist.
@@ -15,7 +15,7 @@ impl Lab {
         let tag = names::Tag::parse(self.tag, self.node).unwrap();
         let mut names = netns::list().unwrap();
         names.retain(|name| tag.owns(name));
-        names.extend(tools::links(None).unwrap().into_keys().filter(|name| tag.owns_link(name)));
+        names.extend(rtnetlink::links(None).unwrap().into_keys().filter(|name| tag.owns_link(name)));
         names
     }
 }

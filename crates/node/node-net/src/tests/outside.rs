@@ -9,7 +9,7 @@ use super::joined::Joined;
 use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::physical::{BRIDGE, Physical, WORLD, gateway, raw, receive, seen_as, send};
 use super::samples::{self, join};
-use crate::{names, tools};
+use crate::{names, rtnetlink};
 
 const ECHO: i32 = 1;
 /// Protocols without ports. With each, only one guest at a time can talk to a given remote address.
@@ -116,10 +116,10 @@ fn connections_survive_gateway_failover_and_agent_restart() {
 }
 
 /// The port count, MAC address and MTU of a host's bridge.
-fn bridge(hosts: &Hosts, host: usize) -> (usize, String, u32) {
-    let links = tools::links(Some(&hosts.host(host))).unwrap();
+fn bridge(hosts: &Hosts, host: usize) -> (usize, Option<names::Mac>, u32) {
+    let links = rtnetlink::links(Some(&hosts.host(host))).unwrap();
     let ports = links.values().filter(|link| link.master.as_deref() == Some(BRIDGE)).count();
-    (ports, links[BRIDGE].mac.clone(), links[BRIDGE].mtu)
+    (ports, links[BRIDGE].mac, links[BRIDGE].mtu)
 }
 
 #[test]
@@ -147,12 +147,12 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
             assert_eq!(seen_as(&joined.guest(&hosts, 0, port), WORLD, 7), address);
         }
     }
-    assert_eq!(bridge(&hosts, 0), (before.0 + 2, before.1.clone(), before.2));
+    assert_eq!(bridge(&hosts, 0), (before.0 + 2, before.1, before.2));
 
     for joined in [&one, &other] {
         hosts.on(0, |lab| lab.net.remove(joined.networks[0].0.spec.id)).unwrap();
     }
-    assert_eq!((bridge(&hosts, 0), hosts.on(0, Lab::traces)), (before.clone(), vec![]));
+    assert_eq!((bridge(&hosts, 0), hosts.on(0, Lab::traces)), (before, vec![]));
     one.ensure(&hosts);
     assert_eq!(bridge(&hosts, 0).0, before.0 + 1);
     hosts.on(0, |_| crate::destroy_all("oz")).unwrap();
@@ -166,5 +166,5 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     router.state = driver::Versioned::new(3, state);
     hosts.ensure(1, &missing[0]).unwrap();
     let namespace = names::Tag::parse("oz", Some("node-2")).unwrap().router("r94");
-    assert_eq!(tools::link(Some(&namespace), names::ROUTER_UPLINK).unwrap(), None);
+    assert_eq!(rtnetlink::link(Some(&namespace), names::ROUTER_UPLINK).unwrap(), None);
 }

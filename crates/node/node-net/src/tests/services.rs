@@ -307,7 +307,7 @@ fn kernel_without_ipv6_serves_ipv4() {
     let a = lab.guest(&network, &network.ports[0]);
     assert_eq!(a.metadata("/").unwrap().0, 200);
     for namespace in [format!("ms-vf-{}", network.spec.id), "msr-vf-r18".into()] {
-        let shown = |what| crate::tools::ip(&["-n", &namespace, "-6", what, "show"]).unwrap();
+        let shown = |what| crate::programs::run(Some(&namespace), "ip", &["-6", what, "show"], "").unwrap();
         let ours = [shown("address"), shown("route")].concat();
         assert!(!ours.contains("fd00:") && !ours.contains("a9fe:a9fe"), "{ours}");
     }

@@ -11,14 +11,15 @@ use std::time::{Duration, Instant};
 use driver::NetworkState;
 
 use super::frames;
-use super::lab::{Lab, echoes};
+use super::lab::{Lab, echoes, ip};
 use super::samples::{self, join};
-use crate::{Config, NetError, NodeNet, names, netns, tools};
+use crate::{Config, NetError, NodeNet, names, netns, programs, rtnetlink};
 
 fn rules_and_addresses(namespace: &str) -> (String, String) {
-    let rules = || Ok(std::process::Command::new("/usr/sbin/nft").args(["list", "ruleset"]).output()?.stdout);
-    let rules = crate::sys::in_namespace(&netns::path(namespace), rules).unwrap();
-    (String::from_utf8(rules).unwrap(), tools::ip(&["-n", namespace, "-o", "address", "show"]).unwrap())
+    (
+        programs::run(Some(namespace), "nft", &["list", "ruleset"], "").unwrap(),
+        programs::run(Some(namespace), "ip", &["-o", "address", "show"], "").unwrap(),
+    )
 }
 
 #[test]
@@ -115,17 +116,16 @@ fn crash_leftovers_are_completed_or_removed() {
     lab.net.ensure(&network).unwrap();
     // Killed while plugging; an interface whose router was lost; a missing host link; an extra address and route.
     let stray = names::tap(samples::port(42, 99).id);
-    tools::ip(&["-n", &namespace, "tuntap", "add", "dev", &stray, "mode", "tap"]).unwrap();
+    ip(Some(&namespace), &format!("tuntap add dev {stray} mode tap"));
     netns::remove("msr-cr-r42").unwrap();
     let host_link = lab.traces().into_iter().find(|name| name.starts_with("msh")).unwrap();
-    tools::ip(&["link", "delete", &host_link]).unwrap();
-    tools::ip(&["-n", &namespace, "address", "add", "10.9.9.9/32", "dev", "br0"]).unwrap();
-    tools::ip(&["-n", &namespace, "route", "add", "10.8.0.0/16", "dev", "br0", "proto", "static"]).unwrap();
+    ip(None, &format!("link delete {host_link}"));
+    ip(Some(&namespace), "address add 10.9.9.9/32 dev br0\nroute add 10.8.0.0/16 dev br0 proto static");
     lab.net.ensure(&network).unwrap();
-    let links = tools::links(Some(&namespace)).unwrap();
+    let links = rtnetlink::links(Some(&namespace)).unwrap();
     assert!(!links.contains_key(&stray));
-    assert!(!links["br0"].addresses.contains(&("10.9.9.9".parse().unwrap(), 32)));
-    assert!(tools::routes(Some(&namespace), "-4", &["10.8.0.0/16"]).unwrap().is_empty());
+    assert!(!links["br0"].addresses.contains(&"10.9.9.9/32".parse().unwrap()));
+    assert_eq!(ip(Some(&namespace), "route show 10.8.0.0/16"), "");
     assert!(lab.traces().contains(&"msr-cr-r42".to_string()) && lab.traces().contains(&host_link));
     let a = lab.guest(&network, &network.ports[0]);
     assert_eq!(a.metadata("/").unwrap().0, 200);
@@ -140,9 +140,9 @@ fn crash_leftovers_are_completed_or_removed() {
 fn removal_leaves_nothing_and_may_be_repeated() {
     let lab = Lab::new("rm");
     let host = || {
-        let routes = ["-4", "-6"].map(|family| tools::ip(&[family, "route", "show"]).unwrap());
+        let routes = ["-4", "-6"].map(|family| programs::run(None, "ip", &[family, "route", "show"], "").unwrap());
         (
-            tools::links(None).unwrap().into_keys().filter(|name| name.starts_with("mshrm")).count(),
+            rtnetlink::links(None).unwrap().into_keys().filter(|name| name.starts_with("mshrm")).count(),
             routes.concat().matches("198.19.43").count(),
         )
     };
@@ -221,7 +221,7 @@ fn run_victim() {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
-fn killed_anywhere_it_is_made_whole_again() {
+fn network_recovers_after_kill_at_any_point() {
     const VICTIM: &str = "NODE_NET_VICTIM";
     if std::env::var_os(VICTIM).is_some() {
         run_victim();
@@ -232,7 +232,7 @@ fn killed_anywhere_it_is_made_whole_again() {
     for step in STEPS {
         for delay in [0, 15, 35, 60, 90] {
             let mut victim = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "--nocapture", "tests::life::killed_anywhere_it_is_made_whole_again"])
+                .args(["--exact", "--nocapture", "tests::lifecycle::network_recovers_after_kill_at_any_point"])
                 .env(VICTIM, "1")
                 .stdout(Stdio::piped())
                 .spawn()

@@ -8,12 +8,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use driver::{NetworkState, Watcher};
-use node_net::{NodeNet, Traffic};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use world::{Mono, World};
 
-use crate::layout::off_thread;
+use crate::sys::off_thread;
+use crate::tunnel::{self, Traffic};
+use crate::{NodeNet, echo};
 
 /// The other host may learn of this one a little later.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(3);
@@ -68,14 +69,14 @@ struct State {
 
 /// The paths from this host to others.
 #[derive(Default)]
-pub(super) struct Paths {
+pub(crate) struct Paths {
     state: Mutex<State>,
     changed: Notify,
 }
 
 impl Paths {
     /// Starts probing, and notifies `watcher` of changes.
-    pub(super) fn follow(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
+    pub(crate) fn follow(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
         if first {
             let (paths, node, world) = (Arc::downgrade(self), Arc::downgrade(node), world.clone());
@@ -84,7 +85,7 @@ impl Paths {
     }
 
     /// Registers the hosts that `network` is on.
-    pub(super) fn note(&self, now: Mono, network: &NetworkState) {
+    pub(crate) fn note(&self, now: Mono, network: &NetworkState) {
         let underlay = &network.remote.underlay;
         let locations = network.remote.locations.iter().flat_map(|locations| locations.values());
         let bytes = network.spec.mtu.saturating_add(VXLAN_OVERHEAD);
@@ -118,7 +119,7 @@ impl Paths {
     }
 
     /// Describes the paths that lose packets; `None`: no such path is known.
-    pub(super) fn describe(&self) -> Option<String> {
+    pub(crate) fn describe(&self) -> Option<String> {
         let state = self.state.lock();
         let problems: Vec<String> = state.contacts.iter().filter_map(|(name, contact)| contact.problem(name)).collect();
         let more = problems.len().saturating_sub(NAMED_MAX);
@@ -196,7 +197,7 @@ async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
         if now >= next_check {
             next_check = now + TRAFFIC_CHECK_INTERVAL;
             let Some(node) = node.upgrade() else { return };
-            match off_thread("count traffic", move || Ok(node.traffic()?)).await {
+            match off_thread("count traffic", move || tunnel::traffic(node.tag())).await {
                 Ok(counted) => these.compare(now, &counted),
                 Err(error) => tracing::debug!(%error, "the traffic with other hosts cannot be counted"),
             }
@@ -220,7 +221,7 @@ async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
 
 fn status(address: IpAddr, bytes: u16, id: u16) -> PathStatus {
     // A packet that this host cannot send counts as lost.
-    let passes = |bytes| node_net::answers(address, bytes, id).unwrap_or(false);
+    let passes = |bytes| echo::answers(address, bytes, id).unwrap_or(false);
     match () {
         () if passes(bytes) => PathStatus::Open,
         () if passes(SMALL) => PathStatus::MtuLimited(bytes),
@@ -256,7 +257,7 @@ mod tests {
             locations: Some(Arc::new(hosts.iter().enumerate().map(location).collect())),
             ..RemoteState::default()
         };
-        let plain = crate::tests_support::network(&crate::tests_support::spec().nics[0]);
+        let plain = crate::tests::samples::network(1);
         let spec = NetworkSpec { mtu, ..(*plain.spec).clone() };
         NetworkState { spec: Arc::new(spec), remote, ..plain }
     }

@@ -1,0 +1,122 @@
+//! The agent's asynchronous interface to [`NodeNet`], whose calls block.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
+use parking_lot::Mutex;
+use world::World;
+
+use crate::paths::Paths;
+use crate::sys::off_thread;
+use crate::{Config, FoundNetwork, NetError, NodeNet, bridges};
+
+/// The networks of a node, and the taps that its hypervisor passes to guests. Every method is idempotent.
+pub struct NodeNetwork {
+    node: Arc<NodeNet>,
+    /// The node's WireGuard public key, or why there is none.
+    key: Result<String, String>,
+    world: World,
+    paths: Arc<Paths>,
+    /// The host's bridges, as last seen.
+    bridges: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl NodeNetwork {
+    /// This networking mode, as shown to operators.
+    pub const DESCRIPTION: &str = "a namespace for each network, a filtered tap for each port";
+
+    /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
+    pub fn open(world: &World, config: &Config) -> Result<NodeNetwork, NetError> {
+        let node = NodeNet::open(config)?;
+        let key = node.public_key().map_err(|error| error.to_string());
+        let bridges = Arc::new(Mutex::new(bridges::list()?));
+        Ok(NodeNetwork { node: Arc::new(node), key, world: world.clone(), paths: Arc::default(), bridges })
+    }
+
+    /// Notifies `watcher` when the host's bridges change.
+    fn follow_bridges(&self, watcher: &Arc<dyn Watcher>) {
+        let (known, watcher) = (Arc::downgrade(&self.bridges), Arc::clone(watcher));
+        let refresh = move || {
+            let Some(known) = known.upgrade() else { return false };
+            match bridges::list() {
+                Ok(found) => {
+                    let changed = std::mem::replace(&mut *known.lock(), found.clone()) != found;
+                    if changed {
+                        watcher.changed();
+                    }
+                }
+                Err(error) => tracing::warn!(%error, "cannot list the host's bridges"),
+            }
+            true
+        };
+        if let Err(error) = bridges::when_devices_change(refresh) {
+            tracing::warn!(%error, "new bridges of the host are noticed only after a restart");
+        }
+    }
+
+    async fn on<T: Send + 'static>(
+        &self,
+        name: &str,
+        action: impl FnOnce(&NodeNet) -> Result<T, NetError> + Send + 'static,
+    ) -> Result<T, DriverError> {
+        let node = Arc::clone(&self.node);
+        off_thread(name, move || action(&node)).await.map_err(DriverError::from)
+    }
+
+    /// Adds the facts that the cell needs about the node's connectivity to others.
+    pub fn facts(&self, facts: &mut BTreeMap<String, String>) {
+        match &self.key {
+            Ok(key) => facts.insert("wireguard".into(), key.clone()),
+            Err(reason) => facts.insert("wireguard_missing".into(), reason.clone()),
+        };
+        let bridges: Vec<String> = self.bridges.lock().iter().cloned().collect();
+        facts.insert("bridges".into(), bridges.join(","));
+        facts.extend(self.paths.describe().map(|problems| ("paths".to_owned(), problems)));
+    }
+
+    /// Registers `watcher` for changes of the facts, and for data that guests post to their metadata service.
+    pub fn watch(&self, watcher: &Arc<dyn Watcher>) {
+        self.node.watch(watcher);
+        self.follow_bridges(watcher);
+        self.paths.follow(&self.world, &self.node, watcher);
+    }
+
+    /// Opens the tap of a NIC whose network was ensured with its port.
+    pub async fn plug(&self, nic: &Nic) -> Result<OwnedFd, DriverError> {
+        let (network, port) = (nic.network, nic.port);
+        self.on("plug a port", move |node| node.plug(network, port)).await
+    }
+
+    /// The same for an incoming guest, whose port is bound when it is activated.
+    pub async fn stand_by(&self, nic: &Nic) -> Result<OwnedFd, DriverError> {
+        let (network, port) = (nic.network, nic.port);
+        self.on("create the tap of a port", move |node| node.stand_by(network, port)).await
+    }
+
+    /// Removes a port's tap, if any.
+    pub async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
+        self.on("unplug a port", move |node| node.unplug(network, port)).await
+    }
+
+    /// The existing networks and their taps.
+    pub async fn networks(&self) -> Result<Vec<FoundNetwork>, DriverError> {
+        self.on("list networks", NodeNet::found).await
+    }
+}
+
+#[async_trait]
+impl Network for NodeNetwork {
+    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
+        let wanted = network.clone();
+        self.on("create a network", move |node| node.ensure(&wanted)).await?;
+        self.paths.note(self.world.now(), network);
+        Ok(())
+    }
+
+    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
+        self.on("remove a network", move |node| node.remove(network)).await
+    }
+}
