@@ -1,7 +1,7 @@
 //! Runs every accepted operation to completion, across crashes, with exactly-once effect.
 //!
 //! An *operation* is a record created in the same transaction as the change that it serves. Its *workflow* is a list of
-//! steps, each with a `run` and an `undo`. A step either changes the store, and then its journal entry is part of that
+//! steps, each with a `run`, some with an `undo`. A step either changes the store, and then its journal entry is part of that
 //! same transaction; or it calls another process with the operation's id, epoch and command number, and can be resent.
 //!
 //! - [`record`]: operations and journals as they are stored; transaction fragments that accept, abort and queue operations.
@@ -31,7 +31,9 @@ pub mod workflow;
 pub use carry::{CarryMode, carry};
 pub use record::{Epoch, JournalEntry, NewOperation, Operation, OperationId, STEP_OPS_MAX};
 pub use run::{Coordinator, Options};
-pub use workflow::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+pub use workflow::{
+    Advance, Conclusion, Effect, NoConclusion, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
+};
 
 store::tables! {
     /// All tables of this crate.

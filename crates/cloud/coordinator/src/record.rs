@@ -1,6 +1,6 @@
 //! Operations and their journals as they are stored, and the transaction fragments that begin, abort, hand over and end them.
 //!
-//! `w/work/WORK` is the operation and `w/journal/WORK/N` its journal; `w/busy/SUBJECT` is the operation that runs on a subject
+//! `w/work/ID` (named for compatibility) is the operation and `w/journal/ID/N` its journal; `w/busy/SUBJECT` is the operation that runs on a subject
 //! and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a coordinator needs only one watch.
 
 use bytes::Bytes;
@@ -208,12 +208,12 @@ pub struct JournalEntry {
 }
 
 impl JournalEntry {
-    /// All entries of `work`.
+    /// All entries of `operation`.
     pub fn of(operation: OperationId) -> KeyRange {
         KeyRange::prefix(format!("w/journal/{operation}/").as_bytes())
     }
 
-    /// The key of entry `number` of `work`.
+    /// The key of entry `number` of `operation`.
     pub fn key_at(operation: OperationId, number: u32) -> Key {
         Key::from(format!("w/journal/{operation}/{number:06}"))
     }
@@ -249,7 +249,7 @@ impl Record for JournalEntry {
             }
         };
         out.set_event(event);
-        // `work` and `number` are filled in from the key.
+        // `operation` and `number` are filled in from the key.
         out
     }
 
@@ -278,7 +278,7 @@ impl Record for JournalEntry {
     }
 }
 
-/// The journal of `work`, in order. Entries of a long one that are not needed any more may have been removed.
+/// The journal of `operation`, in order. Entries of a long one that are not needed any more may have been removed.
 ///
 /// # Errors
 /// If an entry cannot be read.
@@ -406,7 +406,7 @@ pub(crate) fn shorten(reader: &Reader<'_>, operation: &Operation, since: u32, tx
     !txn.ops.is_empty()
 }
 
-/// Ends `work` with `txn`, and begins the operation that waits for its subject.
+/// Ends `operation` with `txn`, and begins the operation that waits for its subject.
 pub(crate) fn end(reader: &Reader<'_>, operation: &Operation, txn: &mut Txn) {
     for (key, _) in reader.range(JournalEntry::of(operation.id)) {
         txn.delete(key.clone());
@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn a_journal_entry_survives_its_stored_form() {
-        let failed = |resume| Event::Failed { clean: true, resume, reason: "no room".into() };
+        let failed = |resume| Event::Failed { clean: true, resume, reason: "no capacity".into() };
         for event in [Event::Done, Event::Progress, Event::Undone, failed(None), failed(Some(0)), failed(Some(3))] {
             let entry = JournalEntry {
                 operation: OperationId::from_uuid(world::ids::uuid::Uuid::nil()),

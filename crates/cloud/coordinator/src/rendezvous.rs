@@ -11,7 +11,7 @@ use crate::record::OperationId;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// The weight of `name` for `work`; the highest comes first.
+/// The weight of `name` for `operation`; the highest comes first.
 pub fn weight(operation: OperationId, name: &str) -> u64 {
     let (high, low) = operation.as_uuid().as_u64_pair();
     let hash = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
@@ -22,12 +22,12 @@ pub fn weight(operation: OperationId, name: &str) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The first of `names` in the order of `work`; `None` if there are no names.
+/// The first of `names` in the order of `operation`; `None` if there are no names.
 pub fn choice(operation: OperationId, names: impl IntoIterator<Item = String>) -> Option<String> {
     names.into_iter().max_by_key(|name| (weight(operation, name), name.clone()))
 }
 
-/// How many of `names` come before `own` in the order of `work`.
+/// How many of `names` come before `own` in the order of `operation`.
 pub fn rank<'a>(operation: OperationId, own: &str, names: impl IntoIterator<Item = &'a str>) -> u32 {
     let own = (weight(operation, own), own);
     let before = names.into_iter().filter(|name| (weight(operation, name), *name) > own).count();

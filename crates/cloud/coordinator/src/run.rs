@@ -207,7 +207,7 @@ impl Coordinator {
                     Some(_) | None => return,
                 },
                 Err(error) => {
-                    tracing::warn!(work = %taken.id, %error, "cannot take over an operation yet; retrying");
+                    tracing::warn!(operation = %taken.id, %error, "cannot take over an operation yet; retrying");
                     self.ring.world().sleep(RETRY_BACKOFF).await;
                 }
             }
@@ -255,7 +255,7 @@ impl Coordinator {
             match self.view.read_skipping_unreadable(|reader| reader.get::<Operation>(&id)).await {
                 Ok(Ok(found)) => return found,
                 Ok(Err(error)) => {
-                    tracing::error!(work = %id, %error, "cannot read an operation; it is not run");
+                    tracing::error!(operation = %id, %error, "cannot read an operation; it is not run");
                     return None;
                 }
                 Err(error) => tracing::warn!(%error, "cannot read an operation yet; retrying"),
@@ -317,7 +317,7 @@ impl Coordinator {
         }
     }
 
-    /// The workflow of `work`, if this release has that version of it.
+    /// The workflow of `operation`, if this release has that version of it.
     fn workflow(&self, operation: &Operation) -> Option<&Workflow> {
         self.workflows.iter().find(|flow| flow.kind == operation.kind && flow.version == operation.version)
     }

@@ -185,7 +185,7 @@ impl TakeOver {
 
     /// Whether operations of `owner` may be taken over, now or after they have been unchanged for long enough.
     pub fn is_abandoned(&self, owner: &str) -> bool {
-        self.patience(owner).is_some()
+        self.takeover_delay(owner).is_some()
     }
 
     /// Whether every operation has a live owner.
@@ -195,7 +195,7 @@ impl TakeOver {
 
     /// How long operations of `owner` must have been unchanged before they are taken, and the earliest time for it; `None`:
     /// never.
-    fn patience(&self, owner: &str) -> Option<(Duration, Mono)> {
+    fn takeover_delay(&self, owner: &str) -> Option<(Duration, Mono)> {
         let complete_from = self.members.complete_from?;
         if owner == self.own {
             return None;
@@ -306,7 +306,7 @@ impl TakeOver {
 
     fn due_of(&self, operation: OperationId) -> Option<Mono> {
         let orphan = self.orphans.get(&operation).filter(|_| !self.trying.contains(&operation))?;
-        let (settle, from) = self.patience(&orphan.owner)?;
+        let (settle, from) = self.takeover_delay(&orphan.owner)?;
         let others = self.members.coordinators.iter().filter(|(_, status)| **status == CoordinatorStatus::Serving);
         let rank = rendezvous::rank(operation, &self.own, others.map(|(name, _)| name.as_str()));
         let lost = self.losses.get(&operation).map_or(Mono::default(), |losses| losses.until);

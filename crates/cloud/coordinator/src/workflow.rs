@@ -1,5 +1,6 @@
 //! The parts of a workflow.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,19 +141,30 @@ impl From<rpc::Error> for StepError {
     }
 }
 
-/// One step of a workflow whose state is `S`.
+/// A step that has nothing to undo, of a workflow whose state is `S`.
 #[async_trait]
 pub trait Step<S>: Send + Sync {
     /// Its human-readable name.
-    fn name(&self) -> &'static str;
-
+    const NAME: &'static str;
     /// The kind of effect that it has.
-    fn effect(&self) -> Effect;
+    const EFFECT: Effect;
+
+    /// Performs the step. Must be idempotent: it may be run again with the same command number at any time.
+    async fn run(&self, cx: &StepCx, state: &mut S) -> Result<Advance, StepError>;
+}
+
+/// A step whose effect is removed when the operation fails before its point of no return.
+#[async_trait]
+pub trait UndoableStep<S>: Send + Sync {
+    /// Its human-readable name.
+    const NAME: &'static str;
+    /// The kind of effect that it has.
+    const EFFECT: Effect;
 
     /// Performs the step. Must be idempotent: it may be run again with the same command number at any time.
     async fn run(&self, cx: &StepCx, state: &mut S) -> Result<Advance, StepError>;
 
-    /// Makes sure that nothing of it is left, whether all, a part or nothing of it was done. Retried until it succeeds.
+    /// Removes the step's effect, whether all, a part or none of it was done. Retried until it succeeds.
     async fn undo(&self, cx: &StepCx, state: &mut S) -> Result<Advance, StepError>;
 }
 
@@ -182,14 +194,23 @@ pub struct StepTime {
 
 /// A workflow's additions to the transactions that fail or end an operation.
 #[async_trait]
-pub trait Conclusion<S>: Send + Sync {
+pub trait Conclusion<S: Send + Sync>: Send + Sync {
     /// Committed with the journal entry that fails the operation, before the undo: the changes that the user sees
     /// immediately.
-    async fn failing(&self, cx: &StepCx, state: &mut S, reason: &str) -> Result<Txn, StepError>;
+    async fn failing(&self, _cx: &StepCx, _state: &mut S, _reason: &str) -> Result<Txn, StepError> {
+        Ok(Txn::new())
+    }
 
     /// Committed with the end of the operation.
-    async fn ended(&self, cx: &StepCx, state: &S, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError>;
+    async fn ended(&self, _cx: &StepCx, _state: &S, _outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
+        Ok(Txn::new())
+    }
 }
+
+/// The conclusion of an operation that writes nothing when it fails or ends.
+pub struct NoConclusion;
+
+impl<S: Send + Sync> Conclusion<S> for NoConclusion {}
 
 /// A workflow with the type of its state hidden.
 pub struct Workflow {
@@ -197,89 +218,137 @@ pub struct Workflow {
     pub kind: &'static str,
     /// Its version, stored with each operation.
     pub version: u32,
-    /// The point of no return: the first step that is never undone.
+    /// The point of no return: the first step that is never undone; the number of steps if there is none.
     pub no_return: usize,
-    pub(crate) steps: Box<dyn Steps>,
+    pub(crate) steps: Vec<ListedStep>,
+    pub(crate) conclusion: Box<dyn EncodedConclusion>,
 }
 
 impl Workflow {
-    /// A workflow. `no_return` is the first step that is never undone; the number of steps if there is none.
-    pub fn new<S: Message + Default + 'static>(
-        kind: &'static str,
-        version: u32,
-        no_return: usize,
-        steps: Vec<Box<dyn Step<S>>>,
-        conclusion: impl Conclusion<S> + 'static,
-    ) -> Workflow {
-        Workflow { kind, version, no_return, steps: Box::new(TypedSteps { steps, conclusion: Box::new(conclusion) }) }
+    /// Starts the list of a workflow's steps. Journals store a step's position, so the list is fixed for a version.
+    pub fn builder<S>(kind: &'static str, version: u32) -> WorkflowBuilder<S> {
+        WorkflowBuilder { kind, version, no_return: None, steps: Vec::new(), state: PhantomData }
     }
-}
 
-impl Workflow {
     /// The names of its steps, in their order.
     pub fn step_names(&self) -> Vec<&'static str> {
-        (0..self.steps.len()).map(|step| self.steps.name(step)).collect()
+        self.steps.iter().map(|step| step.name).collect()
+    }
+
+    /// Whether the step at this position has an undo.
+    pub fn has_undo(&self, step: usize) -> bool {
+        self.steps.get(step).is_some_and(|step| step.has_undo)
     }
 }
 
-struct TypedSteps<S> {
-    steps: Vec<Box<dyn Step<S>>>,
-    conclusion: Box<dyn Conclusion<S>>,
+/// Lists the steps of a workflow whose state is `S`.
+#[must_use]
+pub struct WorkflowBuilder<S> {
+    kind: &'static str,
+    version: u32,
+    no_return: Option<usize>,
+    steps: Vec<ListedStep>,
+    state: PhantomData<S>,
 }
 
-/// The steps with the state as bytes.
+impl<S: Message + Default + 'static> WorkflowBuilder<S> {
+    /// Appends a step that has nothing to undo.
+    pub fn step<T: Step<S> + 'static>(mut self, step: T) -> Self {
+        let body = Box::new(WithoutUndo(step, PhantomData));
+        self.steps.push(ListedStep { name: T::NAME, effect: T::EFFECT, has_undo: false, body });
+        self
+    }
+
+    /// Appends a step that has an undo.
+    pub fn undoable<T: UndoableStep<S> + 'static>(mut self, step: T) -> Self {
+        let body = Box::new(StateCodec(step, PhantomData));
+        self.steps.push(ListedStep { name: T::NAME, effect: T::EFFECT, has_undo: true, body });
+        self
+    }
+
+    /// Marks the point of no return: once the steps so far are done, the operation only goes forward.
+    pub fn no_return(self) -> Self {
+        WorkflowBuilder { no_return: Some(self.steps.len()), ..self }
+    }
+
+    /// The workflow.
+    pub fn build(self, conclusion: impl Conclusion<S> + 'static) -> Workflow {
+        let WorkflowBuilder { kind, version, no_return, steps, state } = self;
+        let no_return = no_return.unwrap_or(steps.len());
+        Workflow { kind, version, no_return, steps, conclusion: Box::new(StateCodec(conclusion, state)) }
+    }
+}
+
+pub(crate) struct ListedStep {
+    pub(crate) name: &'static str,
+    pub(crate) effect: Effect,
+    has_undo: bool,
+    pub(crate) body: Box<dyn EncodedStep>,
+}
+
+/// A step with the state as bytes.
 #[async_trait]
-pub(crate) trait Steps: Send + Sync {
-    fn len(&self) -> usize;
-    fn name(&self, step: usize) -> &'static str;
-    fn effect(&self, step: usize) -> Effect;
-    async fn run(&self, step: usize, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError>;
-    async fn undo(&self, step: usize, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError>;
+pub(crate) trait EncodedStep: Send + Sync {
+    async fn run(&self, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError>;
+    async fn undo(&self, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError>;
+}
+
+/// A conclusion with the state as bytes.
+#[async_trait]
+pub(crate) trait EncodedConclusion: Send + Sync {
     async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &str) -> Result<Txn, StepError>;
     async fn ended(&self, cx: &StepCx, state: &Bytes, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError>;
 }
+
+/// Decodes and encodes the state `S` for an undoable step or a conclusion.
+struct StateCodec<T, S>(T, PhantomData<S>);
+
+/// The same for a step without undo.
+struct WithoutUndo<T, S>(T, PhantomData<S>);
 
 fn read<S: Message + Default>(state: &Bytes) -> Result<S, StepError> {
     S::decode(state.clone())
         .map_err(|error| StepError::Retry { reason: format!("damaged state: {error}"), unknown: true })
 }
 
+fn write<T>(result: T, typed: &impl Message, state: &mut Bytes) -> Result<T, StepError> {
+    *state = typed.encode_to_vec().into();
+    Ok(result)
+}
+
 #[async_trait]
-impl<S: Message + Default + 'static> Steps for TypedSteps<S> {
-    fn len(&self) -> usize {
-        self.steps.len()
-    }
-
-    fn name(&self, step: usize) -> &'static str {
-        self.steps[step].name()
-    }
-
-    fn effect(&self, step: usize) -> Effect {
-        self.steps[step].effect()
-    }
-
-    async fn run(&self, step: usize, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
+impl<S: Message + Default, T: Step<S>> EncodedStep for WithoutUndo<T, S> {
+    async fn run(&self, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
         let mut typed: S = read(state)?;
-        let advance = self.steps[step].run(cx, &mut typed).await?;
-        *state = typed.encode_to_vec().into();
-        Ok(advance)
+        write(self.0.run(cx, &mut typed).await?, &typed, state)
     }
 
-    async fn undo(&self, step: usize, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
+        write(Advance::nothing(), &read::<S>(state)?, state)
+    }
+}
+
+#[async_trait]
+impl<S: Message + Default, T: UndoableStep<S>> EncodedStep for StateCodec<T, S> {
+    async fn run(&self, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
         let mut typed: S = read(state)?;
-        let advance = self.steps[step].undo(cx, &mut typed).await?;
-        *state = typed.encode_to_vec().into();
-        Ok(advance)
+        write(self.0.run(cx, &mut typed).await?, &typed, state)
     }
 
+    async fn undo(&self, cx: &StepCx, state: &mut Bytes) -> Result<Advance, StepError> {
+        let mut typed: S = read(state)?;
+        write(self.0.undo(cx, &mut typed).await?, &typed, state)
+    }
+}
+
+#[async_trait]
+impl<S: Message + Default, T: Conclusion<S>> EncodedConclusion for StateCodec<T, S> {
     async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &str) -> Result<Txn, StepError> {
         let mut typed: S = read(state)?;
-        let txn = self.conclusion.failing(cx, &mut typed, reason).await?;
-        *state = typed.encode_to_vec().into();
-        Ok(txn)
+        write(self.0.failing(cx, &mut typed, reason).await?, &typed, state)
     }
 
     async fn ended(&self, cx: &StepCx, state: &Bytes, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
-        self.conclusion.ended(cx, &read(state)?, outcome, times).await
+        self.0.ended(cx, &read(state)?, outcome, times).await
     }
 }

@@ -76,7 +76,7 @@ pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, chang
             Ok(true) => return,
             Ok(false) => {}
             Err(StopReason::Lost) => {
-                tracing::info!(work = %id, "this operation has ended, or another owner has taken it over");
+                tracing::info!(operation = %id, "this operation has ended, or another owner has taken it over");
                 // If another coordinator has taken the operation, this one stops driving it. If another incarnation of
                 // this name has it, then either that one has the name too, and this process learns that it must exit;
                 // or that one has ended, and this process continues the operation. Stopping in that case would leave
@@ -106,7 +106,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
     }
     let Some(workflow) = coordinator.workflow(&operation) else {
         tracing::error!(
-            work = %id, kind = operation.kind, version = operation.version,
+            operation = %id, kind = operation.kind, version = operation.version,
             "this release does not know the workflow of this operation; it is not run"
         );
         return None;
@@ -124,7 +124,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
     }
     let left = journal.last().map_or(operation.budget_ms, |entry| entry.left_ms);
     let times = journal.iter().map(|entry| StepTime {
-        name: workflow.steps.name(entry.step),
+        name: workflow.steps[entry.step].name,
         undo: entry.event == Event::Undone,
         start: entry.at,
         took: Duration::ZERO,
@@ -148,7 +148,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
     })
 }
 
-/// The context of the request that `work` is for, as its trace shows it.
+/// The context of the request that `operation` is for, as its trace shows it.
 pub(super) fn trace_of(coordinator: &Coordinator, operation: &Operation) -> Cx {
     let ring = &coordinator.ring;
     let request = (!operation.request_id.is_empty()).then(|| operation.request_id.as_str().into());
@@ -165,7 +165,7 @@ fn read_journal(reader: &store::Reader<'_>, id: OperationId) -> Option<(Vec<Jour
     let journal = match record::journal(reader, id) {
         Ok(journal) => journal,
         Err(error) => {
-            tracing::error!(work = %id, %error, "cannot read the journal of an operation; it is not run");
+            tracing::error!(operation = %id, %error, "cannot read the journal of an operation; it is not run");
             return None;
         }
     };
@@ -184,13 +184,13 @@ impl Drive<'_> {
             None => self.progress.next(),
         };
         if let (NextStep::Run(step) | NextStep::Undo(step), 0) = (&next, self.failures) {
-            let (step, undoing) = (self.workflow.steps.name(*step), self.progress.undoing());
+            let (step, undoing) = (self.workflow.steps[*step].name, self.progress.undoing());
             self.coordinator.publish_attempt(self.operation.id, Attempt { step, undoing, ..Attempt::default() });
         }
         match next {
             NextStep::Run(step) if self.should_abort(step) => {
                 let reason = self.operation.abort.clone().unwrap_or_default();
-                self.give_up(step, !self.maybe_sent, None, reason).await?;
+                self.journal_failure(step, !self.maybe_sent, None, reason).await?;
                 Ok(false)
             }
             NextStep::Run(step) => self.run(step).await,
@@ -237,12 +237,12 @@ impl Drive<'_> {
     async fn run(&mut self, step: usize) -> Result<bool, StopReason> {
         let mut state = self.state();
         let workflow = self.workflow;
-        let name = workflow.steps.name(step);
+        let name = workflow.steps[step].name;
         let mut cx = self.cx(step, None);
         let (inside, mut span) = cx.cx.span(name);
         cx.cx = inside;
         let start = (cx.cx.world().wall(), cx.cx.world().now());
-        let attempt = workflow.steps.run(step, &cx, &mut state);
+        let attempt = workflow.steps[step].body.run(&cx, &mut state);
         let result = match select(attempt, std::pin::pin!(self.changed.notified())).await {
             Either::Left((result, _)) => Some(span.note(result)),
             Either::Right(_) => None,
@@ -250,7 +250,7 @@ impl Drive<'_> {
         let Some(result) = result else {
             // Another process changed the operation while the step was running. The step's command may still take
             // effect.
-            self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && !planted::is(Bug::ForgetsSentStep);
+            self.maybe_sent |= workflow.steps[step].effect == Effect::Call && !planted::is(Bug::ForgetsSentStep);
             self.reload().await?;
             return Ok(false);
         };
@@ -259,9 +259,9 @@ impl Drive<'_> {
         self.record_time(StepTime { name, undo: false, start: start.0, took, error });
         drop(span);
         // Until its commit succeeds, only this flag records that a call has taken effect.
-        self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && result.is_ok();
+        self.maybe_sent |= workflow.steps[step].effect == Effect::Call && result.is_ok();
         match result {
-            Ok(Advance::Done(txn)) if workflow.steps.effect(step) == Effect::Call && txn.ops.is_empty() => {
+            Ok(Advance::Done(txn)) if workflow.steps[step].effect == Effect::Call && txn.ops.is_empty() => {
                 self.ahead = Some((step, state));
                 self.maybe_sent = false;
                 self.failures = 0;
@@ -321,12 +321,14 @@ impl Drive<'_> {
         let forward_only = step >= self.workflow.no_return && !gives_up_early;
         let reason = error.to_string();
         match error {
-            StepError::Failed { clean, resume, .. } if !forward_only => self.give_up(step, clean, resume, reason).await,
+            StepError::Failed { clean, resume, .. } if !forward_only => {
+                self.journal_failure(step, clean, resume, reason).await
+            }
             StepError::Failed { .. } => self.pause(&reason).await,
             StepError::Retry { unknown, .. } => {
                 self.maybe_sent |= unknown;
                 if !forward_only && (gives_up_early || self.coordinator.ring.world().now() >= self.give_up_at) {
-                    return self.give_up(step, !self.maybe_sent, None, reason).await;
+                    return self.journal_failure(step, !self.maybe_sent, None, reason).await;
                 }
                 self.pause(&reason).await
             }
@@ -334,7 +336,7 @@ impl Drive<'_> {
     }
 
     /// Journals that `step` failed, together with the failure that the user sees immediately; the undo follows.
-    async fn give_up(
+    async fn journal_failure(
         &mut self,
         step: usize,
         clean: bool,
@@ -349,7 +351,7 @@ impl Drive<'_> {
         let cx = self.cx(step, Some(reason.clone()));
         let txn = match resume {
             Some(_) => Ok(Txn::new()),
-            None => self.workflow.steps.failing(&cx, &mut state, &reason).await,
+            None => self.workflow.conclusion.failing(&cx, &mut state, &reason).await,
         };
         let txn = match txn {
             Ok(txn) => txn,
@@ -366,12 +368,12 @@ impl Drive<'_> {
 
     async fn undo(&mut self, step: usize) -> Result<(), StopReason> {
         let mut state = self.progress.state.clone();
-        let name = self.workflow.steps.name(step);
+        let name = self.workflow.steps[step].name;
         let mut cx = self.cx(step, self.progress.reason().map(str::to_owned));
         let (inside, mut span) = cx.cx.span(name);
         cx.cx = inside;
         let start = (cx.cx.world().wall(), cx.cx.world().now());
-        let attempt = self.workflow.steps.undo(step, &cx, &mut state);
+        let attempt = self.workflow.steps[step].body.undo(&cx, &mut state);
         let result = match select(attempt, std::pin::pin!(self.changed.notified())).await {
             Either::Left((result, _)) => Some(span.note(result)),
             Either::Right(_) => None,
@@ -406,7 +408,7 @@ impl Drive<'_> {
             Outcome::Failed(reason) => Some(reason.clone()),
         };
         let cx = self.cx(self.workflow.steps.len(), failure);
-        let concluded = self.workflow.steps.ended(&cx, &state, &outcome, &self.times).await;
+        let concluded = self.workflow.conclusion.ended(&cx, &state, &outcome, &self.times).await;
         let ending = self.coordinator.view.read(|reader| {
             let mut ending = Txn::new();
             record::end(reader, &self.operation, &mut ending);
@@ -460,7 +462,7 @@ impl Drive<'_> {
         // the number of a user's resources. For calls each entry is a new one, because their commands are numbered by
         // the journal.
         let before = match event {
-            Event::Progress if self.progress.is_partly(step) && self.workflow.steps.effect(step) == Effect::Store => {
+            Event::Progress if self.progress.is_partly(step) && self.workflow.steps[step].effect == Effect::Store => {
                 self.progress.entries.checked_sub(1)
             }
             Event::Progress | Event::Done | Event::Undone | Event::Failed { .. } => None,
@@ -513,7 +515,7 @@ impl Drive<'_> {
             match span.note(self.coordinator.view.store().commit(txn.clone()).await) {
                 Ok(_) => return Ok(CommitOutcome::Yes),
                 Err(CommitError::Conflict { key, .. }) if own.contains(&key) || unknown => {
-                    return if unknown && self.happened(entry).await? {
+                    return if unknown && self.was_committed(entry).await? {
                         Ok(CommitOutcome::Yes)
                     } else {
                         Ok(CommitOutcome::OperationChanged)
@@ -527,7 +529,7 @@ impl Drive<'_> {
                 Err(CommitError::NotNow { reason }) => self.wait(&reason).await,
                 Err(CommitError::Invalid(error)) => {
                     tracing::error!(
-                        work = %self.operation.id, %error,
+                        operation = %self.operation.id, %error,
                         "no store accepts the transaction of this step: the step fails"
                     );
                     return Ok(CommitOutcome::Impossible(format!(
@@ -550,7 +552,7 @@ impl Drive<'_> {
     }
 
     /// Whether the commit with an unknown outcome happened: its journal entry exists, or the operation has ended.
-    async fn happened(&self, entry: Option<&JournalEntry>) -> Result<bool, StopReason> {
+    async fn was_committed(&self, entry: Option<&JournalEntry>) -> Result<bool, StopReason> {
         let id = self.operation.id;
         loop {
             let read = self.coordinator.view.read(|reader| match entry {
@@ -584,7 +586,7 @@ impl Drive<'_> {
         self.failures += 1;
         let backoff = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(10).saturating_sub(1)).min(BACKOFF_LAST);
         if self.failures > 3 {
-            tracing::info!(work = %self.operation.id, failures = self.failures, reason, "a step keeps failing; retrying");
+            tracing::info!(operation = %self.operation.id, failures = self.failures, reason, "a step keeps failing; retrying");
         }
         self.coordinator.publish_attempt(self.operation.id, self.attempt(reason));
         self.permit = None;
@@ -597,14 +599,14 @@ impl Drive<'_> {
 
     fn attempt(&self, reason: &str) -> Attempt {
         let step = match self.progress.next() {
-            NextStep::Run(step) | NextStep::Undo(step) => self.workflow.steps.name(step),
+            NextStep::Run(step) | NextStep::Undo(step) => self.workflow.steps[step].name,
             NextStep::Succeed | NextStep::Fail(_) => "end",
         };
         Attempt { step, undoing: self.progress.undoing(), failures: self.failures, error: Some(reason.to_owned()) }
     }
 
     async fn wait(&self, reason: &str) {
-        tracing::debug!(work = %self.operation.id, reason, "the store does not answer yet; retrying");
+        tracing::debug!(operation = %self.operation.id, reason, "the store does not answer yet; retrying");
         self.coordinator.ring.world().sleep(BACKOFF_FIRST).await;
     }
 }

@@ -166,14 +166,14 @@ impl Coordinator {
         match span.note(self.view.store().commit(txn).await) {
             Ok(_) => {
                 let (from, epoch) = (&observed.owner, taken.epoch.as_u64());
-                tracing::info!(work = %id, subject = taken.subject, from, epoch, "took over an operation");
+                tracing::info!(operation = %id, subject = taken.subject, from, epoch, "took over an operation");
                 AttemptResult::Taken
             }
             Err(CommitError::Conflict { key, .. }) if self.loses_name(&key) => AttemptResult::Nothing,
             Err(CommitError::Conflict { .. }) => AttemptResult::Lost,
             // If it happened after all, the watch reports an operation of this coordinator.
             Err(error) => {
-                tracing::info!(work = %id, %error, "cannot take over an operation yet; retrying");
+                tracing::info!(operation = %id, %error, "cannot take over an operation yet; retrying");
                 AttemptResult::NotNow
             }
         }
@@ -184,7 +184,7 @@ impl Coordinator {
     }
 }
 
-/// `work` as an operation of another owner.
+/// `operation` as an operation of another owner.
 fn taken(
     operation: &Operation,
     owner: &str,

@@ -15,7 +15,10 @@ use store::Store;
 use super::*;
 use crate::name;
 use crate::record::NewOperation;
-use crate::workflow::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
+use crate::workflow::{
+    Advance, Conclusion, Effect, NoConclusion, Outcome, Step, StepCx, StepError, StepTime, UndoableStep,
+    WorkflowBuilder,
+};
 
 const NAME: &str = "one";
 const BOUND: Duration = Duration::from_secs(30);
@@ -34,36 +37,14 @@ struct RecordingStep {
     ran: Arc<Mutex<Vec<&'static str>>>,
 }
 
-struct EmptyConclusion;
-
 #[async_trait]
 impl Step<()> for RecordingStep {
-    fn name(&self) -> &'static str {
-        "noted"
-    }
-
-    fn effect(&self) -> Effect {
-        Effect::Store
-    }
+    const NAME: &'static str = "noted";
+    const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
         self.ran.lock().push(self.by);
         Ok(Advance::Done(Txn::new()))
-    }
-
-    async fn undo(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
-        Ok(Advance::nothing())
-    }
-}
-
-#[async_trait]
-impl Conclusion<()> for EmptyConclusion {
-    async fn failing(&self, _: &StepCx, _: &mut (), _: &str) -> Result<Txn, StepError> {
-        Ok(Txn::new())
-    }
-
-    async fn ended(&self, _: &StepCx, _: &(), _: &Outcome, _: &[StepTime]) -> Result<Txn, StepError> {
-        Ok(Txn::new())
     }
 }
 
@@ -76,9 +57,9 @@ fn only_the_later_incarnation_drives_operations() {
         let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
         let ran = Arc::new(Mutex::new(Vec::new()));
         let start = |by| {
-            let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(RecordingStep { by, ran: Arc::clone(&ran) })];
+            let step = RecordingStep { by, ran: Arc::clone(&ran) };
             let options = Options { owner: NAME.to_owned(), concurrent: 8 };
-            let workflows = vec![Workflow::new("test", 1, 1, steps, EmptyConclusion)];
+            let workflows = vec![Workflow::builder("test", 1).step(step).build(NoConclusion)];
             Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options)
         };
         let until = async |expectation: &str, holds: &(dyn Fn(&store::Reader<'_>) -> bool + Sync)| {

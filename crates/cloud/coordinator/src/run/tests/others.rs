@@ -23,13 +23,8 @@ struct GatedStep {
 
 #[async_trait]
 impl Step<()> for GatedStep {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn effect(&self) -> Effect {
-        Effect::Store
-    }
+    const NAME: &'static str = "gated";
+    const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
         // A step that is retried after a conflict counts once.
@@ -41,10 +36,6 @@ impl Step<()> for GatedStep {
         }
         self.permits.acquire().await.expect("it is never closed").forget();
         Ok(Advance::Done(Txn::new()))
-    }
-
-    async fn undo(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
-        Ok(Advance::nothing())
     }
 }
 
@@ -91,11 +82,12 @@ impl Lab {
     async fn process(&self, by: &'static str) -> Process {
         let (exec, process, world) = world_sim::process(by);
         let (permits, directory) = (Arc::new(Semaphore::new(0)), Directory::new());
-        let gated = |name| -> Box<dyn Step<()>> {
-            Box::new(GatedStep { name, by, ran: Arc::clone(&self.ran), permits: Arc::clone(&permits) })
-        };
-        let workflow =
-            Workflow::new("test", 1, 3, vec![gated("first"), gated("second"), gated("third")], EmptyConclusion);
+        let gated = |name| GatedStep { name, by, ran: Arc::clone(&self.ran), permits: Arc::clone(&permits) };
+        let workflow = Workflow::builder("test", 1)
+            .step(gated("first"))
+            .step(gated("second"))
+            .step(gated("third"))
+            .build(NoConclusion);
         let (sender, begun) = tokio::sync::oneshot::channel();
         let (own, store, known) = (world.clone(), Arc::clone(&self.store), Arc::clone(&directory));
         world.spawn("begin", async move {

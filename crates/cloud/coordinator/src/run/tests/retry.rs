@@ -6,20 +6,11 @@ struct Failing;
 
 #[async_trait]
 impl Step<()> for Failing {
-    fn name(&self) -> &'static str {
-        "failing"
-    }
-
-    fn effect(&self) -> Effect {
-        Effect::Store
-    }
+    const NAME: &'static str = "failing";
+    const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
         Err(StepError::Retry { reason: "not yet".to_owned(), unknown: false })
-    }
-
-    async fn undo(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
-        Ok(Advance::nothing())
     }
 }
 
@@ -31,8 +22,7 @@ fn retry_ends_the_pause_between_two_attempts() {
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
         let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
         let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
-        let workflows =
-            vec![Workflow::new("test", 1, 1, vec![Box::new(Failing) as Box<dyn Step<()>>], EmptyConclusion)];
+        let workflows = vec![Workflow::builder("test", 1).step(Failing).build(NoConclusion)];
         let options = Options { owner: NAME.to_owned(), concurrent: 8 };
         let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options);
         world.sleep(BOUND).await;

@@ -15,14 +15,9 @@ struct Writes {
 }
 
 #[async_trait]
-impl Step<()> for Writes {
-    fn name(&self) -> &'static str {
-        "writes"
-    }
-
-    fn effect(&self) -> Effect {
-        Effect::Store
-    }
+impl UndoableStep<()> for Writes {
+    const NAME: &'static str = "writes";
+    const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
         Ok(cx.view.read(|reader| (self.run)(reader)).await?)
@@ -38,10 +33,6 @@ struct OutcomeLog(Arc<Mutex<Vec<Outcome>>>);
 
 #[async_trait]
 impl Conclusion<()> for OutcomeLog {
-    async fn failing(&self, _: &StepCx, _: &mut (), _: &str) -> Result<Txn, StepError> {
-        Ok(Txn::new())
-    }
-
     async fn ended(&self, _: &StepCx, _: &(), outcome: &Outcome, _: &[StepTime]) -> Result<Txn, StepError> {
         self.0.lock().push(outcome.clone());
         Ok(Txn::new())
@@ -49,13 +40,13 @@ impl Conclusion<()> for OutcomeLog {
 }
 
 /// The number of keys that steps create and delete.
-const THINGS: usize = 300;
+const KEYS: usize = 300;
 
-fn thing(number: usize) -> Key {
+fn test_key(number: usize) -> Key {
     Key::from(format!("x/{number}"))
 }
 
-fn things() -> store::KeyRange {
+fn test_keys() -> store::KeyRange {
     store::KeyRange::prefix(b"x/")
 }
 
@@ -65,18 +56,18 @@ fn nothing(_: &Reader<'_>) -> Advance {
 
 /// Creates one more key with each transaction.
 fn creates(reader: &Reader<'_>) -> Advance {
-    let count = reader.range(things()).count();
+    let count = reader.range(test_keys()).count();
     let mut txn = Txn::new();
-    if count == THINGS {
+    if count == KEYS {
         return Advance::Done(txn);
     }
-    txn.create(thing(count), "thing");
+    txn.create(test_key(count), "thing");
     Advance::Again(txn)
 }
 
 fn removes(reader: &Reader<'_>) -> Advance {
     let mut txn = Txn::new();
-    match reader.range(things()).next() {
+    match reader.range(test_keys()).next() {
         None => Advance::Done(txn),
         Some((key, entry)) => {
             txn.remove(key.clone(), entry.modified);
@@ -87,7 +78,7 @@ fn removes(reader: &Reader<'_>) -> Advance {
 
 fn fails(_: &Reader<'_>) -> Advance {
     let mut txn = Txn::new();
-    txn.put(thing(0), "one").put(thing(0), "another");
+    txn.put(test_key(0), "one").put(test_key(0), "another");
     Advance::Done(txn)
 }
 
@@ -117,8 +108,8 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
     store.commit(txn).await.unwrap();
 
     let outcomes = Arc::new(Mutex::new(Vec::new()));
-    let steps: Vec<Box<dyn Step<()>>> = steps.into_iter().map(|step| -> Box<dyn Step<()>> { Box::new(step) }).collect();
-    let workflow = Workflow::new("test", 1, steps.len(), steps, OutcomeLog(Arc::clone(&outcomes)));
+    let workflow = steps.into_iter().fold(Workflow::builder("test", 1), WorkflowBuilder::undoable);
+    let workflow = workflow.build(OutcomeLog(Arc::clone(&outcomes)));
     let options = Options { owner: NAME.to_owned(), concurrent: 8 };
     let _coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), vec![workflow], options);
     let ended = async {
@@ -131,7 +122,7 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
         }
     };
     world.timeout(BOUND, ended).await.expect("the operation ends");
-    let left = view.peek(|reader| reader.range(things()).count());
+    let left = view.peek(|reader| reader.range(test_keys()).count());
     let outcome = outcomes.lock().last().cloned().unwrap();
     (outcome, left)
 }
@@ -142,13 +133,13 @@ fn impossible_transaction_fails_the_operation_with_its_reason() {
         let too_many: Write = |_| {
             let mut txn = Txn::new();
             for number in 0..LIMITS.operations {
-                txn.put(thing(number), "thing");
+                txn.put(test_key(number), "thing");
             }
             Advance::Done(txn)
         };
         let too_large: Write = |_| {
             let mut txn = Txn::new();
-            txn.put(thing(0), vec![0; LIMITS.value_bytes + 1]);
+            txn.put(test_key(0), vec![0; LIMITS.value_bytes + 1]);
             Advance::Done(txn)
         };
         let bad_key: Write = |_| {
@@ -178,7 +169,7 @@ fn impossible_transaction_fails_the_operation_with_its_reason() {
 fn steps_of_many_transactions_end_forward_and_back() {
     world_sim::run(async {
         let creates = || Writes { run: creates, undo: removes };
-        assert_eq!(ends(vec![creates()], 0).await, (Outcome::Succeeded, THINGS));
+        assert_eq!(ends(vec![creates()], 0).await, (Outcome::Succeeded, KEYS));
         let (outcome, left) = ends(vec![creates(), Writes { run: fails, undo: nothing }], 0).await;
         assert!(matches!(outcome, Outcome::Failed(_)) && left == 0, "{outcome:?}, {left} left");
     });
