@@ -1,0 +1,181 @@
+//! Sending a step's command to a node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use coordinator::{StepCx, StepError};
+use node_spec::{GuestId, VolumeId};
+use nodes::NodeSessions;
+use placement::Node;
+use proto::agent::v1 as wire;
+use proto::agent::v1::agent_service_client::AgentServiceClient;
+use proto::agent::v1::perform_request::Action;
+use rpc::Verdict;
+use store::Reader;
+
+/// How long a command waits for a node to connect before the node counts as unreachable.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long to wait for the response to a command before resending it.
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The resource that a command acts on. A node executes the commands of one subject in sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// A guest, with its attached volumes and NICs.
+    Guest(GuestId),
+    /// A volume, snapshot or backup, independently of any guest.
+    Volume(VolumeId),
+}
+
+impl From<GuestId> for Subject {
+    fn from(id: GuestId) -> Subject {
+        Subject::Guest(id)
+    }
+}
+
+impl From<VolumeId> for Subject {
+    fn from(id: VolumeId) -> Subject {
+        Subject::Volume(id)
+    }
+}
+
+/// Returns the keys of a guest's encrypted volumes.
+pub type KeyLookup<'a> = dyn Fn(&Reader<'_>, GuestId) -> Result<Vec<wire::VolumeKey>, StepError> + Sync + 'a;
+
+/// A command to a node.
+pub struct Command {
+    subject: Subject,
+    request: wire::PerformRequest,
+}
+
+impl Command {
+    /// The command to perform `action` on `subject`.
+    pub fn new(subject: impl Into<Subject>, action: Action) -> Command {
+        let subject = subject.into();
+        let id = match &subject {
+            Subject::Guest(id) => id.as_uuid(),
+            Subject::Volume(id) => id.as_uuid(),
+        };
+        // For compatibility, the field `guest` carries the id of either subject.
+        let guest = Bytes::copy_from_slice(id.as_bytes());
+        Command { subject, request: wire::PerformRequest { guest, action: Some(action), ..<_>::default() } }
+    }
+
+    /// Adds the networks and ports of a guest's description.
+    #[must_use]
+    pub fn with_networks(mut self, described: wire::Build) -> Command {
+        (self.request.networks, self.request.ports) = (described.networks, described.ports);
+        self
+    }
+
+    /// Sends it to `node` on behalf of the step, and waits for the outcome. `keys` is called once the node is connected,
+    /// and only for an action that opens a guest's volumes.
+    pub async fn send(
+        self,
+        sessions: &NodeSessions,
+        cx: &StepCx,
+        node: &str,
+        keys: &KeyLookup<'_>,
+    ) -> Result<CommandOutcome, StepError> {
+        let Command { subject, mut request } = self;
+        let Some(target) = agent(sessions, cx, node).await else {
+            return Ok(CommandOutcome::Unreachable(format!("the node {node} is unreachable")));
+        };
+        let needs_keys = matches!(
+            request.action,
+            Some(Action::Build(_) | Action::Start(_) | Action::Reboot(_) | Action::Attach(_) | Action::Reconfigure(_))
+        );
+        if let (true, Subject::Guest(guest)) = (needs_keys, subject) {
+            request.keys = cx.view.read(|reader| keys(reader, guest)).await??;
+        }
+        request.operation = Some(wire::OperationRef {
+            operation: Bytes::copy_from_slice(cx.operation.as_uuid().as_bytes()),
+            epoch: cx.epoch.as_u64(),
+            step: cx.command_number,
+            floor: cx.floor.as_u64(),
+            created: cx.created.as_u64(),
+        });
+        // The command gets a fresh deadline: the step may have waited for long.
+        let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
+        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
+        match client.perform(request).await.map_err(rpc::Error::from) {
+            Ok(response) => Ok(CommandOutcome::Done(response.into_inner())),
+            Err(error) => match error.verdict {
+                Verdict::No => Ok(CommandOutcome::Refused(error.reason)),
+                Verdict::NotNow | Verdict::Unknown => Err(error.into()),
+            },
+        }
+    }
+}
+
+/// Sends `node` an action that needs no volume keys, and waits for the outcome.
+pub async fn send(
+    sessions: &NodeSessions,
+    cx: &StepCx,
+    node: &str,
+    subject: impl Into<Subject>,
+    action: Action,
+) -> Result<CommandOutcome, StepError> {
+    Command::new(subject, action).send(sessions, cx, node, &|_, _| Ok(Vec::new())).await
+}
+
+/// The outcome of a command to a node.
+pub enum CommandOutcome {
+    /// The node has executed the command.
+    Done(wire::PerformResponse),
+    /// The node rejected the command, which left no effect there.
+    Refused(String),
+    /// Nothing was sent: the node is not connected.
+    Unreachable(String),
+}
+
+impl CommandOutcome {
+    /// The node's response to a command that may fail; a failure leaves no effect.
+    pub fn done_or_fail(self, cx: &StepCx) -> Result<wire::PerformResponse, StepError> {
+        match self {
+            CommandOutcome::Done(response) => Ok(response),
+            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
+            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => Err(StepError::refused(reason)),
+        }
+    }
+
+    /// The node's response or its rejection; the command is resent until the node answers.
+    pub fn answered(self) -> Result<Result<wire::PerformResponse, String>, StepError> {
+        match self {
+            CommandOutcome::Done(response) => Ok(Ok(response)),
+            CommandOutcome::Refused(reason) => Ok(Err(reason)),
+            CommandOutcome::Unreachable(reason) => Err(StepError::Retry { reason, unknown: true }),
+        }
+    }
+
+    /// The response to a command that is resent until it succeeds.
+    pub fn done_or_retry(self) -> Result<wire::PerformResponse, StepError> {
+        match self {
+            CommandOutcome::Done(response) => Ok(response),
+            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => {
+                Err(StepError::Retry { reason, unknown: true })
+            }
+        }
+    }
+}
+
+/// The address of the agent of `node`; `None` if it is unreachable.
+pub async fn agent(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<rpc::Target> {
+    // After an agent or a coordinator restarts, they need a moment to reconnect.
+    cx.cx.world().timeout(CONNECT_TIMEOUT, sessions.arrival(node)).await.ok()
+}
+
+/// Whether `node` names a node that belongs to the cell.
+pub async fn is_member(cx: &StepCx, node: &String) -> Result<bool, StepError> {
+    let found = cx.view.read(|reader| reader.get::<Node>(node)).await??;
+    Ok(found.is_some_and(|(node, _)| !node.is_retired()))
+}
+
+/// The host of an agent without a network address: all agents then run in one process.
+const LOCALHOST: &str = "127.0.0.1";
+
+/// The host of a node whose agent listens on `endpoint`.
+pub fn host_of(endpoint: &str) -> &str {
+    endpoint.rsplit_once(':').map_or(LOCALHOST, |(host, _)| host.trim_matches(['[', ']']))
+}
