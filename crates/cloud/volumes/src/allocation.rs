@@ -97,11 +97,8 @@ pub fn allocate(
         let is_fresh = volume.node.is_none() || attachment.is_fresh;
         let encryption =
             if volume.node.is_none() { keys.encryption_for(reader, &volume)? } else { volume.encryption.clone() };
-        txn.replace(
-            volume.key(),
-            volume_revision,
-            VolumeRecord { node: Some(node.name.clone()), encryption, ..volume }.encode(),
-        );
+        let placed = VolumeRecord { node: Some(node.name.clone()), encryption, ..volume };
+        txn.replace(placed.key(), volume_revision, placed.encode());
         txn.replace(attachment.key(), revision, Attachment { is_fresh, ..attachment }.encode());
         return Ok(true);
     }

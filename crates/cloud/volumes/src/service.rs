@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::{Caller, ProjectId};
-use dispatch::{AssignedOperation, Owners};
+use dispatch::Owners;
 use identity::record::Project;
 use node_spec::VolumeId;
 use placement::quota;
-use proto::volume::state::v1::VolumeOperation;
 use store::{CommitHook, Hookable, ReadError, Reader, Record, Txn, View, Writer};
 use telemetry::Cx;
 use world::World;
@@ -17,7 +16,6 @@ use crate::access::changeable;
 use crate::change::Change;
 use crate::create::{NewVolume, new_volume};
 use crate::error::VolumeError;
-use crate::operation;
 use crate::resource::ResourceKind;
 use crate::server::ServerLookup;
 use crate::volume::VolumeRecord;
@@ -27,7 +25,7 @@ use crate::volume::VolumeRecord;
 pub struct Volumes {
     world: World,
     view: Writer,
-    owners: Owners,
+    pub(crate) owners: Owners,
     pub(crate) servers: Arc<dyn ServerLookup>,
 }
 
@@ -53,17 +51,6 @@ impl Volumes {
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, VolumeError>,
     ) -> Result<T, VolumeError> {
         Ok(self.view.decide_until(cx.deadline(), decide).await?.value)
-    }
-
-    pub(crate) fn new_operation(
-        &self,
-        cx: &Cx,
-        reader: &Reader<'_>,
-        volume: VolumeId,
-        kind: &'static str,
-        input: &VolumeOperation,
-    ) -> Result<AssignedOperation, VolumeError> {
-        operation::new(cx, reader, &self.owners, volume, kind, input)
     }
 
     /// Reads a state that is at least as new as this call.

@@ -403,13 +403,11 @@ pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<St
 }
 
 pub(crate) fn volume_types(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let volume = VolumeRecord::decode(bytes).ok();
-    volume.and_then(|volume| volume.volume_type).map(|volume_type| volume_type.to_string()).into_iter().collect()
+    VolumeRecord::decode(bytes).ok().and_then(|volume| Some(volume.volume_type?.to_string())).into_iter().collect()
 }
 
 pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let volume = VolumeRecord::decode(bytes).ok();
-    volume.and_then(|volume| volume.host().map(str::to_owned)).into_iter().collect()
+    VolumeRecord::decode(bytes).ok().and_then(|volume| volume.host().map(str::to_owned)).into_iter().collect()
 }
 
 pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {

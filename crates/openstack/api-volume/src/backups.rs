@@ -11,10 +11,9 @@ use store::Record;
 use volumes::{Change, NewCopy, NewSnapshot, ResourceKind, VolumeId, VolumeRecord};
 
 use crate::collection::BackupCollection;
-use crate::common::{Cloud, Id, ScopedCaller, admin, since};
+use crate::common::{Cloud, Id, ScopedCaller, since};
 use crate::fields::{Label, Metadata};
 use crate::records::update_attributes;
-use crate::snapshots::Action;
 use crate::{BlockStorage, fault, list, records, snapshots, wire};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
@@ -26,10 +25,14 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         .get(&path("/detail"), list::detail::<BackupCollection>)
         .get(&path("/{id}"), records::show::<BackupCollection>)
         .put(&path("/{id}"), update)
-        .delete(&path("/{id}"), delete)
+        .delete(&path("/{id}"), snapshots::delete::<BackupCollection>)
         .post(&restore, restore_backup, Repeat::custom())
         .replay(&restore, replay_restore)
-        .post(&path("/{id}/action"), action, Repeat::status_only(StatusCode::ACCEPTED))
+        .post(
+            &path("/{id}/action"),
+            snapshots::run_action::<BackupCollection>,
+            Repeat::status_only(StatusCode::ACCEPTED),
+        )
 }
 
 api::body! {
@@ -117,19 +120,6 @@ async fn update(
     brief_response(&cloud, &cx, &caller, &id).await
 }
 
-/// `DELETE /backups/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<StatusCode, Fault> {
-    let (call, mut span) = cloud.open(&cx, "DELETE /backups/{id}", &id);
-    let deleted = cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Backups, &id)).await;
-    span.note(deleted).map_err(fault::volume)?;
-    Ok(StatusCode::ACCEPTED)
-}
-
 api::body! {
     /// Where a backup is to be restored.
     struct Restore in "restore" {
@@ -180,19 +170,4 @@ async fn replay_restore(
     let created = key.map(|key| VolumeId::from_uuid(key).to_string()).unwrap_or_default();
     let name = name_of_new(&request, &id);
     restoring(&id, request.volume.as_deref().unwrap_or(&created), &name)
-}
-
-/// `POST /backups/{id}/action`
-async fn action(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-    Body(request): Body<Action>,
-) -> Result<StatusCode, Fault> {
-    admin(&caller)?;
-    if snapshots::is_deletion::<BackupCollection>(&cloud, &caller, &id, request).await? {
-        return delete(State(cloud), cx, caller, Path(Id { id })).await;
-    }
-    Ok(StatusCode::ACCEPTED)
 }

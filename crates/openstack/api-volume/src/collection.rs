@@ -12,6 +12,8 @@ pub(crate) trait Collection: Send + Sync + 'static {
     const RESOURCE_KIND: ResourceKind;
     /// The key of its lists in responses.
     const PLURAL: &'static str;
+    /// The route that deletes one, as the name of a span.
+    const DELETE_ROUTE: &'static str;
     /// The query parameters of its lists.
     type ListParameters: Parameters;
 }
@@ -22,6 +24,7 @@ pub(crate) struct VolumeCollection;
 impl Collection for VolumeCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Volumes;
     const PLURAL: &'static str = "volumes";
+    const DELETE_ROUTE: &'static str = "DELETE /volumes/{id}";
     type ListParameters = VolumeListParameters;
 }
 
@@ -31,6 +34,7 @@ pub(crate) struct SnapshotCollection;
 impl Collection for SnapshotCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Snapshots;
     const PLURAL: &'static str = "snapshots";
+    const DELETE_ROUTE: &'static str = "DELETE /snapshots/{id}";
     type ListParameters = SnapshotListParameters;
 }
 
@@ -40,6 +44,7 @@ pub(crate) struct BackupCollection;
 impl Collection for BackupCollection {
     const RESOURCE_KIND: ResourceKind = ResourceKind::Backups;
     const PLURAL: &'static str = "backups";
+    const DELETE_ROUTE: &'static str = "DELETE /backups/{id}";
     type ListParameters = BackupListParameters;
 }
 

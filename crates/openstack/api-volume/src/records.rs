@@ -199,7 +199,7 @@ pub(crate) async fn delete(
     if cx.microversion.at_least(3, 23) && flag(&pairs, "force")? {
         admin(&caller)?;
     }
-    let (call, mut span) = cloud.open(&cx, "DELETE /volumes/{id}", &id);
+    let (call, mut span) = cloud.open(&cx, VolumeCollection::DELETE_ROUTE, &id);
     let deleted = match flag(&pairs, "cascade")? {
         true => cloud.volumes.delete_with_snapshots(&call, &caller, &id).await,
         false => cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await,

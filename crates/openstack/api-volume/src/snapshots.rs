@@ -8,7 +8,7 @@ use axum::extract::State;
 use http::StatusCode;
 use serde_json::Value;
 use store::Record;
-use volumes::{Change, NewSnapshot, ResourceKind, VolumeRecord};
+use volumes::{Change, NewSnapshot, VolumeRecord};
 
 use crate::collection::{Collection, SnapshotCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin};
@@ -25,14 +25,14 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         .get(&path("/detail"), list::detail::<SnapshotCollection>)
         .get(&path("/{id}"), records::show::<SnapshotCollection>)
         .put(&path("/{id}"), update)
-        .delete(&path("/{id}"), delete)
+        .delete(&path("/{id}"), delete::<SnapshotCollection>)
         .get(&metadata, metadata::list::<SnapshotCollection>)
         .post(&metadata, metadata::merge::<SnapshotCollection>, Repeat::updates(ReplayPath::Same))
         .put(&metadata, metadata::replace::<SnapshotCollection>)
         .get(&item, metadata::show::<SnapshotCollection>)
         .put(&item, metadata::set::<SnapshotCollection>)
         .delete(&item, metadata::remove::<SnapshotCollection>)
-        .post(&path("/{id}/action"), run_action, Repeat::status_only(StatusCode::ACCEPTED))
+        .post(&path("/{id}/action"), run_action::<SnapshotCollection>, Repeat::status_only(StatusCode::ACCEPTED))
 }
 
 api::body! {
@@ -102,15 +102,15 @@ async fn update(
     update_attributes::<SnapshotCollection>(&cloud, &cx, &caller, &id, change).await
 }
 
-/// `DELETE /snapshots/{id}`
-async fn delete(
+/// `DELETE /{snapshots, backups}/{id}`
+pub(crate) async fn delete<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
 ) -> Result<StatusCode, Fault> {
-    let (call, mut span) = cloud.open(&cx, "DELETE /snapshots/{id}", &id);
-    let deleted = cloud.volumes.delete_volume(&call, &caller, (ResourceKind::Snapshots, &id)).await;
+    let (call, mut span) = cloud.open(&cx, S::DELETE_ROUTE, &id);
+    let deleted = cloud.volumes.delete_volume(&call, &caller, (S::RESOURCE_KIND, &id)).await;
     span.note(deleted).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
@@ -132,8 +132,8 @@ api::body! {
     }
 }
 
-/// `POST /snapshots/{id}/action`
-async fn run_action(
+/// `POST /{snapshots, backups}/{id}/action`
+pub(crate) async fn run_action<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: ScopedCaller,
@@ -141,25 +141,11 @@ async fn run_action(
     Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {
     admin(&caller)?;
-    if is_deletion::<SnapshotCollection>(&cloud, &caller, &id, request).await? {
-        return delete(State(cloud), cx, caller, Path(Id { id })).await;
-    }
-    Ok(StatusCode::ACCEPTED)
-}
-
-/// Performs the action unless it is a deletion, and returns whether it is one.
-pub(crate) async fn is_deletion<S: Collection>(
-    cloud: &BlockStorage,
-    caller: &ScopedCaller,
-    id: &str,
-    request: Action,
-) -> Result<bool, Fault> {
     match request {
         Action { reset: Some(Reset { status }), force_delete: None } => {
-            action::reset::<S>(cloud, caller, id, Some(&status)).await?;
-            Ok(false)
+            action::reset::<S>(&cloud, &caller, &id, Some(&status)).await.map(|()| StatusCode::ACCEPTED)
         }
-        Action { reset: None, force_delete: Some(()) } => Ok(true),
+        Action { reset: None, force_delete: Some(()) } => delete::<S>(State(cloud), cx, caller, Path(Id { id })).await,
         Action { .. } => Err(Fault::bad_request("Malformed request body: exactly one action is expected")),
     }
 }

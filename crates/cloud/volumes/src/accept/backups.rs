@@ -16,7 +16,7 @@ use crate::access::changeable;
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::fields::bytes;
-use crate::operation::{VOLUME_BACKUP, VOLUME_RESTORE};
+use crate::operation::{self, VOLUME_BACKUP, VOLUME_RESTORE};
 use crate::resource::{Backup, Resource, ResourceKind};
 use crate::volume::{BY_ORIGINAL, Origin, VolumeRecord, backups_of};
 use crate::{VolumeError, Volumes, zone};
@@ -69,7 +69,7 @@ impl Volumes {
                     format: Backup::FORMAT.name().to_owned(),
                     ..VolumeOperation::default()
                 };
-                self.new_operation(cx, reader, backup.id, VOLUME_BACKUP, &input)?.begin(cx, txn);
+                operation::new(cx, reader, &self.owners, backup.id, VOLUME_BACKUP, &input)?.begin(cx, txn);
             }
             insert(reader, txn, &backup)?;
             Ok(backup)
@@ -106,7 +106,7 @@ impl Volumes {
             } else {
                 txn.unchanged(volume.key(), revision);
                 let input = VolumeOperation { source: bytes(backup.id.as_uuid()), ..VolumeOperation::default() };
-                self.new_operation(cx, reader, volume.id, VOLUME_RESTORE, &input)?.begin(cx, txn);
+                operation::new(cx, reader, &self.owners, volume.id, VOLUME_RESTORE, &input)?.begin(cx, txn);
             }
             Ok(volume)
         })

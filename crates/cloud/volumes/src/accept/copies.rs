@@ -21,7 +21,7 @@ use crate::check::{
 };
 use crate::create::{Storage, storage};
 use crate::fields::bytes;
-use crate::operation::{VOLUME_COPY, VOLUME_UPLOAD};
+use crate::operation::{self, VOLUME_COPY, VOLUME_UPLOAD};
 use crate::resource::{CopyOf, Resource, ResourceKind, Snapshot, Volume};
 use crate::{Attachment, VolumeEncryption, VolumeError, VolumeRecord, Volumes, claim, volume_type, zone};
 
@@ -162,7 +162,7 @@ impl Volumes {
             txn.merge(manifest.finish());
         }
         if from.node.is_some() {
-            self.new_operation(cx, reader, copy.id, VOLUME_COPY, &input)?.begin(cx, txn);
+            operation::new(cx, reader, &self.owners, copy.id, VOLUME_COPY, &input)?.begin(cx, txn);
         }
         insert(reader, txn, &copy)?;
         Ok(copy)
@@ -198,7 +198,7 @@ impl Volumes {
             txn.unchanged(volume.key(), revision);
             let input =
                 VolumeOperation { image: bytes(image.as_uuid()), format: format.name().to_owned(), ..VolumeOperation::default() };
-            self.new_operation(cx, reader, volume.id, VOLUME_UPLOAD, &input)?.begin(cx, txn);
+            operation::new(cx, reader, &self.owners, volume.id, VOLUME_UPLOAD, &input)?.begin(cx, txn);
             Ok(())
         })
         .await

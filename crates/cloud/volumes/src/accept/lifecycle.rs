@@ -10,7 +10,7 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::charge::{check_size, refund};
 use crate::check::{busy, require_available, require_data, require_no_operation, snapshots_of};
-use crate::operation::{VOLUME_DELETE, VOLUME_EXTEND, VOLUME_RESTORE, VOLUME_REVERT};
+use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND, VOLUME_RESTORE, VOLUME_REVERT};
 use crate::{Attachment, Phase, ResourceKind, VolumeError, Volumes, content};
 
 impl Volumes {
@@ -70,7 +70,8 @@ impl Volumes {
                 return Ok(());
             }
             txn.unchanged(volume.key(), revision);
-            self.new_operation(cx, reader, volume.id, VOLUME_DELETE, &VolumeOperation::default())?.begin(cx, txn);
+            operation::new(cx, reader, &self.owners, volume.id, VOLUME_DELETE, &VolumeOperation::default())?
+                .begin(cx, txn);
             Ok(())
         })
         .await
@@ -116,7 +117,7 @@ impl Volumes {
             txn.replace(volume.key(), revision, volume.encode());
             if volume.node.is_some() {
                 let input = VolumeOperation { gib: before, ..VolumeOperation::default() };
-                self.new_operation(cx, reader, volume.id, VOLUME_EXTEND, &input)?.begin(cx, txn);
+                operation::new(cx, reader, &self.owners, volume.id, VOLUME_EXTEND, &input)?.begin(cx, txn);
             }
             Ok(())
         })

@@ -12,7 +12,7 @@ use crate::charge::recharge;
 use crate::check::{backend_mismatch, require_available, require_data, require_same_encryption};
 use crate::create::{Storage, storage};
 use crate::fields::bytes;
-use crate::operation::VOLUME_RETYPE;
+use crate::operation::{self, VOLUME_RETYPE};
 use crate::{ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
 
 impl Volumes {
@@ -63,7 +63,7 @@ impl Volumes {
                 volume_type: volume.volume_type.map(|volume_type| bytes(volume_type.as_uuid())).unwrap_or_default(),
                 ..VolumeOperation::default()
             };
-            self.new_operation(cx, reader, volume.id, VOLUME_RETYPE, &input)?.begin(cx, txn);
+            operation::new(cx, reader, &self.owners, volume.id, VOLUME_RETYPE, &input)?.begin(cx, txn);
             Ok(())
         })
         .await

@@ -9,7 +9,7 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::check::{require_available, require_complete};
 use crate::fields::bytes;
-use crate::operation::{VOLUME_RESTORE, VOLUME_REVERT};
+use crate::operation::{self, VOLUME_RESTORE, VOLUME_REVERT};
 use crate::{ResourceKind, VolumeError, Volumes, reach};
 
 impl Volumes {
@@ -49,7 +49,7 @@ impl Volumes {
             };
             txn.unchanged(volume.key(), revision);
             let input = VolumeOperation { source: bytes(snapshot.id.as_uuid()), ..VolumeOperation::default() };
-            self.new_operation(cx, reader, volume.id, kind, &input)?.begin(cx, txn);
+            operation::new(cx, reader, &self.owners, volume.id, kind, &input)?.begin(cx, txn);
             Ok(())
         })
         .await

@@ -4,20 +4,21 @@
 //! usable. On failure the record stays with the reason, and no longer references the image, which is therefore deleted.
 
 use async_trait::async_trait;
-use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{Image, ImageId};
-use store::{Record, Txn};
 
+use super::Context;
+use super::step::{self, OnFailure};
 use super::upload::send;
-use super::{Context, step};
 use crate::fields::uuid;
 use crate::operation::VOLUME_BACKUP;
 use crate::resource::Backup;
 use crate::volume::{Origin, VolumeRecord};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    Workflow::builder(VOLUME_BACKUP, VERSION).step(Upload(context.clone())).step(RecordBackup).build(BackupConclusion)
+    let failed = OnFailure(|_, backup, why| VolumeRecord { is_failed_copy: true, fault: Some(why), ..backup });
+    Workflow::builder(VOLUME_BACKUP, VERSION).step(Upload(context.clone())).step(RecordBackup).build(failed)
 }
 
 /// Nothing to undo: partly uploaded data is deleted with the image.
@@ -56,27 +57,7 @@ impl Step<()> for RecordBackup {
         let content = found.as_ref().and_then(|(image, _)| image.content());
         let content = content.ok_or_else(|| StepError::refused("the data was not uploaded"))?;
         let image_metadata = backup.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
-        let origin = Some(Origin::of(image, Backup::FORMAT, content, image_metadata));
-        let mut txn = Txn::new();
-        txn.replace(
-            backup.key(),
-            revision,
-            VolumeRecord { image: origin, updated: cx.cx.world().wall(), ..backup }.encode(),
-        );
-        Ok(Advance::Done(txn))
-    }
-}
-
-struct BackupConclusion;
-
-#[async_trait]
-impl Conclusion<()> for BackupConclusion {
-    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
-        let mut txn = Txn::new();
-        if let (Outcome::Failed(reason), Some((backup, revision))) = (outcome, step::volume(cx).await?) {
-            let failed = VolumeRecord { is_failed_copy: true, fault: Some(reason.clone()), ..backup };
-            txn.replace(failed.key(), revision, failed.encode());
-        }
-        Ok(txn)
+        let image = Some(Origin::of(image, Backup::FORMAT, content, image_metadata));
+        Ok(Advance::Done(step::save(&VolumeRecord { image, updated: cx.cx.world().wall(), ..backup }, revision)))
     }
 }

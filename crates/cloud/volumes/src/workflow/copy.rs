@@ -64,9 +64,7 @@ impl Step<()> for MarkAvailable {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (copy, revision) = step::required_volume(cx).await?;
-        let mut txn = Txn::new();
-        txn.replace(copy.key(), revision, VolumeRecord { updated: cx.cx.world().wall(), ..copy }.encode());
-        Ok(Advance::Done(txn))
+        Ok(Advance::Done(step::save(&VolumeRecord { updated: cx.cx.world().wall(), ..copy }, revision)))
     }
 }
 

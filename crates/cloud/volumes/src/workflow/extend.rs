@@ -98,13 +98,7 @@ impl Step<()> for MarkExtended {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
-        let mut txn = Txn::new();
-        txn.replace(
-            volume.key(),
-            revision,
-            VolumeRecord { fault: None, updated: cx.cx.world().wall(), ..volume }.encode(),
-        );
-        Ok(Advance::Done(txn))
+        Ok(Advance::Done(step::save(&VolumeRecord { fault: None, updated: cx.cx.world().wall(), ..volume }, revision)))
     }
 }
 

@@ -6,7 +6,7 @@
 //! A cell that was restored from a backup does not know which copy is current. It erases neither, and `audit` reports the spare one.
 
 use async_trait::async_trait;
-use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
+use coordinator::{Advance, Effect, Step, StepCx, StepError, UndoableStep, Workflow};
 use dispatch::{CommandOutcome, OperationRequest, VERSION, host_of, is_member};
 use node_spec::{Exporter, VolumeExport};
 use placement::Node;
@@ -17,7 +17,7 @@ use proto::volume::state::v1::VolumeMigration;
 use store::{Reader, Record, Revision, Txn};
 
 use super::Context;
-use super::step::{self, End};
+use super::step::{self, End, OnFailure};
 use crate::allocation::KeySource;
 use crate::attachment::Attachment;
 use crate::fields::bytes;
@@ -27,15 +27,18 @@ use crate::volume::{FailedMigration, VolumeRecord};
 use crate::{claim, content};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let migrate = || Migrate(context.clone());
+    let failed = OnFailure(|cx, volume, reason| VolumeRecord {
+        failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason }),
+        ..volume
+    });
     Workflow::builder(VOLUME_MIGRATE, VERSION)
-        .undoable(Export(migrate()))
-        .undoable(CopyData(migrate()))
+        .undoable(Export(context.clone()))
+        .undoable(CopyData(context.clone()))
         .step(Switch)
         .no_return()
-        .step(EraseSource(migrate()))
+        .step(EraseSource(context.clone()))
         .step(End)
-        .build(MigrationConclusion)
+        .build(failed)
 }
 
 /// Adds to `txn` the operation that migrates `volume` to `destination`.
@@ -56,8 +59,6 @@ pub fn begin(
     Ok(())
 }
 
-struct Migrate(Context);
-
 fn input(cx: &StepCx) -> Result<VolumeMigration, StepError> {
     VolumeMigration::decode(cx.input.clone()).map_err(StepError::fatal)
 }
@@ -68,7 +69,7 @@ fn input_unless_restored(cx: &StepCx) -> Result<VolumeMigration, StepError> {
     if cx.restored { Err(StepError::fatal("the cell was restored from a backup meanwhile")) } else { Ok(input) }
 }
 
-struct Export(Migrate);
+struct Export(Context);
 
 #[async_trait]
 impl UndoableStep<VolumeMigration> for Export {
@@ -76,7 +77,20 @@ impl UndoableStep<VolumeMigration> for Export {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        self.0.export(cx, &input_unless_restored(cx)?, state).await?;
+        let (input, id) = (input_unless_restored(cx)?, step::subject(cx)?);
+        if let Some(operation) = cx.view.read(|reader| content::readers(reader, &*self.0.servers, id).pop()).await? {
+            let reason = format!("the operation {} of {} still reads the data", operation.kind, operation.subject);
+            return Err(StepError::Retry { reason, unknown: false });
+        }
+        let export = VolumeExport {
+            attachment_epoch: cx.created.as_u64(),
+            key: Some(input.key.clone()),
+            node: input.destination.clone(),
+        };
+        state.port = attempt(&self.0, cx, &input.source, Action::Export((&export).into())).await?;
+        let unreachable =
+            || StepError::Retry { reason: format!("node {} is unreachable", input.source), unknown: true };
+        host_of(&self.0.sessions.target(&input.source).ok_or_else(unreachable)?.endpoint).clone_into(&mut state.host);
         step::journalled(cx).await
     }
 
@@ -84,13 +98,13 @@ impl UndoableStep<VolumeMigration> for Export {
         let input = input(cx)?;
         if is_member(cx, &input.source).await? {
             let end = VolumeExport { attachment_epoch: cx.created.as_u64(), key: None, node: String::new() };
-            self.0.send_command(cx, &input.source, Action::Export((&end).into())).await?.done_or_retry()?;
+            send(&self.0, cx, &input.source, Action::Export((&end).into())).await?.done_or_retry()?;
         }
         Ok(Advance::nothing())
     }
 }
 
-struct CopyData(Migrate);
+struct CopyData(Context);
 
 #[async_trait]
 impl UndoableStep<VolumeMigration> for CopyData {
@@ -98,13 +112,22 @@ impl UndoableStep<VolumeMigration> for CopyData {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        self.0.copy(cx, &input_unless_restored(cx)?, state).await?;
-        Ok(Advance::nothing())
+        let input = input_unless_restored(cx)?;
+        let (volume, _) = step::required_volume(cx).await?;
+        let port = u16::try_from(state.port).map_err(StepError::fatal)?;
+        let exporter = Exporter { node: input.source.clone(), host: state.host.clone(), port, key: input.key.clone() };
+        // Not fresh: the agent must not erase the destination by itself, which may be the only copy by then.
+        let to = disk(&volume, <_>::default(), false, (false, cx.created.as_u64()));
+        let to = node_spec::Volume { exporter: Some(exporter), ..to };
+        let command = wire::Copy { from: bytes(volume.id.as_uuid()), volume: Some((&to).into()), from_pool: None };
+        match attempt(&self.0, cx, &input.destination, Action::Copy(command)).await {
+            Err(StepError::Failed { .. }) if planted::is(Bug::IgnoresFailedCopy) => Ok(Advance::nothing()),
+            copied => copied.map(|_| Advance::nothing()),
+        }
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        self.0.erase(cx, &input(cx)?.destination).await?;
-        Ok(Advance::nothing())
+        erase(&self.0, cx, &input(cx)?.destination).await
     }
 }
 
@@ -131,7 +154,7 @@ impl Step<VolumeMigration> for Switch {
     }
 }
 
-struct EraseSource(Migrate);
+struct EraseSource(Context);
 
 #[async_trait]
 impl Step<VolumeMigration> for EraseSource {
@@ -139,83 +162,28 @@ impl Step<VolumeMigration> for EraseSource {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        self.0.erase(cx, &input(cx)?.source).await?;
-        Ok(Advance::nothing())
+        erase(&self.0, cx, &input(cx)?.source).await
     }
 }
 
-impl Migrate {
-    async fn send_command(&self, cx: &StepCx, node: &str, action: Action) -> Result<CommandOutcome, StepError> {
-        dispatch::send(&self.0.sessions, cx, node, step::subject(cx)?, action).await
-    }
+async fn send(context: &Context, cx: &StepCx, node: &str, action: Action) -> Result<CommandOutcome, StepError> {
+    dispatch::send(&context.sessions, cx, node, step::subject(cx)?, action).await
+}
 
-    /// Sends a command whose failure ends the migration. A node may have done a part of a command that it refuses.
-    async fn attempt(&self, cx: &StepCx, node: &String, action: Action) -> Result<u32, StepError> {
-        if !is_member(cx, node).await? {
-            return Err(StepError::fatal(format!("node {node} was removed")));
-        }
-        match self.send_command(cx, node, action).await? {
-            CommandOutcome::Refused(reason) => Err(StepError::fatal(format!("{node}: {reason}"))),
-            outcome @ (CommandOutcome::Done(_) | CommandOutcome::Unreachable(_)) => Ok(outcome.done_or_fail(cx)?.port),
-        }
+/// Sends a command whose failure ends the migration. A node may have done a part of a command that it refuses.
+async fn attempt(context: &Context, cx: &StepCx, node: &String, action: Action) -> Result<u32, StepError> {
+    if !is_member(cx, node).await? {
+        return Err(StepError::fatal(format!("node {node} was removed")));
     }
-
-    async fn export(&self, cx: &StepCx, input: &VolumeMigration, state: &mut VolumeMigration) -> Result<(), StepError> {
-        let id = step::subject(cx)?;
-        if let Some(operation) = cx.view.read(|reader| content::readers(reader, &*self.0.servers, id).pop()).await? {
-            let reason = format!("the operation {} of {} still reads the data", operation.kind, operation.subject);
-            return Err(StepError::Retry { reason, unknown: false });
-        }
-        let export = VolumeExport {
-            attachment_epoch: cx.created.as_u64(),
-            key: Some(input.key.clone()),
-            node: input.destination.clone(),
-        };
-        state.port = self.attempt(cx, &input.source, Action::Export((&export).into())).await?;
-        let unreachable =
-            || StepError::Retry { reason: format!("node {} is unreachable", input.source), unknown: true };
-        host_of(&self.0.sessions.target(&input.source).ok_or_else(unreachable)?.endpoint).clone_into(&mut state.host);
-        Ok(())
-    }
-
-    async fn copy(&self, cx: &StepCx, input: &VolumeMigration, state: &VolumeMigration) -> Result<(), StepError> {
-        let (volume, _) = step::required_volume(cx).await?;
-        let port = u16::try_from(state.port).map_err(StepError::fatal)?;
-        let exporter = Exporter { node: input.source.clone(), host: state.host.clone(), port, key: input.key.clone() };
-        // Not fresh: the agent must not erase the destination by itself, which may be the only copy by then.
-        let to = disk(&volume, <_>::default(), false, (false, cx.created.as_u64()));
-        let to = node_spec::Volume { exporter: Some(exporter), ..to };
-        let command = wire::Copy { from: bytes(volume.id.as_uuid()), volume: Some((&to).into()), from_pool: None };
-        match self.attempt(cx, &input.destination, Action::Copy(command)).await {
-            Err(StepError::Failed { .. }) if planted::is(Bug::IgnoresFailedCopy) => Ok(()),
-            copied => copied.map(drop),
-        }
-    }
-
-    async fn erase(&self, cx: &StepCx, node: &String) -> Result<(), StepError> {
-        if !cx.restored && is_member(cx, node).await? {
-            self.send_command(cx, node, Action::Erase(wire::Erase::default())).await?.done_or_retry()?;
-        }
-        Ok(())
+    match send(context, cx, node, action).await? {
+        CommandOutcome::Refused(reason) => Err(StepError::fatal(format!("{node}: {reason}"))),
+        outcome @ (CommandOutcome::Done(_) | CommandOutcome::Unreachable(_)) => Ok(outcome.done_or_fail(cx)?.port),
     }
 }
 
-struct MigrationConclusion;
-
-#[async_trait]
-impl Conclusion<VolumeMigration> for MigrationConclusion {
-    async fn ended(
-        &self,
-        cx: &StepCx,
-        _state: &VolumeMigration,
-        outcome: &Outcome,
-        _times: &[StepTime],
-    ) -> Result<Txn, StepError> {
-        let mut txn = Txn::new();
-        if let (Outcome::Failed(reason), Some((volume, revision))) = (outcome, step::volume(cx).await?) {
-            let failed_migration = Some(FailedMigration { revision: cx.created.as_u64(), reason: reason.clone() });
-            txn.replace(volume.key(), revision, VolumeRecord { failed_migration, ..volume }.encode());
-        }
-        Ok(txn)
+async fn erase(context: &Context, cx: &StepCx, node: &String) -> Result<Advance, StepError> {
+    if !cx.restored && is_member(cx, node).await? {
+        send(context, cx, node, Action::Erase(wire::Erase::default())).await?.done_or_retry()?;
     }
+    Ok(Advance::nothing())
 }

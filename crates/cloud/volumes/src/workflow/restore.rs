@@ -14,7 +14,7 @@ use store::{DecodeError, Record, Txn};
 
 use super::Context;
 use super::delete::Erase;
-use super::step::{self, RecordFault};
+use super::step::{self, RECORD_FAULT};
 use crate::fields::uuid;
 use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
 use crate::volume::VolumeRecord;
@@ -25,7 +25,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .no_return()
         .step(Erase(context.clone()))
         .step(ResetToBackup)
-        .build(RecordFault)
+        .build(RECORD_FAULT)
 }
 
 pub(super) fn first_version(context: &Context) -> Workflow {

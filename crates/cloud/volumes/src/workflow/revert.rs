@@ -10,7 +10,7 @@ use node_spec::commands::Level;
 use proto::agent::v1::{self as wire, perform_request::Action};
 
 use super::Context;
-use super::step::{self, RecordFault, ReleaseVolume};
+use super::step::{self, RECORD_FAULT, ReleaseVolume};
 use crate::fields::bytes;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_REVERT;
@@ -21,7 +21,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .step(Copy(context.clone()))
         .no_return()
         .step(ReleaseVolume)
-        .build(RecordFault)
+        .build(RECORD_FAULT)
 }
 
 /// Nothing to undo: the replacement is atomic, so the data is either old or new.

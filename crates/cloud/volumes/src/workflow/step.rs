@@ -55,19 +55,21 @@ pub(super) async fn reassign_node(
     });
     let connected = context.sessions.all();
     let other = capable.await??.into_iter().find(|node| connected.contains(node));
-    Ok(other.map(|other| {
-        let mut txn = Txn::new();
-        txn.replace(volume.key(), revision, VolumeRecord { node: Some(other), ..volume.clone() }.encode());
-        Advance::Again(txn)
-    }))
+    Ok(other.map(|other| Advance::Again(save(&VolumeRecord { node: Some(other), ..volume.clone() }, revision))))
 }
 
 /// Ends a call step with a journal entry of its own. Otherwise the next call could have its effect, and after a crash this step
 /// could run again and fail, as if nothing had followed it.
 pub(super) async fn journalled(cx: &StepCx) -> Result<Advance, StepError> {
-    let ((volume, revision), mut txn) = (required_volume(cx).await?, Txn::new());
+    let (volume, revision) = required_volume(cx).await?;
+    Ok(Advance::Done(save(&volume, revision)))
+}
+
+/// A transaction that replaces the record at `revision`.
+pub(super) fn save(volume: &VolumeRecord, revision: Revision) -> Txn {
+    let mut txn = Txn::new();
     txn.replace(volume.key(), revision, volume.encode());
-    Ok(Advance::Done(txn))
+    txn
 }
 
 /// The volume that the operation is about.
@@ -139,25 +141,24 @@ impl<S: Send> Step<S> for ReleaseVolume {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
-        let mut txn = Txn::new();
         // The volume may have been deleted with its server.
-        if let Some((volume, revision)) = volume(cx).await? {
-            txn.replace(volume.key(), revision, VolumeRecord { fault: None, ..volume }.encode());
-        }
-        Ok(Advance::Done(txn))
+        let Some((volume, revision)) = volume(cx).await? else { return Ok(Advance::nothing()) };
+        Ok(Advance::Done(save(&VolumeRecord { fault: None, ..volume }, revision)))
     }
 }
 
+/// A conclusion that only notes a failure in the volume's record. The function gets the reason.
+pub(super) struct OnFailure(pub(super) fn(&StepCx, VolumeRecord, String) -> VolumeRecord);
+
 /// A failure leaves the volume's data unchanged, and is recorded as its fault.
-pub(super) struct RecordFault;
+pub(super) const RECORD_FAULT: OnFailure = OnFailure(|_, volume, why| VolumeRecord { fault: Some(why), ..volume });
 
 #[async_trait]
-impl<S: Send + Sync> Conclusion<S> for RecordFault {
+impl<S: Send + Sync> Conclusion<S> for OnFailure {
     async fn ended(&self, cx: &StepCx, _state: &S, outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
-        let mut txn = Txn::new();
-        if let (Outcome::Failed(reason), Some((volume, revision))) = (outcome, volume(cx).await?) {
-            txn.replace(volume.key(), revision, VolumeRecord { fault: Some(reason.clone()), ..volume }.encode());
-        }
-        Ok(txn)
+        let (Outcome::Failed(reason), Some((volume, revision))) = (outcome, volume(cx).await?) else {
+            return Ok(Txn::new());
+        };
+        Ok(save(&self.0(cx, volume, reason.clone()), revision))
     }
 }

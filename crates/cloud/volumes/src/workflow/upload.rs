@@ -14,7 +14,7 @@ use proto::volume::state::v1::VolumeOperation;
 use store::Txn;
 
 use super::Context;
-use super::step::{self, RecordFault, ReleaseVolume};
+use super::step::{self, RECORD_FAULT, ReleaseVolume};
 use crate::fields::bytes;
 use crate::node::{detached_disk, format_on_node};
 use crate::operation::VOLUME_UPLOAD;
@@ -22,7 +22,7 @@ use crate::reach;
 use crate::volume::VolumeRecord;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    Workflow::builder(VOLUME_UPLOAD, VERSION).step(Upload(context.clone())).step(ReleaseVolume).build(RecordFault)
+    Workflow::builder(VOLUME_UPLOAD, VERSION).step(Upload(context.clone())).step(ReleaseVolume).build(RECORD_FAULT)
 }
 
 /// Nothing to undo: its owner retains a finished image.
