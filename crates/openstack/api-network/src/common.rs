@@ -3,16 +3,48 @@
 use std::str::FromStr;
 
 use api::body::BodyItems;
+use api::describe::{Description, Input};
 use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
-use axum::extract::{RawQuery, State};
+use axum::extract::{FromRequestParts, RawQuery, State};
 use http::StatusCode;
+use http::request::Parts;
 use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
 use store::Reader;
 
+use crate::Networking;
 use crate::fault::{fault, missing};
+use crate::if_match::IfMatch;
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, RenderContext, Resource};
+
+/// The parts of a request that changes the resource in its path.
+pub(crate) struct ChangeRequest<P = String> {
+    pub(crate) cloud: Networks,
+    pub(crate) caller: Caller,
+    pub(crate) path: P,
+    pub(crate) if_match: IfMatch,
+}
+
+impl<P: Send> FromRequestParts<Networking> for ChangeRequest<P>
+where
+    Path<P>: FromRequestParts<Networking, Rejection = Fault>,
+{
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, state: &Networking) -> Result<ChangeRequest<P>, Fault> {
+        let caller = Caller::from_request_parts(parts, state).await?;
+        let Path(path) = Path::<P>::from_request_parts(parts, state).await?;
+        let if_match = IfMatch::from_request_parts(parts, state).await?;
+        Ok(ChangeRequest { cloud: state.networks.clone(), caller, path, if_match })
+    }
+}
+
+impl<P> Input for ChangeRequest<P> {
+    fn describe(route: &mut Description) {
+        Caller::describe(route);
+        IfMatch::describe(route);
+    }
+}
 
 /// A requester with read access.
 pub(crate) fn viewer(caller: &Caller) -> Result<Requester, Fault> {

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
-use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Path, Repeat, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::{NetError, Networks, Plan, Requester};
@@ -13,7 +13,7 @@ use serde_json::Value;
 use store::{Hookable, Record};
 
 use crate::Networking;
-use crate::common::{self, answer, editor, id_of};
+use crate::common::{self, ChangeRequest, answer, editor, id_of};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::resource::Resource;
@@ -126,14 +126,11 @@ async fn create<R: Editable>(
 
 /// `PUT /{collection}/{id}`
 async fn update<R: Editable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    ChangeRequest { cloud, caller, path, if_match }: ChangeRequest,
     Body(changed): Body<One<R::UpdateBody>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = R::authorize(&caller, if_match)?;
-    let id: R::Id = id_of(&id, R::KIND)?;
+    let id: R::Id = id_of(&path, R::KIND)?;
     let change = R::parse_change(changed)?;
     let updated = commit(&cloud, &requester, &|plan| {
         if_match.check::<R>(plan, &id)?;
@@ -148,13 +145,10 @@ async fn update<R: Editable>(
 
 /// `DELETE /{collection}/{id}`
 async fn delete<R: Editable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    ChangeRequest { cloud, caller, path, if_match }: ChangeRequest,
 ) -> Result<StatusCode, Fault> {
     let requester = R::authorize(&caller, if_match)?;
-    let id: R::Id = id_of(&id, R::KIND)?;
+    let id: R::Id = id_of(&path, R::KIND)?;
     for batch in R::BEFORE_DELETE {
         in_batches(&cloud, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| batch(plan, id))).await?;
     }

@@ -3,7 +3,7 @@
 use std::iter::from_fn;
 
 use api::body::{ParsedText, Text, TextFormat};
-use api::{Body, Caller, Fault, Json, One, Path};
+use api::{Body, Caller, Fault, Json, One};
 use axum::extract::State;
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
@@ -11,9 +11,8 @@ use networks::policy::{self as decide, NewPolicy, Object, Target};
 use networks::{GroupId, NetError, NetResourceKind, Network, NetworkId, Networks, Policy, PolicyId};
 use serde_json::Value;
 
-use crate::common::{answer_one, editor, id_of, viewer};
+use crate::common::{ChangeRequest, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
-use crate::if_match::IfMatch;
 use crate::kinds::{Id, Project, owner};
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
@@ -194,29 +193,21 @@ pub(crate) async fn replay_create(
 
 /// `PUT /rbac-policies/{id}`
 pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(changed): Body<One<PolicyUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    if_match.refuse()?;
-    let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
-    let policy = cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
-    answer_one(&cloud, &requester, policy.await.map_err(fault)?).await
+    let requester = editor(&request.caller)?;
+    request.if_match.refuse()?;
+    let id: PolicyId = id_of(&request.path, NetResourceKind::Policy)?;
+    let policy = request.cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
+    answer_one(&request.cloud, &requester, policy.await.map_err(fault)?).await
 }
 
 /// `DELETE /rbac-policies/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    let requester = editor(&caller)?;
-    if_match.refuse()?;
-    let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
-    cloud.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
+pub(crate) async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
+    let requester = editor(&request.caller)?;
+    request.if_match.refuse()?;
+    let id: PolicyId = id_of(&request.path, NetResourceKind::Policy)?;
+    request.cloud.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,17 +1,15 @@
 //! Subnet pools.
 
 use api::body::{Count, LenientBool, List, Nullable, OrEmpty, OrNull, Text};
-use api::{Body, Caller, Fault, Json, One, Path};
-use axum::extract::State;
+use api::{Body, Fault, Json, One};
 use ipnet::IpNet;
 use networks::pool::{self as decide, Change, Lengths, NewPool};
 use networks::{AddressScopeId, NetError, NetResourceKind, Networks, Plan, Requester, SubnetPool, SubnetPoolId, keys};
 use serde_json::{Value, json};
 
-use crate::common::{self, editor, id_of};
+use crate::common::{self, ChangeRequest, editor, id_of};
 use crate::edit::Editable;
 use crate::fault::fault;
-use crate::if_match::IfMatch;
 use crate::kinds::{Id, Label, Net, Project, StrictCidr, owner};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -172,18 +170,12 @@ impl Editable for SubnetPool {
 /// A function that changes a pool's prefixes.
 type Decide = fn(&mut Plan<'_>, SubnetPoolId, &[IpNet]) -> Result<SubnetPool, NetError>;
 
-async fn change_prefixes(
-    cloud: &Networks,
-    caller: &Caller,
-    id: &str,
-    if_match: IfMatch,
-    (requested, decide): (Prefixes, Decide),
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(caller)?;
-    let id = id_of(id, NetResourceKind::SubnetPool)?;
+async fn change_prefixes(request: &ChangeRequest, requested: Prefixes, decide: Decide) -> Result<Json<Value>, Fault> {
+    let requester = editor(&request.caller)?;
+    let id = id_of(&request.path, NetResourceKind::SubnetPool)?;
     let prefixes = ranges(requested.prefixes.unwrap_or_default());
-    let pool = cloud.decide(&requester, |plan| {
-        if_match.check::<SubnetPool>(plan, &id)?;
+    let pool = request.cloud.decide(&requester, |plan| {
+        request.if_match.check::<SubnetPool>(plan, &id)?;
         decide(plan, id, &prefixes)
     });
     Ok(Json(json!({ "prefixes": texts(&pool.await.map_err(fault)?.prefixes) })))
@@ -191,22 +183,16 @@ async fn change_prefixes(
 
 /// `PUT /subnetpools/{id}/add_prefixes`
 pub(crate) async fn add_prefixes(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, if_match, (requested, decide::add_prefixes)).await
+    change_prefixes(&request, requested, decide::add_prefixes).await
 }
 
 /// `PUT /subnetpools/{id}/remove_prefixes`
 pub(crate) async fn remove_prefixes(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, if_match, (requested, decide::remove_prefixes)).await
+    change_prefixes(&request, requested, decide::remove_prefixes).await
 }

@@ -11,7 +11,7 @@ use networks::{NetError, Networks, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 
 use crate::Networking;
-use crate::common::viewer;
+use crate::common::{ChangeRequest, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Project;
@@ -160,16 +160,11 @@ async fn update(
 }
 
 /// `DELETE /quotas/{project}`: resets to the defaults.
-async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    if_match.refuse()?;
-    let (requester, project) = project(&caller, &id)?;
-    caller.require_admin()?;
-    let reset = cloud.decide(&requester, |plan| {
+async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
+    request.if_match.refuse()?;
+    let (requester, project) = project(&request.caller, &request.path)?;
+    request.caller.require_admin()?;
+    let reset = request.cloud.decide(&requester, |plan| {
         if let Some(txn) = quota::reset(plan.reader(), &project)? {
             plan.merge(txn);
         }

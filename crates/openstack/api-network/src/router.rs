@@ -3,18 +3,16 @@
 use std::collections::BTreeSet;
 
 use api::body::{LenientBool, List, Nullable, OrEmpty, OrNull, UnsupportedMember};
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
-use axum::extract::State;
+use api::{Body, Fault, Json, One, OneOrMany};
 use networks::plan::Plan;
 use networks::router::{self as decide, Change, Interface, NewRouter, Route};
 use networks::{NetError, NetResourceKind, Networks, Port, PortId, Requester, Router, RouterId, SubnetId, keys};
 use serde_json::{Value, json};
 
-use crate::common::{answer_one, editor, id_of};
+use crate::common::{ChangeRequest, answer_one, editor, id_of};
 use crate::edit::Editable;
 use crate::fault::fault;
 use crate::gateway::{self, Gateway};
-use crate::if_match::IfMatch;
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -164,43 +162,34 @@ api::body! {
 }
 
 async fn change_routes(
-    cloud: &Networks,
-    caller: &Caller,
-    id: &str,
-    if_match: IfMatch,
+    request: &ChangeRequest,
     Routes { routes: requested }: Routes,
     decide: fn(&mut Plan<'_>, RouterId, &[Route]) -> Result<Router, NetError>,
 ) -> Result<Json<Value>, Fault> {
-    let requester = editor(caller)?;
-    let id = id_of(id, NetResourceKind::Router)?;
+    let requester = editor(&request.caller)?;
+    let id = id_of(&request.path, NetResourceKind::Router)?;
     let requested = routes(Some(requested)).unwrap_or_default();
-    let router = cloud.decide(&requester, |plan| {
-        if_match.check::<Router>(plan, &id)?;
+    let router = request.cloud.decide(&requester, |plan| {
+        request.if_match.check::<Router>(plan, &id)?;
         decide(plan, id, &requested)
     });
-    answer_one(cloud, &requester, router.await.map_err(fault)?).await
+    answer_one(&request.cloud, &requester, router.await.map_err(fault)?).await
 }
 
 /// `PUT /routers/{id}/add_extraroutes`
 pub(crate) async fn add_routes(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, if_match, requested, decide::add_routes).await
+    change_routes(&request, requested, decide::add_routes).await
 }
 
 /// `PUT /routers/{id}/remove_extraroutes`
 pub(crate) async fn remove_routes(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, if_match, requested, decide::remove_routes).await
+    change_routes(&request, requested, decide::remove_routes).await
 }
 
 api::body! {
@@ -230,14 +219,11 @@ fn shown(router: &Router, port: &Port, subnet: SubnetId, is_whole: bool) -> Json
 
 /// `PUT /routers/{id}/add_router_interface`
 pub(crate) async fn add_interface(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Router)?;
+    let requester = editor(&request.caller)?;
+    let id = id_of(&request.path, NetResourceKind::Router)?;
     let by = match (port, subnet) {
         (Some(port), None) => Interface::Port(port),
         (None, Some(subnet)) => Interface::Subnet(subnet),
@@ -248,8 +234,8 @@ pub(crate) async fn add_interface(
             return Err(Fault::bad_request("Either subnet_id or port_id must be specified").kind("BadRequest"));
         }
     };
-    let added = cloud.decide(&requester, |plan| {
-        if_match.check::<Router>(plan, &id)?;
+    let added = request.cloud.decide(&requester, |plan| {
+        request.if_match.check::<Router>(plan, &id)?;
         decide::add_interface(plan, id, by)
     });
     let (router, port, subnet) = added.await.map_err(fault)?;
@@ -258,16 +244,13 @@ pub(crate) async fn add_interface(
 
 /// `PUT /routers/{id}/remove_router_interface`
 pub(crate) async fn remove_interface(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
+    request: ChangeRequest,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Router)?;
-    let removed = cloud.decide(&requester, |plan| {
-        if_match.check::<Router>(plan, &id)?;
+    let requester = editor(&request.caller)?;
+    let id = id_of(&request.path, NetResourceKind::Router)?;
+    let removed = request.cloud.decide(&requester, |plan| {
+        request.if_match.check::<Router>(plan, &id)?;
         decide::remove_interface(plan, id, port, subnet)
     });
     let is_whole = port.is_some();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use api::body::{Any, BodyItems, Count, OrNull, Text, UnsupportedMember};
-use api::{Body, Caller, Fault, Json, OneOrMany, Path};
+use api::{Body, Caller, Fault, Json, OneOrMany};
 use axum::extract::State;
 use http::StatusCode;
 use networks::ProjectId;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use store::{Reader, Record};
 use world::ids::uuid::Uuid;
 
-use crate::common::{self, editor, id_of, viewer};
+use crate::common::{self, ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{AnyRange, Id, Label, Project, Range};
@@ -283,14 +283,13 @@ pub(crate) async fn replay_create(
 }
 
 /// `DELETE /security-group-rules/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    let requester = editor(&caller)?;
-    let id: RuleId = id_of(&id, NetResourceKind::SecurityRule)?;
-    cloud.decide(&requester, |plan| decide::delete_rule(plan, id, if_match.revision())).await.map_err(fault)?;
+pub(crate) async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
+    let requester = editor(&request.caller)?;
+    let id: RuleId = id_of(&request.path, NetResourceKind::SecurityRule)?;
+    request
+        .cloud
+        .decide(&requester, |plan| decide::delete_rule(plan, id, request.if_match.revision()))
+        .await
+        .map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

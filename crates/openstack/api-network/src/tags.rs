@@ -13,7 +13,7 @@ use store::Reader;
 use world::ids::uuid::Uuid;
 
 use crate::Networking;
-use crate::common::{editor, id_of, viewer};
+use crate::common::{ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Label;
@@ -70,15 +70,13 @@ async fn read<R: Taggable>(cloud: &Networks, caller: &Caller, id: &str) -> Resul
 }
 
 async fn change<R: Taggable>(
-    cloud: &Networks,
-    caller: &Caller,
+    request: &ChangeRequest<impl Sync>,
     id: &str,
-    if_match: IfMatch,
     change: impl Fn(&mut BTreeSet<String>),
 ) -> Result<BTreeSet<String>, Fault> {
-    let requester = editor(caller)?;
+    let requester = editor(&request.caller)?;
     let id: Uuid = id_of(id, R::KIND)?;
-    cloud.decide(&requester, |plan| R::set_tags(plan, id, if_match, &change)).await.map_err(fault)
+    request.cloud.decide(&requester, |plan| R::set_tags(plan, id, request.if_match, &change)).await.map_err(fault)
 }
 
 fn no_tag(tag: &str) -> Fault {
@@ -105,37 +103,20 @@ fn wanted(TagList { tags }: TagList) -> Result<BTreeSet<String>, Fault> {
     Ok(tags.ok_or_else(|| Fault::bad_request("'tags' is missing."))?.into_iter().collect())
 }
 
-async fn replace<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-    Body(tag_list): Body<TagList>,
-) -> Result<Json<Value>, Fault> {
+async fn replace<R: Taggable>(request: ChangeRequest, Body(tag_list): Body<TagList>) -> Result<Json<Value>, Fault> {
     let wanted = wanted(tag_list)?;
-    let tags = change::<R>(&cloud, &caller, &id, if_match, |tags| tags.clone_from(&wanted)).await?;
+    let tags = change::<R>(&request, &request.path, |tags| tags.clone_from(&wanted)).await?;
     Ok(Json(json!({ "tags": tags })))
 }
 
-async fn add_several<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-    Body(tag_list): Body<TagList>,
-) -> Result<Json<Value>, Fault> {
+async fn add_several<R: Taggable>(request: ChangeRequest, Body(tag_list): Body<TagList>) -> Result<Json<Value>, Fault> {
     let wanted = wanted(tag_list)?;
-    let tags = change::<R>(&cloud, &caller, &id, if_match, |tags| tags.extend(wanted.iter().cloned())).await?;
+    let tags = change::<R>(&request, &request.path, |tags| tags.extend(wanted.iter().cloned())).await?;
     Ok(Json(json!({ "tags": tags })))
 }
 
-async fn clear<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    change::<R>(&cloud, &caller, &id, if_match, BTreeSet::clear).await?;
+async fn clear<R: Taggable>(request: ChangeRequest) -> Result<StatusCode, Fault> {
+    change::<R>(&request, &request.path, BTreeSet::clear).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -148,30 +129,22 @@ async fn has<R: Taggable>(
     if tags.contains(&tag) { Ok(StatusCode::NO_CONTENT) } else { Err(no_tag(&tag)) }
 }
 
-async fn add<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path((id, tag)): Path<(String, String)>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    change::<R>(&cloud, &caller, &id, if_match, |tags| {
+async fn add<R: Taggable>(request: ChangeRequest<(String, String)>) -> Result<StatusCode, Fault> {
+    let (id, tag) = &request.path;
+    change::<R>(&request, id, |tags| {
         tags.insert(tag.clone());
     })
     .await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn remove<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path((id, tag)): Path<(String, String)>,
-    if_match: IfMatch,
-) -> Result<StatusCode, Fault> {
-    if !read::<R>(&cloud, &caller, &id).await?.contains(&tag) {
-        return Err(no_tag(&tag));
+async fn remove<R: Taggable>(request: ChangeRequest<(String, String)>) -> Result<StatusCode, Fault> {
+    let (id, tag) = &request.path;
+    if !read::<R>(&request.cloud, &request.caller, id).await?.contains(tag) {
+        return Err(no_tag(tag));
     }
-    change::<R>(&cloud, &caller, &id, if_match, |tags| {
-        tags.remove(&tag);
+    change::<R>(&request, id, |tags| {
+        tags.remove(tag);
     })
     .await?;
     Ok(StatusCode::NO_CONTENT)

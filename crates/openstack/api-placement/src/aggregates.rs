@@ -2,9 +2,8 @@
 
 use api::schema::uuid;
 use api::{Fault, Path};
-use axum::extract::State;
 use axum::response::Response;
-use placement::{Placement, Refusal, register};
+use placement::{Refusal, register};
 use serde_json::{Value, json};
 use world::ids::uuid::Uuid;
 
@@ -23,26 +22,18 @@ fn shown(request: &Request, aggregates: &[Uuid], generation: u64) -> Response {
 }
 
 /// `GET /resource_providers/{id}/aggregates`
-pub(crate) async fn list(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn list(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.since(1)?.permits("placement:resource_providers:aggregates:list")?;
     let id = id_in(&id)?;
-    let found = cloud.view().read(|reader| required(reader, id)).await??;
+    let found = request.cloud.view().read(|reader| required(reader, id)).await??;
     Ok(shown(&request, &found.provider.aggregates.into_iter().collect::<Vec<_>>(), found.generation))
 }
 
 /// `PUT /resource_providers/{id}/aggregates`
-pub(crate) async fn replace(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn replace(Path(id): Path<String>, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.since(1)?.permits("placement:resource_providers:aggregates:update")?;
     let id = id_in(&id)?;
-    cloud.view().read(|reader| required(reader, id).map(drop)).await??;
+    request.cloud.view().read(|reader| required(reader, id).map(drop)).await??;
     let has_generation = request.minor >= 19;
     let body = request.json(if has_generation { &forms::AGGREGATES } else { &forms::AGGREGATE_LIST }).await?;
     let listed = if has_generation { &body["aggregates"] } else { &body };
@@ -50,7 +41,7 @@ pub(crate) async fn replace(
     let aggregates: Vec<Uuid> = listed.filter_map(|one| one.as_str().and_then(uuid)).collect();
     let expected = expected_generation(&body).filter(|_| has_generation);
     let now = request.now();
-    let changed = cloud.decide(request.cx.deadline, |reader, txn| {
+    let changed = request.cloud.decide(request.cx.deadline, |reader, txn| {
         register::set_aggregates(reader, id, aggregates.iter().copied().collect(), expected, now, txn)
     });
     Ok(shown(&request, &aggregates, changed.await.map_err(stale_generation_fault)?))

@@ -2,13 +2,12 @@
 
 use api::schema::{dashed, uuid, whole};
 use api::{Fault, Path};
-use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use placement::allocate::{self, AllocationRequest, ExpectedGeneration, generation};
 use placement::claim::{BY_PROVIDER_OR_PROJECT, ClaimTerm};
 use placement::provider;
-use placement::{Allocations, Claim, ConsumerId, Placement, ProviderId, Refusal};
+use placement::{Allocations, Claim, ConsumerId, ProviderId, Refusal};
 use serde_json::{Map, Value, json};
 use store::Record;
 
@@ -81,11 +80,7 @@ pub(crate) fn allocation_fault(refusal: Refusal) -> Fault {
 }
 
 /// `PUT /allocations/{consumer}`
-pub(crate) async fn set(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn set(Path(id): Path<String>, mut request: Request) -> Result<StatusCode, Fault> {
     request.require_json_body()?.permits("placement:allocations:update")?;
     // A body that is too large is refused with 413 even if the consumer is malformed as well.
     let body = request.json(forms::allocations(request.minor)).await;
@@ -96,52 +91,48 @@ pub(crate) async fn set(
     };
     let consumer = consumer?;
     let requests = [read(ConsumerId::from_uuid(consumer), &body, request.minor)?];
-    write(&cloud, &request, &requests).await.map_err(|refusal| match refusal {
+    write(&request, &requests).await.map_err(|refusal| match refusal {
         Refusal::NoClass(_) => with_context(&format!("Unable to allocate inventory for consumer {consumer}"), refusal),
         other => allocation_fault(other),
     })?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn write(cloud: &Placement, request: &Request, requests: &[AllocationRequest]) -> Result<(), Refusal> {
+async fn write(request: &Request, requests: &[AllocationRequest]) -> Result<(), Refusal> {
     let now = request.now();
-    cloud
-        .decide(request.cx.deadline, |reader, txn| allocate::allocate(reader, cloud.managed(), requests, now, txn))
+    request
+        .cloud
+        .decide(request.cx.deadline, |reader, txn| {
+            allocate::allocate(reader, request.cloud.managed(), requests, now, txn)
+        })
         .await
 }
 
 /// `POST /allocations`
-pub(crate) async fn set_many(State(cloud): State<Placement>, mut request: Request) -> Result<StatusCode, Fault> {
+pub(crate) async fn set_many(mut request: Request) -> Result<StatusCode, Fault> {
     request.since(13)?.require_json_body()?.permits("placement:allocations:manage")?;
     let body = request.json(&forms::MANY_ALLOCATIONS).await?;
-    write(&cloud, &request, &read_many(&body, request.minor)?).await.map_err(allocation_fault)?;
+    write(&request, &read_many(&body, request.minor)?).await.map_err(allocation_fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `DELETE /allocations/{consumer}`
-pub(crate) async fn delete(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(Path(id): Path<String>, request: Request) -> Result<StatusCode, Fault> {
     request.permits("placement:allocations:delete")?;
     let nothing = || Fault::not_found(format!("No allocations for consumer '{id}'"));
     let consumer = dashed(&id).map(ConsumerId::from_uuid).ok_or_else(nothing)?;
-    let released =
-        cloud.decide(request.cx.deadline, |reader, txn| allocate::release(reader, cloud.managed(), consumer, txn));
+    let released = request
+        .cloud
+        .decide(request.cx.deadline, |reader, txn| allocate::release(reader, request.cloud.managed(), consumer, txn));
     released.await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `GET /allocations/{consumer}`: the response is empty for a consumer without allocations, known or not.
-pub(crate) async fn of_consumer(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn of_consumer(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:allocations:list")?;
     let consumer = dashed(&id).map(ConsumerId::from_uuid);
-    let found = cloud.view().read(|reader| {
+    let found = request.cloud.view().read(|reader| {
         let claim = consumer.map(|consumer| reader.get::<Claim>(&consumer)).transpose()?.flatten();
         let Some((claim, _)) = claim else { return Ok(None) };
         let of = |(id, resources): (&ProviderId, &_)| {
@@ -168,15 +159,11 @@ pub(crate) async fn of_consumer(
 }
 
 /// `GET /resource_providers/{id}/allocations`
-pub(crate) async fn of_provider(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn of_provider(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:allocations:list")?;
     let id = id_in(&id)?;
     let term = ClaimTerm::Provider(id).text();
-    let found = cloud.view().read(|reader| {
+    let found = request.cloud.view().read(|reader| {
         let named = reader.keys_by(BY_PROVIDER_OR_PROJECT, &term);
         let claims: Vec<_> = named.filter_map(|key| reader.entry(key)).cloned().collect();
         required(reader, id).map(|found| (found.generation, claims))

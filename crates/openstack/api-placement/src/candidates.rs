@@ -7,13 +7,12 @@ mod parse;
 mod render;
 
 use api::Fault;
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use candidates::{CANDIDATES_MAX, Progress, forest};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use placement::Refusal;
 use placement::catalog::CatalogKind;
-use placement::{Placement, Refusal};
 use store::Reader;
 
 use crate::fault::{fault, with_context};
@@ -24,12 +23,12 @@ use parse::CandidateQuery;
 /// Search steps between two yields: a few tenths of a millisecond.
 const SLICE_STEPS: u64 = 20_000;
 
-pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
+pub(crate) async fn list(request: Request) -> Result<Response, Fault> {
     request.since(10)?.require_accepts_json()?.permits("placement:allocation_candidates:list")?;
     let query = CandidateQuery::read(&request.query(forms::queries::candidates(request.minor))?, request.minor)?;
     // Searches begin at a random tree, so that concurrent schedulers do not all get the same host.
     let from = u64::from_le_bytes(request.cx.platform.world.random());
-    let begun = cloud.view().read(|reader| {
+    let begun = request.cloud.view().read(|reader| {
         check_names(reader, &query)?;
         Ok::<_, Fault>(forest(reader).start_search(&query.request, from))
     });

@@ -1,11 +1,10 @@
 //! Resource classes.
 
 use api::{Fault, Path, ReplayInfo};
-use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use placement::Refusal;
 use placement::catalog::{self, CatalogKind};
-use placement::{Placement, Refusal};
 use serde_json::{Value, json};
 
 use crate::fault::{fault, missing, with_context};
@@ -22,22 +21,18 @@ fn class_path(name: &str) -> String {
 }
 
 /// `GET /resource_classes`
-pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
+pub(crate) async fn list(request: Request) -> Result<Response, Fault> {
     request.since(2)?.require_accepts_json()?.permits("placement:resource_classes:list")?;
-    let custom = cloud.view().read(|reader| CatalogKind::Class.custom(reader, "")).await??;
+    let custom = request.cloud.view().read(|reader| CatalogKind::Class.custom(reader, "")).await??;
     let standard = CatalogKind::Class.standard().iter().map(|name| shown(name));
     let all: Vec<Value> = standard.chain(custom.iter().map(|custom| shown(&custom.name))).collect();
     Ok(request.json_response(json!({ "resource_classes": all }), request.now()))
 }
 
 /// `GET /resource_classes/{name}`
-pub(crate) async fn show(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn show(Path(name): Path<String>, request: Request) -> Result<Response, Fault> {
     request.since(2)?.require_accepts_json()?.permits("placement:resource_classes:show")?;
-    let custom = cloud.view().read(|reader| CatalogKind::Class.find(reader, &name)).await??;
+    let custom = request.cloud.view().read(|reader| CatalogKind::Class.find(reader, &name)).await??;
     match custom {
         None if !CatalogKind::Class.is_standard(&name) => Err(missing("", Refusal::NoClass(name))),
         found => Ok(request.json_response(shown(&name), found.map_or_else(|| request.now(), |custom| custom.created))),
@@ -45,12 +40,13 @@ pub(crate) async fn show(
 }
 
 /// `POST /resource_classes`
-pub(crate) async fn create(State(cloud): State<Placement>, mut request: Request) -> Result<Response, Fault> {
+pub(crate) async fn create(mut request: Request) -> Result<Response, Fault> {
     request.since(2)?.require_json_body()?.permits("placement:resource_classes:create")?;
     let body = request.json(&forms::CLASS).await?;
     let (name, now) = (body["name"].as_str().unwrap_or_default(), request.now());
-    let created =
-        cloud.decide(request.cx.deadline, |reader, txn| catalog::create(reader, CatalogKind::Class, name, now, txn));
+    let created = request
+        .cloud
+        .decide(request.cx.deadline, |reader, txn| catalog::create(reader, CatalogKind::Class, name, now, txn));
     created.await.map_err(|refusal| match refusal {
         Refusal::NameExists { .. } => Fault::conflict(format!("Conflicting resource class already exists: {name}")),
         other => fault(other),
@@ -64,26 +60,22 @@ pub(crate) async fn created(again: ReplayInfo, request: Request) -> Response {
 }
 
 /// `PUT /resource_classes/{name}`: since 1.7 it creates the class unless it exists; before, it renamed one.
-pub(crate) async fn put(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn put(Path(name): Path<String>, mut request: Request) -> Result<Response, Fault> {
     request.since(2)?;
     if request.minor < 7 {
-        return rename(&cloud, &name, &mut request).await;
+        return rename(&name, &mut request).await;
     }
     request.permits("placement:resource_classes:update")?;
     request.check(&json!({ "name": name }), &forms::CLASS)?;
-    let (status, _) = ensure(&cloud, &request, CatalogKind::Class, &name).await?;
+    let (status, _) = ensure(&request, CatalogKind::Class, &name).await?;
     Ok(request.with_location(&class_path(&name), status))
 }
 
-async fn rename(cloud: &Placement, name: &str, request: &mut Request) -> Result<Response, Fault> {
+async fn rename(name: &str, request: &mut Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_classes:update")?;
     let body = request.json(&forms::CLASS).await?;
     let (to, now) = (body["name"].as_str().unwrap_or_default(), request.now());
-    let renamed = cloud.decide(request.cx.deadline, |reader, txn| {
+    let renamed = request.cloud.decide(request.cx.deadline, |reader, txn| {
         catalog::rename(reader, CatalogKind::Class, name, to, now, txn).map(drop)
     });
     renamed.await.map_err(|refusal| match refusal {
@@ -94,14 +86,11 @@ async fn rename(cloud: &Placement, name: &str, request: &mut Request) -> Result<
 }
 
 /// `DELETE /resource_classes/{name}`
-pub(crate) async fn delete(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(Path(name): Path<String>, request: Request) -> Result<StatusCode, Fault> {
     request.since(2)?.permits("placement:resource_classes:delete")?;
-    let removed =
-        cloud.decide(request.cx.deadline, |reader, txn| catalog::remove(reader, CatalogKind::Class, &name, txn));
+    let removed = request
+        .cloud
+        .decide(request.cx.deadline, |reader, txn| catalog::remove(reader, CatalogKind::Class, &name, txn));
     removed.await.map_err(|refusal| match refusal {
         Refusal::NoClass(_) => missing("", refusal),
         other => with_context("Error in delete resource class", other),

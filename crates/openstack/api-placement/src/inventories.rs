@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use api::schema::{Schema, whole};
 use api::{Fault, Path};
-use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use placement::find::ProviderInfo;
 use placement::inventory_update::{self, Change};
-use placement::{Inventory, Placement, Provider, ProviderId, Ratio, Refusal, ResourceClass};
+use placement::{Inventory, Provider, ProviderId, Ratio, Refusal, ResourceClass};
 use serde_json::{Map, Value, json};
 
 use crate::fault::{fault, missing, with_context};
@@ -98,38 +97,25 @@ pub(crate) fn expected_generation(value: &Value) -> Option<i128> {
 }
 
 /// `GET /resource_providers/{id}/inventories`
-pub(crate) async fn list(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn list(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:inventories:list")?;
     let id = id_in(&id)?;
-    let found = cloud.view().read(|reader| required(reader, id)).await??;
+    let found = request.cloud.view().read(|reader| required(reader, id)).await??;
     Ok(all(&request, &found.provider, found.generation))
 }
 
 /// `GET /resource_providers/{id}/inventories/{class}`
-pub(crate) async fn show(
-    State(cloud): State<Placement>,
-    Path((id, class)): Path<(String, String)>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn show(Path((id, class)): Path<(String, String)>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:inventories:show")?;
     let id = id_in(&id)?;
-    let found = cloud.view().read(|reader| required(reader, id)).await??;
+    let found = request.cloud.view().read(|reader| required(reader, id)).await??;
     one(&request, &found.provider, found.generation, &class)
 }
 
 /// The provider of the path, and the body.
-async fn body(
-    cloud: &Placement,
-    id: &str,
-    request: &mut Request,
-    schema: &Schema,
-) -> Result<(ProviderInfo, Value), Fault> {
+async fn body(id: &str, request: &mut Request, schema: &Schema) -> Result<(ProviderInfo, Value), Fault> {
     let id = id_in(id)?;
-    let found = cloud.view().read(|reader| required(reader, id)).await??;
+    let found = request.cloud.view().read(|reader| required(reader, id)).await??;
     Ok((found, request.json(schema).await?))
 }
 
@@ -143,29 +129,25 @@ fn expect(found: &ProviderInfo, body: &Value) -> Result<(), Fault> {
 
 /// Changes the inventories of a provider.
 async fn change(
-    cloud: &Placement,
     request: &Request,
     id: ProviderId,
     change: &Change,
     expected: Option<i128>,
 ) -> Result<(Provider, u64), Refusal> {
     let now = request.now();
-    cloud
+    request
+        .cloud
         .decide(request.cx.deadline, |reader, txn| inventory_update::change(reader, id, change, expected, now, txn))
         .await
 }
 
 /// `POST /resource_providers/{id}/inventories`
-pub(crate) async fn create(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn create(Path(id): Path<String>, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_providers:inventories:create")?;
-    let (found, body) = body(&cloud, &id, &mut request, &forms::NEW_INVENTORY).await?;
+    let (found, body) = body(&id, &mut request, &forms::NEW_INVENTORY).await?;
     let (id, class) = (found.provider.id, body["resource_class"].as_str().unwrap_or_default());
     let inventory = read_validated(&request, id, class, &body).map_err(|fault| with_action("create", id, fault))?;
-    let added = change(&cloud, &request, id, &Change::Add(class.to_owned(), inventory), None).await;
+    let added = change(&request, id, &Change::Add(class.to_owned(), inventory), None).await;
     let added = added.map_err(|refusal| match refusal {
         Refusal::NoClass(_) => with_action("create", id, fault(refusal)),
         other => fault(other),
@@ -185,28 +167,20 @@ fn created_response(
 }
 
 /// Replays `POST /resource_providers/{id}/inventories`.
-pub(crate) async fn created(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
-    let (found, body) = body(&cloud, &id, &mut request, &forms::NEW_INVENTORY).await?;
+pub(crate) async fn created(Path(id): Path<String>, mut request: Request) -> Result<Response, Fault> {
+    let (found, body) = body(&id, &mut request, &forms::NEW_INVENTORY).await?;
     created_response(&request, &(found.provider, found.generation), body["resource_class"].as_str().unwrap_or_default())
 }
 
 /// `PUT /resource_providers/{id}/inventories`
-pub(crate) async fn replace(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn replace(Path(id): Path<String>, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_providers:inventories:update")?;
-    let (found, body) = body(&cloud, &id, &mut request, &forms::INVENTORIES).await?;
+    let (found, body) = body(&id, &mut request, &forms::INVENTORIES).await?;
     expect(&found, &body)?;
     let id = found.provider.id;
     let inventories = read_all(&body, |class, value| read_validated(&request, id, class, value));
     let inventories = inventories.map_err(|fault| with_action("update", id, fault))?;
-    let changed = change(&cloud, &request, id, &Change::Set(inventories), expected_generation(&body)).await;
+    let changed = change(&request, id, &Change::Set(inventories), expected_generation(&body)).await;
     let (provider, generation) = changed.map_err(|refusal| match refusal {
         Refusal::NoClass(_) => with_context("Unknown resource class in inventory", refusal),
         other => fault(other),
@@ -215,18 +189,13 @@ pub(crate) async fn replace(
 }
 
 /// `PUT /resource_providers/{id}/inventories/{class}`
-pub(crate) async fn update(
-    State(cloud): State<Placement>,
-    Path((id, class)): Path<(String, String)>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn update(Path((id, class)): Path<(String, String)>, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_providers:inventories:update")?;
-    let (found, body) = body(&cloud, &id, &mut request, &forms::INVENTORY).await?;
+    let (found, body) = body(&id, &mut request, &forms::INVENTORY).await?;
     expect(&found, &body)?;
     let id = found.provider.id;
     let inventory = read_validated(&request, id, &class, &body).map_err(|fault| with_action("update", id, fault))?;
-    let changed =
-        change(&cloud, &request, id, &Change::Replace(class.clone(), inventory), expected_generation(&body)).await;
+    let changed = change(&request, id, &Change::Replace(class.clone(), inventory), expected_generation(&body)).await;
     let (provider, generation) = changed.map_err(|refusal| match refusal {
         Refusal::NoInventory { .. } => {
             with_context("No inventory record with resource class for resource provider", refusal)
@@ -238,31 +207,23 @@ pub(crate) async fn update(
 }
 
 /// `DELETE /resource_providers/{id}/inventories`
-pub(crate) async fn clear(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn clear(Path(id): Path<String>, request: Request) -> Result<StatusCode, Fault> {
     if request.minor < 5 {
         let text = "The method DELETE is not allowed for this resource before version 1.5.";
         return Err(Fault::new(StatusCode::METHOD_NOT_ALLOWED, text));
     }
     request.permits("placement:resource_providers:inventories:delete")?;
     let id = id_in(&id)?;
-    change(&cloud, &request, id, &Change::Set(BTreeMap::new()), None).await.map_err(fault)?;
+    change(&request, id, &Change::Set(BTreeMap::new()), None).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `DELETE /resource_providers/{id}/inventories/{class}`
-pub(crate) async fn delete(
-    State(cloud): State<Placement>,
-    Path((id, class)): Path<(String, String)>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(Path((id, class)): Path<(String, String)>, request: Request) -> Result<StatusCode, Fault> {
     request.permits("placement:resource_providers:inventories:delete")?;
     let id = id_in(&id)?;
     let context = format!("No inventory of class {class} found for delete");
-    change(&cloud, &request, id, &Change::Remove(class), None).await.map_err(|refusal| match refusal {
+    change(&request, id, &Change::Remove(class), None).await.map_err(|refusal| match refusal {
         Refusal::NoClass(_) | Refusal::NoInventory { .. } => missing(&context, refusal),
         Refusal::InventoryInUse { .. } => fault(refusal).kind("placement.concurrent_update"),
         other => fault(other),

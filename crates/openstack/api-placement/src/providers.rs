@@ -2,13 +2,12 @@
 
 use api::schema::{dashed, uuid};
 use api::{Fault, IdempotentId, Path, ReplayInfo};
-use axum::extract::State;
 use axum::response::Response;
 use candidates::forest;
 use http::StatusCode;
 use placement::find::{self, Filter, ProviderInfo};
 use placement::register::{self, ProviderSpec, Reparenting};
-use placement::{Placement, ProviderId, Refusal};
+use placement::{ProviderId, Refusal};
 use serde_json::{Value, json};
 use store::Reader;
 use world::Wall;
@@ -56,7 +55,7 @@ fn shown(request: &Request, found: &ProviderInfo) -> Value {
 }
 
 /// `GET /resource_providers`
-pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
+pub(crate) async fn list(request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:list")?;
     let params = request.query(&forms::queries::PROVIDERS)?;
     let aggregates = query::aggregates(&params, "member_of", request.minor)?;
@@ -73,7 +72,7 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
         resources: params.last("resources").map(query::resources).transpose()?.unwrap_or_default(),
     };
     let gather = |reader: &Reader<'_>| find::gather(reader, &filter, |filter| forest(reader).providers(filter));
-    let gathered = cloud.view().read(gather).await?;
+    let gathered = request.cloud.view().read(gather).await?;
     let gathered = gathered.map_err(|refusal| match refusal {
         Refusal::NoClass(_) => with_context("Invalid resource class in resources parameter", refusal),
         other => with_context("Invalid trait(s) in \"required\" parameter", other),
@@ -85,23 +84,15 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
 }
 
 /// `GET /resource_providers/{id}`
-pub(crate) async fn show(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn show(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:show")?;
     let id = id_in(&id)?;
-    let found = cloud.view().read(|reader| required(reader, id)).await??;
+    let found = request.cloud.view().read(|reader| required(reader, id)).await??;
     Ok(request.json_response(shown(&request, &found), found.provider.updated))
 }
 
 /// `POST /resource_providers`
-pub(crate) async fn create(
-    State(cloud): State<Placement>,
-    IdempotentId(key): IdempotentId,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn create(IdempotentId(key): IdempotentId, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_providers:create")?;
     let body = request.json(&forms::NEW_PROVIDER).await?;
     let generated = || key.unwrap_or_else(|| world::ids::random_uuid(&request.cx.platform.world));
@@ -111,7 +102,7 @@ pub(crate) async fn create(
         parent: body["parent_provider_uuid"].as_str().map(parent_in),
     };
     let now = request.now();
-    let created = cloud.decide(request.cx.deadline, |reader, txn| {
+    let created = request.cloud.decide(request.cx.deadline, |reader, txn| {
         let provider = register::create(reader, &spec, now, txn)?;
         Ok(find::described(reader, provider)?)
     });
@@ -135,32 +126,24 @@ fn created_response(request: &Request, created: &ProviderInfo) -> Response {
 }
 
 /// Replays `POST /resource_providers`.
-pub(crate) async fn created(
-    State(cloud): State<Placement>,
-    again: ReplayInfo,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn created(again: ReplayInfo, request: Request) -> Result<Response, Fault> {
     let id = id_in(again.ids().next().unwrap_or_default())?;
-    let created = cloud.view().read(|reader| required(reader, id)).await??;
+    let created = request.cloud.view().read(|reader| required(reader, id)).await??;
     Ok(created_response(&request, &created))
 }
 
 /// `PUT /resource_providers/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn update(Path(id): Path<String>, mut request: Request) -> Result<Response, Fault> {
     request.require_json_body()?.permits("placement:resource_providers:update")?;
     let id = id_in(&id)?;
-    cloud.view().read(|reader| required(reader, id).map(drop)).await??;
+    request.cloud.view().read(|reader| required(reader, id).map(drop)).await??;
     let body = request.json(&forms::PROVIDER).await?;
     let name = body["name"].as_str().unwrap_or_default();
     let parent = body.get("parent_provider_uuid");
     let parent = parent.map(|parent| parent.as_str().map(parent_in));
     let reparenting = if request.minor >= 37 { Reparenting::Any } else { Reparenting::Once };
     let now: Wall = request.now();
-    let changed = cloud.decide(request.cx.deadline, |reader, txn| {
+    let changed = request.cloud.decide(request.cx.deadline, |reader, txn| {
         let provider = register::update(reader, id, name, parent, reparenting, now, txn)?;
         Ok(find::described(reader, provider)?)
     });
@@ -172,16 +155,12 @@ pub(crate) async fn update(
 }
 
 /// `DELETE /resource_providers/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(Path(id): Path<String>, request: Request) -> Result<StatusCode, Fault> {
     request.permits("placement:resource_providers:delete")?;
     let missing =
         |id: &dyn std::fmt::Display| Fault::not_found(format!("No resource provider with uuid {id} found for delete"));
     let id = dashed(&id).map(ProviderId::from_uuid).ok_or_else(|| missing(&id))?;
-    let removed = cloud.decide(request.cx.deadline, |reader, txn| register::remove(reader, id, txn)).await;
+    let removed = request.cloud.decide(request.cx.deadline, |reader, txn| register::remove(reader, id, txn)).await;
     removed.map_err(|refusal| match refusal {
         Refusal::NoProvider(_) => missing(&id),
         other => fault(other),

@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LAST_MODIFIED, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use parking_lot::Mutex;
+use placement::Placement;
 use serde_json::{Map, Value};
 use world::Wall;
 
@@ -20,6 +21,7 @@ use crate::{PREFIX, query};
 
 /// The input of all handlers.
 pub(crate) struct Request {
+    pub(crate) cloud: Placement,
     pub(crate) cx: RequestCx,
     /// The minor number of its version; the major one is always 1.
     pub(crate) minor: u16,
@@ -50,14 +52,15 @@ impl Query {
     }
 }
 
-impl<S: Send + Sync> FromRequest<S> for Request {
+impl FromRequest<Placement> for Request {
     type Rejection = Fault;
-    async fn from_request(request: extract::Request, state: &S) -> Result<Request, Fault> {
+    async fn from_request(request: extract::Request, state: &Placement) -> Result<Request, Fault> {
         let (mut parts, body) = request.into_parts();
         let caller = Caller::from_request_parts(&mut parts, state).await?;
         let cx = RequestCx::from_request_parts(&mut parts, state).await?;
         let Microversion(_, minor) = cx.microversion;
-        let request = Request { cx, minor, caller, headers: parts.headers, uri: parts.uri, body: Mutex::new(body) };
+        let (cloud, body) = (state.clone(), Mutex::new(body));
+        let request = Request { cloud, cx, minor, caller, headers: parts.headers, uri: parts.uri, body };
         if request.headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0") && request.content_type().is_empty()
         {
             return Err(Fault::bad_request("content-type header required when content-length > 0"));

@@ -2,10 +2,9 @@
 
 use api::Fault;
 use api::schema::dashed;
-use axum::extract::State;
 use http::StatusCode;
 use placement::reshape::{self, Shape};
-use placement::{Placement, ProviderId, Refusal};
+use placement::{ProviderId, Refusal};
 use serde_json::Value;
 
 use crate::allocations::{allocation_fault, read_many};
@@ -15,15 +14,15 @@ use crate::inventories::{expected_generation, read, read_all};
 use crate::request::Request;
 
 /// `POST /reshaper`
-pub(crate) async fn reshape(State(cloud): State<Placement>, mut request: Request) -> Result<StatusCode, Fault> {
+pub(crate) async fn reshape(mut request: Request) -> Result<StatusCode, Fault> {
     request.since(30)?.require_json_body()?.permits_services("placement:reshaper:reshape")?;
     let body = request.json(&forms::RESHAPE).await?;
     let shapes = body["inventories"].as_object().into_iter().flatten();
     let shapes = shapes.map(|(id, value)| read_shape(id, value)).collect::<Result<Vec<_>, Fault>>()?;
     let consumers = read_many(&body["allocations"], request.minor)?;
     let now = request.now();
-    let reshaped = cloud.decide(request.cx.deadline, |reader, txn| {
-        reshape::reshape(reader, cloud.managed(), &shapes, &consumers, now, txn)
+    let reshaped = request.cloud.decide(request.cx.deadline, |reader, txn| {
+        reshape::reshape(reader, request.cloud.managed(), &shapes, &consumers, now, txn)
     });
     reshaped.await.map_err(|refusal| match refusal {
         Refusal::NoProvider(ref id) => not_found(id),

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use api::{Fault, Path};
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use candidates::forest;
 use http::StatusCode;
+use placement::Refusal;
 use placement::catalog::{self, CatalogKind};
 use placement::provider::is_custom;
-use placement::{Placement, Refusal};
 use serde_json::json;
 use store::{DecodeError, Reader};
 use world::Wall;
@@ -65,7 +64,7 @@ impl NameFilter {
 }
 
 /// `GET /traits`
-pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
+pub(crate) async fn list(request: Request) -> Result<Response, Fault> {
     request.since(6)?.require_accepts_json()?.permits("placement:traits:list")?;
     let params = request.query(&forms::queries::TRAITS)?;
     let filter = NameFilter::read(params.last("name"))?;
@@ -78,7 +77,7 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
             return Err(Fault::bad_request(text));
         }
     };
-    let found = cloud.view().read(|reader| {
+    let found = request.cloud.view().read(|reader| {
         let mut names = filter.find(reader)?;
         if let Some(associated) = associated {
             let forest = forest(reader);
@@ -91,13 +90,9 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
 }
 
 /// `GET /traits/{name}`
-pub(crate) async fn show(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn show(Path(name): Path<String>, request: Request) -> Result<Response, Fault> {
     request.since(6)?.permits("placement:traits:show")?;
-    let custom = cloud.view().read(|reader| CatalogKind::Trait.find(reader, &name)).await??;
+    let custom = request.cloud.view().read(|reader| CatalogKind::Trait.find(reader, &name)).await??;
     match custom {
         None if !CatalogKind::Trait.is_standard(&name) => Err(missing("", Refusal::NoTraits(vec![name]))),
         found => {
@@ -108,11 +103,7 @@ pub(crate) async fn show(
 }
 
 /// `PUT /traits/{name}`
-pub(crate) async fn put(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn put(Path(name): Path<String>, request: Request) -> Result<Response, Fault> {
     request.since(6)?.permits("placement:traits:update")?;
     if !is_custom(&name) {
         return Err(Fault::bad_request(
@@ -120,19 +111,14 @@ pub(crate) async fn put(
              use following characters: \"A\"-\"Z\", \"0\"-\"9\" and \"_\"",
         ));
     }
-    let (status, created) = ensure(&cloud, &request, CatalogKind::Trait, &name).await?;
+    let (status, created) = ensure(&request, CatalogKind::Trait, &name).await?;
     Ok(request.with_location(&format!("/traits/{name}"), request.with_cache_headers(status.into_response(), created)))
 }
 
 /// Creates a custom name unless it exists: 201 or 204.
-pub(crate) async fn ensure(
-    cloud: &Placement,
-    request: &Request,
-    kind: CatalogKind,
-    name: &str,
-) -> Result<(StatusCode, Wall), Fault> {
+pub(crate) async fn ensure(request: &Request, kind: CatalogKind, name: &str) -> Result<(StatusCode, Wall), Fault> {
     let now = request.now();
-    let created = cloud.decide(request.cx.deadline, |reader, txn| match kind.find(reader, name)? {
+    let created = request.cloud.decide(request.cx.deadline, |reader, txn| match kind.find(reader, name)? {
         Some(existing) => Ok((StatusCode::NO_CONTENT, existing.created)),
         None => Ok((StatusCode::CREATED, catalog::create(reader, kind, name, now, txn)?.created)),
     });
@@ -140,14 +126,11 @@ pub(crate) async fn ensure(
 }
 
 /// `DELETE /traits/{name}`
-pub(crate) async fn delete(
-    State(cloud): State<Placement>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(Path(name): Path<String>, request: Request) -> Result<StatusCode, Fault> {
     request.since(6)?.permits("placement:traits:delete")?;
-    let removed =
-        cloud.decide(request.cx.deadline, |reader, txn| catalog::remove(reader, CatalogKind::Trait, &name, txn));
+    let removed = request
+        .cloud
+        .decide(request.cx.deadline, |reader, txn| catalog::remove(reader, CatalogKind::Trait, &name, txn));
     removed.await.map_err(|refusal| missing("", refusal))?;
     Ok(StatusCode::NO_CONTENT)
 }

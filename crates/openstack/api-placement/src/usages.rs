@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use api::{Fault, Path};
-use axum::extract::State;
 use axum::response::Response;
+use placement::Claim;
 use placement::claim::{BY_PROVIDER_OR_PROJECT, ClaimTerm};
 use placement::provider::used_key;
-use placement::{Claim, Placement};
 use serde_json::{Map, Value, json};
 use store::Record;
 
@@ -19,14 +18,10 @@ use crate::request::Request;
 const ALL: &str = "all";
 
 /// `GET /resource_providers/{id}/usages`
-pub(crate) async fn of_provider(
-    State(cloud): State<Placement>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Result<Response, Fault> {
+pub(crate) async fn of_provider(Path(id): Path<String>, request: Request) -> Result<Response, Fault> {
     request.require_accepts_json()?.permits("placement:resource_providers:usages")?;
     let id = id_in(&id)?;
-    let found = cloud.view().read(|reader| {
+    let found = request.cloud.view().read(|reader| {
         let found = required(reader, id)?;
         let used = |class: &String| (class.clone(), Value::from(reader.counter(&used_key(id, class))));
         let used: Map<String, Value> = found.provider.inventories.keys().map(used).collect();
@@ -58,7 +53,7 @@ impl TypeUsage {
 }
 
 /// `GET /usages?project_id=…`
-pub(crate) async fn of_project(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
+pub(crate) async fn of_project(request: Request) -> Result<Response, Fault> {
     request.since(9)?.require_accepts_json()?;
     let by_type = request.minor >= 38;
     let params = request.query(&forms::queries::USAGES);
@@ -68,7 +63,7 @@ pub(crate) async fn of_project(State(cloud): State<Placement>, request: Request)
     let params = params.as_ref().map_err(Clone::clone)?;
     let (user, kind) = (params.last("user_id"), params.last("consumer_type"));
     let term = ClaimTerm::Project(project).text();
-    let claims = cloud.view().read(|reader| {
+    let claims = request.cloud.view().read(|reader| {
         let named = reader.keys_by(BY_PROVIDER_OR_PROJECT, &term);
         named.filter_map(|key| reader.entry(key)).cloned().collect::<Vec<_>>()
     });
