@@ -1,20 +1,16 @@
-//! Key pairs: SSH public keys and X.509 certificates by user and name. A generated private key is shown once and never
-//! stored.
-
-mod openssh;
-mod pkcs12;
-mod rsa;
-mod x509;
+//! The key pair record, and its queries.
 
 use auth::UserId;
 use placement::quota;
 use proto::compute::state::v1 as stored;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use rsa::pkcs1::{EncodeRsaPrivateKey, LineEnding};
 use store::port::LIMITS;
-use store::{About, KeyRange, Reader, Record, Txn, WrittenBy};
+use store::{About, DecodeError, KeyRange, Reader, Record, Revision, Txn, WrittenBy};
 use world::{Wall, World};
 
-use crate::fields::parsed;
+use crate::error::KeyPairError;
+use crate::{openssh, private_key, x509};
 
 /// The quota of key pairs, of a user.
 pub const KEY_PAIRS: &str = "key_pairs";
@@ -27,30 +23,30 @@ const LONG_NAME_HEX_BYTES: usize = 170;
 
 /// The type of a key pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyKind {
+pub enum KeyType {
     /// Logins by SSH.
     Ssh,
     /// Logins by certificate, as on Windows.
     X509,
 }
 
-impl KeyKind {
+impl KeyType {
     /// The name used in the API and in the store.
     pub const fn as_str(self) -> &'static str {
         match self {
-            KeyKind::Ssh => "ssh",
-            KeyKind::X509 => "x509",
+            KeyType::Ssh => "ssh",
+            KeyType::X509 => "x509",
         }
     }
 
-    /// The kind with this name.
-    pub fn named(word: &str) -> Option<KeyKind> {
-        [KeyKind::Ssh, KeyKind::X509].into_iter().find(|kind| kind.as_str() == word)
+    /// The type with this name.
+    pub fn named(word: &str) -> Option<KeyType> {
+        [KeyType::Ssh, KeyType::X509].into_iter().find(|kind| kind.as_str() == word)
     }
 
-    /// The kind of a stored public key.
-    pub fn of(public_key: &str) -> KeyKind {
-        if public_key.trim_start().starts_with("-----BEGIN") { KeyKind::X509 } else { KeyKind::Ssh }
+    /// The type of a stored public key.
+    pub fn of(public_key: &str) -> KeyType {
+        if public_key.trim_start().starts_with("-----BEGIN") { KeyType::X509 } else { KeyType::Ssh }
     }
 }
 
@@ -83,15 +79,15 @@ impl KeyPair {
     }
 
     /// The type of the key pair.
-    pub fn kind(&self) -> KeyKind {
-        KeyKind::of(&self.public_key)
+    pub fn kind(&self) -> KeyType {
+        KeyType::of(&self.public_key)
     }
 
     /// Imports a user's public key or certificate; `None` if the text is invalid.
-    pub(crate) fn import(user: &UserId, name: &str, kind: KeyKind, text: &str, now: Wall) -> Option<KeyPair> {
+    pub(crate) fn import(user: &UserId, name: &str, kind: KeyType, text: &str, now: Wall) -> Option<KeyPair> {
         let fingerprint = match kind {
-            KeyKind::Ssh => openssh::fingerprint(&openssh::blob(text)?),
-            KeyKind::X509 => fingerprint_of_certificate(text)?,
+            KeyType::Ssh => openssh::fingerprint(&openssh::blob(text)?),
+            KeyType::X509 => fingerprint_of_certificate(text)?,
         };
         // Stored verbatim: clients compare it with their file, which ends with a newline.
         let (user, name, public_key) = (user.clone(), name.to_owned(), text.to_owned());
@@ -99,14 +95,12 @@ impl KeyPair {
     }
 
     /// A new RSA key pair, drawn from `world`. This takes some tenths of a second.
-    pub(crate) fn generate(world: &World, user: &UserId, name: &str, kind: KeyKind) -> Option<NewKeyPair> {
+    pub(crate) fn generate(world: &World, user: &UserId, name: &str, kind: KeyType) -> Option<NewKeyPair> {
+        let key = private_key::generate(world)?;
         let (public_key, private_key) = match kind {
-            KeyKind::Ssh => {
-                let key = rsa::Rsa::generate(world);
-                (key.public_key(name), key.private_key())
-            }
-            KeyKind::X509 => {
-                let new = x509::generate(world, user)?;
+            KeyType::Ssh => (openssh::encode(&key, name)?, key.to_pkcs1_pem(LineEnding::LF).ok()?.to_string()),
+            KeyType::X509 => {
+                let new = x509::self_signed(world, &key, user)?;
                 (new.certificate, new.private_key)
             }
         };
@@ -119,14 +113,14 @@ impl KeyPair {
 fn fingerprint_of_certificate(text: &str) -> Option<String> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
     let (rest, _) = x509_parser::parse_x509_certificate(&pem.contents).ok()?;
-    let is_one = pem.label == "CERTIFICATE" && rest.is_empty() && KeyKind::of(text) == KeyKind::X509;
+    let is_one = pem.label == "CERTIFICATE" && rest.is_empty() && KeyType::of(text) == KeyType::X509;
     is_one.then(|| openssh::colons(digest(&SHA1_FOR_LEGACY_USE_ONLY, &pem.contents).as_ref()))
 }
 
 impl Record for KeyPair {
     const TABLE: &'static str = "srv/keypair/";
-    const ABOUT: About<KeyPair> =
-        About::new("key pair", WrittenBy::Both).counted(|it| vec![(quota::used_key(it.user.as_str(), KEY_PAIRS), 1)]);
+    const ABOUT: About<KeyPair> = About::new("key pair", WrittenBy::Both)
+        .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)]);
     type Stored = stored::KeyPair;
 
     fn id(&self) -> String {
@@ -145,7 +139,7 @@ impl Record for KeyPair {
 
     fn from_stored(stored: stored::KeyPair) -> Result<KeyPair, String> {
         Ok(KeyPair {
-            user: parsed(&stored.user)?,
+            user: stored.user.parse::<UserId>().map_err(|error| error.to_string())?,
             name: stored.name,
             public_key: stored.public_key,
             fingerprint: stored.fingerprint,
@@ -161,6 +155,26 @@ pub struct NewKeyPair {
     pub pair: KeyPair,
     /// The private key as PEM, or with its certificate as PKCS12: shown once, never stored.
     pub private_key: String,
+}
+
+/// The key pair `name` of `user`.
+pub fn required(reader: &Reader<'_>, user: &UserId, name: &str) -> Result<(KeyPair, Revision), KeyPairError> {
+    reader.get::<KeyPair>(&KeyPair::record_id(user, name))?.ok_or_else(|| KeyPairError::NotFound(name.to_owned()))
+}
+
+/// The key pairs of `user` sorted by name, starting after `after` if given. They are decoded lazily.
+pub fn of_user<'r>(
+    reader: &'r Reader<'_>,
+    user: &UserId,
+    after: Option<&str>,
+) -> impl Iterator<Item = Result<KeyPair, DecodeError>> + 'r {
+    // Keys sort like the names.
+    let all = KeyRange::prefix(format!("{}{user}/", KeyPair::TABLE).as_bytes());
+    let range = match after {
+        Some(name) => all.after(&KeyPair::key_of(&KeyPair::record_id(user, name))),
+        None => all,
+    };
+    reader.range(range).map(|(_, entry)| Ok(KeyPair::decode_entry(entry)?.0))
 }
 
 /// For user deletion: a transaction of at most `ops_max` operations that deletes key pairs of `user`, and with the last
@@ -210,27 +224,43 @@ mod tests {
         assert!(keys.is_sorted_by(|one, next| one < next), "{keys:?}");
         assert!(keys.iter().all(|key| key.as_bytes().len() <= LIMITS.key_bytes), "{keys:?}");
     }
+
     #[test]
     fn import_stores_certificate_verbatim_and_rejects_junk() {
         let user: UserId = "u".parse().unwrap();
-        let import = |kind: KeyKind, text: &str| KeyPair::import(&user, "k", kind, text, Wall::from_micros(1));
-        let pair = import(KeyKind::X509, CERTIFICATE).unwrap();
+        let import = |kind: KeyType, text: &str| KeyPair::import(&user, "k", kind, text, Wall::from_micros(1));
+        let pair = import(KeyType::X509, CERTIFICATE).unwrap();
         assert_eq!(pair.fingerprint, "f6:92:e7:67:bd:03:61:2c:02:6a:7c:26:f1:a2:9f:ba:99:d8:c5:8d");
-        assert_eq!((pair.kind(), pair.public_key.as_str()), (KeyKind::X509, CERTIFICATE));
+        assert_eq!((pair.kind(), pair.public_key.as_str()), (KeyType::X509, CERTIFICATE));
         assert_eq!(KeyPair::from_stored(pair.to_stored()).unwrap(), pair);
-        assert_eq!(import(KeyKind::Ssh, CERTIFICATE), None);
+        assert_eq!(import(KeyType::Ssh, CERTIFICATE), None);
         let broken = CERTIFICATE.replace("MIIB", "MIIC");
         for text in ["", "ssh-rsa AAAA", &CERTIFICATE[..200], &broken, &CERTIFICATE.replace("CERTIFICATE", "KEY")] {
-            assert_eq!(import(KeyKind::X509, text), None, "{text}");
+            assert_eq!(import(KeyType::X509, text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn generated_ssh_key_is_a_valid_rsa_key() {
+        world_sim::run(async {
+            let new = KeyPair::generate(&world_sim::world(), &"anna".parse().unwrap(), "mine", KeyType::Ssh).unwrap();
+            let (public, private) = (new.pair.public_key, new.private_key);
+            assert!(private.starts_with("-----BEGIN RSA PRIVATE KEY-----\n"), "{private}");
+            assert!(private.ends_with("-----END RSA PRIVATE KEY-----\n"), "{private}");
+            // This checks that the key's components are consistent.
+            let (_, pem) = x509_parser::pem::parse_x509_pem(private.as_bytes()).unwrap();
+            assert_eq!(ring::rsa::KeyPair::from_der(&pem.contents).unwrap().public().modulus_len(), 256);
+            assert!(public.starts_with("ssh-rsa AAAAB3NzaC1yc2EAAAADAQABAAABAQ"), "{public}");
+            assert!(public.ends_with(" mine"), "{public}");
+        });
     }
 
     #[test]
     fn new_certificate_names_its_user_and_comes_with_its_key() {
         world_sim::run(async {
             let user: UserId = "anna".parse().unwrap();
-            let generated = KeyPair::generate(&world_sim::world(), &user, "k", KeyKind::X509).unwrap();
-            assert_eq!(generated.pair.kind(), KeyKind::X509);
+            let generated = KeyPair::generate(&world_sim::world(), &user, "k", KeyType::X509).unwrap();
+            assert_eq!(generated.pair.kind(), KeyType::X509);
             let (_, pem) = x509_parser::pem::parse_x509_pem(generated.pair.public_key.as_bytes()).unwrap();
             let certificate = pem.parse_x509().unwrap();
             assert_eq!(certificate.subject().to_string(), "CN=anna");
