@@ -268,8 +268,8 @@ impl Plan {
             }
         }
         let fresh_bytes: u64 = fresh.iter().map(|range| range.end - range.start).sum();
-        let is_worth_it = size_bytes - fresh_bytes >= size_bytes.div_ceil(SHARED_PART_MIN);
-        is_worth_it.then_some(Plan { fresh, table })
+        let shares_enough = size_bytes - fresh_bytes >= size_bytes.div_ceil(SHARED_PART_MIN);
+        shares_enough.then_some(Plan { fresh, table })
     }
 
     /// The final table, given the blob with the new chunks, if there are any.
@@ -394,8 +394,8 @@ mod tests {
             Table::decode(changed.encode_to_vec().into()).unwrap_err()
         };
         assert!(refused(|table| table.version = 2).contains("version 2"));
-        assert!(refused(|table| table.hashes = table.hashes.slice(32..)).contains("all pieces"));
-        assert!(refused(|table| table.runs.clear()).contains("all pieces"));
+        assert!(refused(|table| table.hashes = table.hashes.slice(32..)).contains("all chunks"));
+        assert!(refused(|table| table.runs.clear()).contains("all chunks"));
         assert!(refused(|table| table.runs[0].at = 1).contains("outside"));
         assert!(refused(|table| table.blobs.clear()).contains("outside"));
         let bytes = table.encode();

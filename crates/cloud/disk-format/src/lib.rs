@@ -38,7 +38,7 @@ pub const VIRTUAL_BYTES_MAX: u64 = 64 << 40;
 pub enum FormatError {
     /// A raw image that another program would detect as a different format.
     #[error(
-        "the image is said to be raw, but its bytes are {found}: upload it with its real disk format, or \
+        "the image is declared as raw, but its data is {found}: upload it with its real disk format, or \
          convert it with \"qemu-img convert -O raw\""
     )]
     NotRaw {
@@ -46,7 +46,7 @@ pub enum FormatError {
         found: &'static str,
     },
     /// Another format, or none.
-    #[error("the image is said to be {format}, but does not begin with {} {format} header{}", article(format), detected_suffix(*found))]
+    #[error("the image is declared as {format}, but does not begin with {} {format} header{}", article(format), detected_suffix(*found))]
     WrongFormat {
         /// The declared format.
         format: &'static str,
@@ -57,13 +57,13 @@ pub enum FormatError {
     #[error("the file is empty")]
     Empty,
     /// The footer is missing.
-    #[error("the {format} has no valid end: it is cut off, or something was added to it")]
+    #[error("the {format} has no valid footer: it is truncated, or has trailing data")]
     NoFooter {
         /// The format.
         format: &'static str,
     },
     /// Its data is elsewhere, wholly or in part.
-    #[error("the {format} does not stand alone: {what}; {fix}")]
+    #[error("the {format} is not self-contained: {what}; {fix}")]
     NotSelfContained {
         /// The format.
         format: &'static str,
@@ -97,7 +97,7 @@ pub enum FormatError {
         what: &'static str,
     },
     /// A version that this release cannot read.
-    #[error("the qcow2 has version {version}; only 2 and 3 are known")]
+    #[error("the qcow2 has version {version}; only 2 and 3 are supported")]
     Version {
         /// The version in the header.
         version: u32,
@@ -106,7 +106,7 @@ pub enum FormatError {
     #[error("the qcow2 has a backing file; merge it with \"qemu-img convert -O qcow2\" and upload the result")]
     BackingFile,
     /// Its data is elsewhere.
-    #[error("the qcow2 keeps its data in an external file; merge it with \"qemu-img convert -O qcow2\"")]
+    #[error("the qcow2 stores its data in an external file; merge it with \"qemu-img convert -O qcow2\"")]
     ExternalData,
     /// The cell does not have its key.
     #[error("the qcow2 is encrypted; convert it to a plain one")]
@@ -118,7 +118,7 @@ pub enum FormatError {
         mark: &'static str,
     },
     /// Unknown incompatible features.
-    #[error("the qcow2 needs features that are not known here (bits {bits:#x})")]
+    #[error("the qcow2 needs unsupported features (bits {bits:#x})")]
     UnknownFeature {
         /// The unknown bits.
         bits: u64,
@@ -136,13 +136,13 @@ pub enum FormatError {
         what: &'static str,
     },
     /// The virtual size is too large.
-    #[error("the disk in the image has {virtual_bytes} bytes, at most {VIRTUAL_BYTES_MAX} are possible")]
+    #[error("the virtual size of the image is {virtual_bytes} bytes; the maximum is {VIRTUAL_BYTES_MAX}")]
     DiskTooLarge {
         /// The virtual size in the header.
         virtual_bytes: u64,
     },
     /// A structure extends past the end of the file.
-    #[error("the image is cut off: its {what} reaches to byte {end}, the file has {file_bytes}")]
+    #[error("the image is truncated: its {what} ends at byte {end}, the file has {file_bytes}")]
     Truncated {
         /// The structure.
         what: &'static str,
@@ -162,7 +162,7 @@ pub enum FormatError {
         what: &'static str,
     },
     /// Two structures overlap.
-    #[error("the qcow2 is corrupt: its {what} lies at byte {offset}, where something else lies already")]
+    #[error("the qcow2 is corrupt: its {what} at byte {offset} overlaps another structure")]
     Overlap {
         /// The second of them.
         what: &'static str,
@@ -183,7 +183,7 @@ fn article(format: &str) -> &'static str {
 }
 
 fn detected_suffix(found: Option<&str>) -> String {
-    found.map(|found| format!(": its bytes are {found}")).unwrap_or_default()
+    found.map(|found| format!(": its data is {found}")).unwrap_or_default()
 }
 
 /// The result of a check.

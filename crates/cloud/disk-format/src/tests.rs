@@ -73,7 +73,7 @@ fn valid_qcow2_is_accepted() {
 
 #[test]
 fn a_raw_image_must_not_look_like_anything_else() {
-    let refused = "said to be raw, but its bytes are";
+    let refused = "declared as raw, but its data is";
     check(DiskFormat::Raw, b"anything at all", "disk of 15 bytes");
     check(DiskFormat::Raw, b"", "the file is empty");
     check(DiskFormat::Raw, &small(), refused);
@@ -94,7 +94,7 @@ fn invalid_or_dependent_qcow2_is_rejected() {
     check(DiskFormat::Qcow2, &with(60, &1_u32.to_be_bytes()), "1 internal snapshots");
     check(DiskFormat::Qcow2, &with(72, &(1_u64 << 2).to_be_bytes()), "external file");
     check(DiskFormat::Qcow2, &with(72, &(1_u64 << 1).to_be_bytes()), "marked corrupt");
-    check(DiskFormat::Qcow2, &with(72, &(1_u64 << 40).to_be_bytes()), "features that are not known");
+    check(DiskFormat::Qcow2, &with(72, &(1_u64 << 40).to_be_bytes()), "unsupported features");
     check(DiskFormat::Qcow2, &with(104, &[0x44, 0x41, 0x54, 0x41, 0, 0, 0, 8]), "external file");
     check(DiskFormat::Qcow2, &with(104, &[1, 2, 3, 4, 0xff, 0xff, 0xff, 0xff]), "an extension does not end");
 }
@@ -103,13 +103,13 @@ fn invalid_or_dependent_qcow2_is_rejected() {
 fn a_qcow2_with_impossible_numbers_is_refused() {
     check(DiskFormat::Qcow2, &with(20, &8_u32.to_be_bytes()), "cluster size");
     check(DiskFormat::Qcow2, &with(20, &63_u32.to_be_bytes()), "cluster size");
-    check(DiskFormat::Qcow2, &with(24, &0_u64.to_be_bytes()), "no bytes");
-    check(DiskFormat::Qcow2, &with(24, &u64::MAX.to_be_bytes()), "at most");
+    check(DiskFormat::Qcow2, &with(24, &0_u64.to_be_bytes()), "size is zero");
+    check(DiskFormat::Qcow2, &with(24, &u64::MAX.to_be_bytes()), "the maximum is");
     check(DiskFormat::Qcow2, &with(24, &(1_u64 << 40).to_be_bytes()), "does not cover the disk");
     check(DiskFormat::Qcow2, &with(36, &u32::MAX.to_be_bytes()), "larger than 32 MiB");
     check(DiskFormat::Qcow2, &with(40, &4097_u64.to_be_bytes()), "L1 table is not at the start");
-    check(DiskFormat::Qcow2, &with(40, &(1_u64 << 50).to_be_bytes()), "L1 table reaches");
-    check(DiskFormat::Qcow2, &with(56, &0_u32.to_be_bytes()), "impossible size");
+    check(DiskFormat::Qcow2, &with(40, &(1_u64 << 50).to_be_bytes()), "L1 table ends at");
+    check(DiskFormat::Qcow2, &with(56, &0_u32.to_be_bytes()), "invalid size");
     check(DiskFormat::Qcow2, &with(96, &7_u32.to_be_bytes()), "wider than 64 bits");
 }
 
@@ -117,20 +117,20 @@ fn a_qcow2_with_impossible_numbers_is_refused() {
 fn tables_must_lie_inside_the_file_and_on_nothing_else() {
     let (l1, l2, refcounts) = (3 * CLUSTER, 4 * CLUSTER, CLUSTER);
     let cluster = |number: u64| (number * CLUSTER as u64).to_be_bytes();
-    check(DiskFormat::Qcow2, &with(refcounts, &cluster(9)), "reference count block reaches");
+    check(DiskFormat::Qcow2, &with(refcounts, &cluster(9)), "reference count block ends at");
     check(DiskFormat::Qcow2, &with(refcounts, &cluster(0).map(|_| 1)), "not at the start of a cluster");
-    check(DiskFormat::Qcow2, &with(l1, &cluster(9)), "L2 table reaches");
-    check(DiskFormat::Qcow2, &with(l1, &cluster(3)), "where something else lies already");
+    check(DiskFormat::Qcow2, &with(l1, &cluster(9)), "L2 table ends at");
+    check(DiskFormat::Qcow2, &with(l1, &cluster(3)), "overlaps another structure");
     check(DiskFormat::Qcow2, &with(l1, &1_u64.to_be_bytes()), "reserved bits");
-    check(DiskFormat::Qcow2, &with(l2, &cluster(9)), "data reaches");
-    check(DiskFormat::Qcow2, &with(l2, &cluster(4)), "where something else lies already");
-    check(DiskFormat::Qcow2, &with(l2 + 8, &cluster(5)), "where something else lies already");
+    check(DiskFormat::Qcow2, &with(l2, &cluster(9)), "data ends at");
+    check(DiskFormat::Qcow2, &with(l2, &cluster(4)), "overlaps another structure");
+    check(DiskFormat::Qcow2, &with(l2 + 8, &cluster(5)), "overlaps another structure");
     check(
         DiskFormat::Qcow2,
         &with(l2, &((1_u64 << 62) | (6 * CLUSTER as u64)).to_be_bytes()),
-        "compressed cluster reaches",
+        "compressed cluster ends at",
     );
-    check(DiskFormat::Qcow2, &small()[..5 * CLUSTER + 100], "cut off: its data reaches");
+    check(DiskFormat::Qcow2, &small()[..5 * CLUSTER + 100], "truncated: its data ends at");
 }
 
 proptest! {

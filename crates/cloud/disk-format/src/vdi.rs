@@ -16,14 +16,14 @@ pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
         return Err(FormatError::Truncated { what: "header", end: 512, file_bytes: file.bytes });
     }
     if le32(&header, 68) != 0x0001_0001 {
-        return Err(FormatError::Unsupported { format: file.format, what: "its version is not known here" });
+        return Err(FormatError::Unsupported { format: file.format, what: "its version is not supported" });
     }
     // Types 1 and 2 are dynamic and fixed; the others, and a link to another disk, are snapshots.
     let alone = matches!(le32(&header, 76), 1 | 2) && header[424..456].iter().all(|byte| *byte == 0);
     if !alone {
         return Err(FormatError::NotSelfContained {
             format: file.format,
-            what: "it holds only what differs from another disk (it is a snapshot)",
+            what: "it depends on a parent disk (it is a snapshot)",
             fix: "copy the disk with \"VBoxManage clonemedium\", and upload the copy",
         });
     }

@@ -32,10 +32,10 @@ pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
     }
     let virtual_bytes = file.disk(be64(&footer, 48))?;
     if virtual_bytes > VHD_BYTES_MAX {
-        return Err(file.damaged("it says that its disk is larger than a VHD can be"));
+        return Err(file.damaged("its virtual size exceeds the maximum of a VHD"));
     }
     match be32(&footer, 60) {
-        FIXED if copied => Err(file.damaged("it is said to be fixed and begins as if it were not")),
+        FIXED if copied => Err(file.damaged("its type is fixed, but it begins with the footer of a dynamic disk")),
         FIXED => {
             file.contains("data", FOOTER, virtual_bytes)?;
             Ok(DiskInfo { virtual_bytes })
@@ -43,7 +43,7 @@ pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
         DYNAMIC => dynamic(&file, &footer, virtual_bytes).await,
         DIFFERENCING => Err(FormatError::NotSelfContained {
             format: file.format,
-            what: "it holds only what differs from a parent disk",
+            what: "it depends on a parent disk",
             fix: "merge it into its parent with Hyper-V's Merge-VHD, and upload that",
         }),
         _ => Err(file.damaged("its type is none of fixed, dynamic and differencing")),

@@ -91,7 +91,7 @@ impl Disk {
         if le32(&parameters, 4) & 2 != 0 {
             return Err(FormatError::NotSelfContained {
                 format: file.format,
-                what: "it holds only what differs from a parent disk (it is a checkpoint)",
+                what: "it depends on a parent disk (it is a checkpoint)",
                 fix: "merge it into its parent with Hyper-V's Merge-VHD, or export the VM, and upload the result",
             });
         }
@@ -104,7 +104,7 @@ impl Disk {
         let virtual_bytes = file.disk(le64(&file.read("metadata", disk_size, 8).await?, 0))?;
         let block = u64::from(le32(&parameters, 0));
         if !block.is_power_of_two() || !(MIB..=256 * MIB).contains(&block) {
-            return Err(file.damaged("its blocks have an impossible size"));
+            return Err(file.damaged("its blocks have an invalid size"));
         }
         Ok(Disk { virtual_bytes, block })
     }

@@ -47,7 +47,7 @@ async fn descriptor(file: &File, sector: u64) -> Result<(), FormatError> {
     for at in [DESCRIPTOR, stated] {
         let text = file.read("descriptor", at, DESCRIPTOR_BYTES.min(file.bytes.saturating_sub(at))).await?;
         if text.windows(18).any(|part| part == b"parentFileNameHint") {
-            let what = "it holds only what differs from a parent disk (it is a snapshot)";
+            let what = "it depends on a parent disk (it is a snapshot)";
             let fix = "delete the snapshots of the VM, or export it, and upload the result";
             return Err(FormatError::NotSelfContained { format: file.format, what, fix });
         }
@@ -70,11 +70,11 @@ async fn tables(file: &File, header: &[u8]) -> Result<DiskInfo, FormatError> {
     let (version, sectors, grain) = (le32(header, 4), le64(header, 12), le64(header, 20));
     let (entries, directory) = (u64::from(le32(header, 44)), le64(header, 56));
     if !(1..=3).contains(&version) {
-        return Err(FormatError::Unsupported { format: file.format, what: "its version is not known here" });
+        return Err(FormatError::Unsupported { format: file.format, what: "its version is not supported" });
     }
     let compressed = le16(header, 77) == 1;
     if !grain.is_power_of_two() || grain > 1 << 16 || !(1..=512).contains(&entries) {
-        return Err(file.damaged("its tables have an impossible size"));
+        return Err(file.damaged("its tables have an invalid size"));
     }
     let virtual_bytes = file.disk(sectors.saturating_mul(SECTOR))?;
     let mut tables = Vec::new();

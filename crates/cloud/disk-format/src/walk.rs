@@ -91,7 +91,7 @@ impl File {
     /// Validates the virtual size that the file declares.
     pub(crate) fn disk(&self, virtual_bytes: u64) -> Result<u64, FormatError> {
         match virtual_bytes {
-            0 => Err(self.damaged("its disk has no bytes")),
+            0 => Err(self.damaged("its virtual size is zero")),
             1..=VIRTUAL_BYTES_MAX => Ok(virtual_bytes),
             _ => Err(FormatError::DiskTooLarge { virtual_bytes }),
         }
@@ -132,7 +132,9 @@ impl Walk {
         match (&self.verdict, &self.buffer.lock().wanted) {
             (Some(verdict), _) => verdict.clone().map(Step::Accepted),
             (None, Some(range)) => Ok(Step::Read(range.clone())),
-            (None, None) => Err(FormatError::Damaged { format: "image", what: "its check waits for nothing" }),
+            (None, None) => {
+                Err(FormatError::Damaged { format: "image", what: "its check stalled without requesting data" })
+            }
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use store::{CommitHook, Hookable, Key, KeyRange, Reader, Record, Txn, View, Writer};
-use world::World;
+use world::{BoxFuture, World};
 
 use crate::error::Error;
 use crate::index::{TRUST_ENDS, TRUSTS, TrustTerm};
@@ -41,6 +42,8 @@ impl<T> Decision<T> {
     }
 }
 
+type Plan<'a> = dyn Fn(&Reader<'_>) -> Result<Decision<()>, Error> + Sync + 'a;
+
 /// Decides on the newest state and commits. It has everything that a change needs, without the login state.
 #[derive(Clone)]
 pub(crate) struct Committer {
@@ -63,13 +66,29 @@ impl Committer {
     }
 
     /// Decides on the newest state and commits, retrying on conflict. On return, this process's view shows the change.
-    pub(crate) async fn change<T>(
+    pub(crate) async fn change<T: Send>(
         &self,
-        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error>,
+        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error> + Sync,
     ) -> Result<T, Error> {
+        let last = Mutex::new(None);
+        let plan = |reader: &Reader<'_>| {
+            let Decision { txn, outcome, reason } = decide(reader)?;
+            *last.lock() = Some(outcome);
+            Ok(Decision { txn, outcome: (), reason })
+        };
+        self.commit_boxed(&plan).await?;
+        Ok(last.into_inner().expect("a commit follows a decision"))
+    }
+
+    /// Boxed and not generic, so that it is compiled once and not into each operation.
+    fn commit_boxed<'a>(&'a self, decide: &'a Plan<'a>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.commit(decide))
+    }
+
+    async fn commit(&self, decide: &Plan<'_>) -> Result<(), Error> {
         let expired = if self.sweeps { self.expired_keys() } else { Vec::new() };
         let decided = self.view.decide(|reader, txn| {
-            let Decision { txn: planned, outcome, reason } = decide(reader)?;
+            let Decision { txn: planned, outcome: (), reason } = decide(reader)?;
             *txn = planned;
             if !txn.ops.is_empty() {
                 if let Some(reason) = reason {
@@ -81,14 +100,13 @@ impl Committer {
                     }
                 }
             }
-            Ok::<_, Error>(outcome)
+            Ok::<_, Error>(())
         });
-        let decided = decided.await?;
-        if let Some(revision) = decided.revision {
+        if let Some(revision) = decided.await?.revision {
             // The change is committed even if the view lags.
             let _late = self.view.reach(revision).await;
         }
-        Ok(decided.value)
+        Ok(())
     }
 
     /// Some records of tokens and trusts that expired so long ago that no service may validate them any more. They are

@@ -3,13 +3,13 @@
 //! A record that exists throughout is returned once. One that is created or deleted concurrently may or may not be
 //! returned.
 
+use auth::ProjectId;
 use store::{DecodeError, Entry, Key, KeyRange, Reader, Record};
 
 use crate::error::Error;
 use crate::index::{PROJECTS, Term};
 use crate::record::{Project, Target};
 use crate::service::Identity;
-use auth::ProjectId;
 
 /// Records read per slice.
 const SLICE: usize = 1000;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use auth::{ProjectId, UserId};
 use bytes::Bytes;
 use store::{Index, Record};
 use world::Wall;
@@ -10,7 +11,6 @@ use crate::record::{
     ApplicationCredential, Domain, Grant, Group, Limit, Membership, Project, ProjectEndpoint, Role, Trust, User,
     UserCredential,
 };
-use auth::{ProjectId, UserId};
 
 /// Domains by their names in lower case.
 pub(crate) const DOMAINS: &str = "identity.domain";

@@ -139,7 +139,7 @@ fn verify(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> bool
             .and_then(|out| Output::new(&out).ok())
             .is_some_and(|out| out == expected),
         None => {
-            let _as_long_as_a_wrong_one = derive(password, &DUMMY_SALT, params(), memory);
+            let _timing_only = derive(password, &DUMMY_SALT, params(), memory);
             false
         }
     }

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use auth::{DomainId, ProjectId, RoleId, UserId};
 use store::{DecodeError, Reader, Record};
 
 use crate::index::{TRUSTS, TrustTerm};
 use crate::record::{Actor, DEFAULT_DOMAIN, Grant, NameOf, Role, Target, Trust};
 use crate::rights;
-use auth::{DomainId, ProjectId, RoleId, UserId};
 
 /// The role that administers the cloud or, when assigned on a domain, that domain.
 pub const ADMIN: &str = "admin";
@@ -71,7 +71,7 @@ pub fn is_privileged_outside(reader: &Reader<'_>, actor: &Actor, domain: &Domain
     let own = bootstrap_project_targets(reader)?;
     for Grant { target, role, .. } in grants {
         let names = names(reader, [role].into())?;
-        let has = |name: &str| names.iter().any(|have| have == name);
+        let has = |name: &str| names.iter().any(|other| other == name);
         let reaches = match &target {
             Target::System => true,
             Target::Domain(other) => other != domain && (has(ADMIN) || has(MANAGER)),

@@ -117,8 +117,8 @@ impl NameOf {
         let alike = alike.map(|found| Ok(found?.0.id.to_string())).collect::<Result<Vec<_>, DecodeError>>()?;
         // An earlier release allowed names that differ only in case. If several match, only the default domain is
         // accepted.
-        let is_meant = |id: &String| alike.len() == 1 || id == DEFAULT_DOMAIN;
-        Ok(alike.iter().find(|id| is_meant(id)).cloned())
+        let is_match = |id: &String| alike.len() == 1 || id == DEFAULT_DOMAIN;
+        Ok(alike.iter().find(|id| is_match(id)).cloned())
     }
 }
 

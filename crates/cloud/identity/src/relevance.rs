@@ -1,11 +1,11 @@
 //! Whether a change of projects, roles or groups affects a user in a project. Only the key is examined, so deletions
 //! are covered too.
 
+use auth::{GroupId, ProjectId, UserId};
 use store::{DecodeError, Key, Reader, Record};
 
 use crate::record::{Actor, Grant, Membership, Project, Target};
 use crate::rights::{actors_of, all_roles_at, grants_of, sources_of};
-use auth::{GroupId, ProjectId, UserId};
 
 /// Whether the record with `key` affects the projects of `user` or the members of `project`.
 pub fn concerns(reader: &Reader<'_>, key: &Key, user: &UserId, project: &ProjectId) -> Result<bool, DecodeError> {

@@ -26,7 +26,7 @@ pub(crate) trait CascadeDelete: Record {
     fn mark_deleting(&mut self);
 }
 
-macro_rules! doomed {
+macro_rules! cascade_delete {
     ($type:ty, $kind:literal $(, $member:ident = $value:literal)?) => {
         impl CascadeDelete for $type {
             const KIND: &'static str = $kind;
@@ -40,12 +40,12 @@ macro_rules! doomed {
         }
     };
 }
-doomed!(Domain, "domain");
-doomed!(Project, "project", CHECKS_LINKS = true);
-doomed!(User, "user");
-doomed!(Group, "group");
-doomed!(Role, "role");
-doomed!(Trust, "trust");
+cascade_delete!(Domain, "domain");
+cascade_delete!(Project, "project", CHECKS_LINKS = true);
+cascade_delete!(User, "user");
+cascade_delete!(Group, "group");
+cascade_delete!(Role, "role");
+cascade_delete!(Trust, "trust");
 
 impl Identity {
     /// Deletes the record `id`. `check` may reject before any change; `dependents` lists the keys that depend on it;
@@ -53,9 +53,9 @@ impl Identity {
     pub(crate) async fn remove<R: CascadeDelete>(
         &self,
         id: &str,
-        check: impl Fn(&Reader<'_>, &R) -> Result<(), Error>,
-        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
-        names: impl Fn(&R) -> Vec<Key>,
+        check: impl Fn(&Reader<'_>, &R) -> Result<(), Error> + Sync,
+        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error> + Sync,
+        names: impl Fn(&R) -> Vec<Key> + Sync,
     ) -> Result<(), Error> {
         self.begin_deletion(id, check).await?;
         self.finish_deletion(id, dependents, names).await
@@ -65,7 +65,7 @@ impl Identity {
     pub(crate) async fn begin_deletion<R: CascadeDelete>(
         &self,
         id: &str,
-        check: impl Fn(&Reader<'_>, &R) -> Result<(), Error>,
+        check: impl Fn(&Reader<'_>, &R) -> Result<(), Error> + Sync,
     ) -> Result<(), Error> {
         self.change(|reader| {
             let (mut record, revision) = require::<R>(reader, R::KIND, &id)?;
@@ -88,8 +88,8 @@ impl Identity {
     pub(crate) async fn finish_deletion<R: CascadeDelete>(
         &self,
         id: &str,
-        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
-        names: impl Fn(&R) -> Vec<Key>,
+        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error> + Sync,
+        names: impl Fn(&R) -> Vec<Key> + Sync,
     ) -> Result<(), Error> {
         while !self.change(|reader| remove_step(reader, id, &dependents, &names)).await? {}
         Ok(())

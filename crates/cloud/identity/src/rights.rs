@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use auth::{GroupId, RoleId, UserId};
 use store::{DecodeError, Reader, Record};
 
 use crate::record::{Actor, Grant, Implication, Membership, Project, Role, Target};
-use auth::{GroupId, RoleId, UserId};
 
 /// Roles by id.
 pub type Roles = BTreeMap<RoleId, Role>;

@@ -115,9 +115,9 @@ impl Identity {
     }
 
     /// As [`Committer::change`].
-    pub(crate) async fn change<T>(
+    pub(crate) async fn change<T: Send>(
         &self,
-        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error>,
+        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error> + Sync,
     ) -> Result<T, Error> {
         self.changes.change(decide).await
     }

@@ -15,7 +15,9 @@ mod trusts;
 
 use std::sync::Arc;
 
+use auth::{AuthError, GroupId, ProjectId};
 use config::{Document, Scope, Settings, Slot, StoredValue};
+use secrets::Vault;
 use store::{Record, View};
 use world::World;
 
@@ -27,8 +29,6 @@ use crate::record::{
     Actor, Domain, Extra, Grant, Group, Limit, LimitOwner, LimitScope, Membership, Project, Role, Target, User,
 };
 use crate::{BootstrapParams, Error, Identity, Passwords, Signer};
-use auth::{AuthError, GroupId, ProjectId};
-use secrets::Vault;
 
 pub(crate) struct Cloud {
     pub(crate) identity: Arc<Identity>,

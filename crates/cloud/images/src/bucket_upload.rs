@@ -21,7 +21,7 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use store::Record;
 
 use crate::holders::{Object, ObjectState};
-use crate::replica::{HoldError, holders_of, unconfirmed};
+use crate::replica::{ReplicaError, holders_of, unconfirmed};
 use crate::replication::is_bucket;
 use crate::service::Images;
 use crate::state::{ActiveUpload, BlobPin, BucketUpload};
@@ -57,9 +57,10 @@ impl Images {
     fn start_bucket_upload(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> BucketUpload {
         let (reply, answer) = tokio::sync::oneshot::channel();
         let (images, bucket, request) = (Arc::clone(self), bucket.to_owned(), request.clone());
-        self.world.spawn("a copy of a blob in a bucket", async move {
+        self.world.spawn("a replica of a blob in a bucket", async move {
             let _pin = BlobPin::new(&images.state, request.hash);
-            let message = |error| if let HoldError::Bucket { reason, .. } = error { reason } else { error.to_string() };
+            let message =
+                |error| if let ReplicaError::Bucket { reason, .. } = error { reason } else { error.to_string() };
             let done = images.upload_to_bucket(&bucket, &request).await.map_err(message);
             images.state.bucket_uploads.lock().remove(&(request.hash, bucket));
             // All waiters may be gone.
@@ -68,7 +69,7 @@ impl Images {
         answer.boxed().shared()
     }
 
-    async fn upload_to_bucket(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> Result<(), HoldError> {
+    async fn upload_to_bucket(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> Result<(), ReplicaError> {
         let files = self.bucket(bucket)?;
         if let Some((object, _)) = self.view.read(|reader| Object::find_complete(reader, request.hash, bucket)).await? {
             match files.head(&object.path()).await {
@@ -80,7 +81,7 @@ impl Images {
                 Err(error) => return Err(unusable(bucket, &error)),
             }
         }
-        let _place = self.state.pulls.acquire().await;
+        let _permit = self.state.pulls.acquire().await;
         let name = world::ids::random_uuid(&self.world).simple().to_string();
         let _live = ActiveUpload::new(&self.state, &name);
         let (holder, run) = (self.context.name.clone(), self.run.clone());
@@ -88,7 +89,7 @@ impl Images {
             Object { hash: request.hash, name, bucket: bucket.to_owned(), holder, run, state: ObjectState::Uploading };
         let noted = self.view.decide(|_, txn| {
             txn.create(object.key(), object.encode());
-            Ok::<_, HoldError>(())
+            Ok::<_, ReplicaError>(())
         });
         noted.await?;
         let uploaded = async {
@@ -103,16 +104,21 @@ impl Images {
             // If this fails too, the record tracks the leftover object.
             Err(_) => drop(self.delete_object(&object).await),
         }
-        if matches!(uploaded, Err(HoldError::Corrupt { .. })) {
+        if matches!(uploaded, Err(ReplicaError::Corrupt { .. })) {
             let blob = BlobRef { hash: request.hash, size_bytes: request.size_bytes };
             // The next attempt would read the same damaged replica.
-            let _it_is_repeated_then = self.verify_replica(blob, UNLIMITED).await;
+            let _best_effort = self.verify_replica(blob, UNLIMITED).await;
         }
         uploaded
     }
 
     /// Uploads a blob to its bucket, from the local replica or from a peer.
-    async fn send(&self, files: &dyn ObjectStore, object: &Object, request: &ReplicaRequest) -> Result<(), HoldError> {
+    async fn send(
+        &self,
+        files: &dyn ObjectStore,
+        object: &Object,
+        request: &ReplicaRequest,
+    ) -> Result<(), ReplicaError> {
         let failed = |error: object_store::Error| unusable(&object.bucket, &error);
         let mut bytes = self.open_blob(request.hash, None).await?.bytes;
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
@@ -141,7 +147,7 @@ impl Images {
             }
             let found = Sha256::of(digest);
             if found != request.hash {
-                return Err(HoldError::Corrupt { expected: request.hash, found });
+                return Err(ReplicaError::Corrupt { expected: request.hash, found });
             }
             upload.complete().await.map_err(failed)?;
             Ok(())
@@ -149,7 +155,7 @@ impl Images {
         let sent = sent.await;
         if sent.is_err() {
             // S3 services retain the parts of an incomplete upload, and charge for them.
-            let _it_may_not_answer = upload.abort().await;
+            let _best_effort = upload.abort().await;
         }
         sent
     }
@@ -160,7 +166,7 @@ impl Images {
         object: &Object,
         request: &ReplicaRequest,
         retainers: &[String],
-    ) -> Result<(), HoldError> {
+    ) -> Result<(), ReplicaError> {
         let closed = match object.state {
             // If it has become complete meanwhile, it stays.
             ObjectState::Uploading | ObjectState::Deleting => return self.delete_object(object).await,
@@ -185,13 +191,13 @@ impl Images {
         });
         if needed.await? {
             self.set_object_state(&closed, Some(ObjectState::Complete)).await?;
-            return Err(HoldError::InUse);
+            return Err(ReplicaError::InUse);
         }
         self.delete_object(&closed).await
     }
 
     /// Deletes an object and its record, if the record still equals `object`.
-    pub(crate) async fn delete_object(&self, object: &Object) -> Result<(), HoldError> {
+    pub(crate) async fn delete_object(&self, object: &Object) -> Result<(), ReplicaError> {
         let deleting = Object { state: ObjectState::Deleting, ..object.clone() };
         if *object != deleting {
             self.set_object_state(object, Some(ObjectState::Deleting)).await?;
@@ -203,19 +209,19 @@ impl Images {
     }
 
     /// Commits an object's new state or its removal, if the record still equals `object`.
-    async fn set_object_state(&self, object: &Object, state: Option<ObjectState>) -> Result<(), HoldError> {
+    async fn set_object_state(&self, object: &Object, state: Option<ObjectState>) -> Result<(), ReplicaError> {
         let updated = self.view.decide(|reader, txn| {
             let found = reader.entry(&object.key()).and_then(|entry| Object::decode_entry(entry).ok());
             let Some((found, revision)) = found else {
-                return if state.is_none() { Ok(()) } else { Err(HoldError::Superseded) };
+                return if state.is_none() { Ok(()) } else { Err(ReplicaError::Superseded) };
             };
             if found != *object {
-                return Err(HoldError::Superseded);
+                return Err(ReplicaError::Superseded);
             }
             match state {
                 None => txn.remove(object.key(), revision),
                 Some(ObjectState::Complete) if Object::find_complete(reader, object.hash, &object.bucket).is_some() => {
-                    return Err(HoldError::InUse);
+                    return Err(ReplicaError::InUse);
                 }
                 Some(state) => txn.replace(object.key(), revision, Object { state, ..found }.encode()),
             };
@@ -224,13 +230,13 @@ impl Images {
         updated.await.map(drop)
     }
 
-    fn bucket(&self, address: &str) -> Result<Arc<dyn ObjectStore>, HoldError> {
+    fn bucket(&self, address: &str) -> Result<Arc<dyn ObjectStore>, ReplicaError> {
         let buckets = self.context.buckets.as_ref().ok_or("this service has no bucket client".to_owned());
         let opened = buckets.and_then(|buckets| buckets.open(address));
-        opened.map_err(|reason| HoldError::Bucket { address: address.to_owned(), reason })
+        opened.map_err(|reason| ReplicaError::Bucket { address: address.to_owned(), reason })
     }
 }
 
-fn unusable(bucket: &str, error: &object_store::Error) -> HoldError {
-    HoldError::Bucket { address: bucket.to_owned(), reason: error.to_string() }
+fn unusable(bucket: &str, error: &object_store::Error) -> ReplicaError {
+    ReplicaError::Bucket { address: bucket.to_owned(), reason: error.to_string() }
 }

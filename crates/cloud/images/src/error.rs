@@ -17,7 +17,7 @@ pub enum ImageError {
     #[error("the image is protected: clear that before deleting it")]
     Protected,
     /// The project is over its quota.
-    #[error("the project may have {limit} of {resource}: it has {used}, and {more} more are requested")]
+    #[error("quota exceeded for {resource}: requested {more}, but already used {used} of {limit}")]
     OverLimit {
         /// The limit's name.
         resource: &'static str,

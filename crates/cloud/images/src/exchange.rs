@@ -21,7 +21,7 @@ use rpc::{Channel, Peers};
 use telemetry::{Cx, Ring};
 use tonic::{Request, Response, Status};
 
-use crate::replica::HoldError;
+use crate::replica::ReplicaError;
 use crate::service::Images;
 use crate::verify::{self};
 
@@ -46,7 +46,7 @@ impl CopiesService for Service {
     async fn hold(&self, request: Request<wire::HoldRequest>) -> Result<Response<wire::HoldResponse>, Status> {
         let wire::HoldRequest { sha256, size_bytes, from } = request.into_inner();
         let replica = ReplicaRequest { hash: hash(&sha256)?, size_bytes, from };
-        self.images.hold(&replica).await.map_err(|error| Status::from(hold_error(error)))?;
+        self.images.hold(&replica).await.map_err(|error| Status::from(replica_error(error)))?;
         Ok(Response::new(wire::HoldResponse {}))
     }
 
@@ -74,16 +74,16 @@ fn read_error(error: BlobError) -> rpc::Error {
 }
 
 /// The caller retries here or at another service: the call is idempotent.
-fn hold_error(error: HoldError) -> rpc::Error {
+fn replica_error(error: ReplicaError) -> rpc::Error {
     match error {
-        HoldError::Blob(error) => read_error(error),
-        HoldError::Record(_)
-        | HoldError::Read(_)
-        | HoldError::Bucket { .. }
-        | HoldError::Corrupt { .. }
-        | HoldError::Unconfirmed { .. }
-        | HoldError::InUse
-        | HoldError::Superseded => rpc::Error::not_now(error),
+        ReplicaError::Blob(error) => read_error(error),
+        ReplicaError::Record(_)
+        | ReplicaError::Read(_)
+        | ReplicaError::Bucket { .. }
+        | ReplicaError::Corrupt { .. }
+        | ReplicaError::Unconfirmed { .. }
+        | ReplicaError::InUse
+        | ReplicaError::Superseded => rpc::Error::not_now(error),
     }
 }
 

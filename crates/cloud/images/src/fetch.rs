@@ -3,7 +3,7 @@
 //! ```text
 //!   staged ──commit──▶ active
 //!   queued ──commit──▶ importing(token) ── fetched, checked and copied, as an upload is ──commit──▶ active
-//!      ▲                   │ refused, broken off, too large, idle
+//!      ▲                   │ refused, interrupted, too large, idle
 //!      └───────────────────┘
 //! ```
 //! Staged data was checked when it was uploaded, so its import is one commit. An import from the web is an upload that the service
@@ -156,7 +156,7 @@ impl Images {
         let images = Arc::new(self.with_commit_hook(None));
         self.world.spawn("image import", async move {
             let _permit = permit;
-            let _turn = images.imports.acquire_running(&project).await;
+            let _permit = images.imports.acquire_running(&project).await;
             if let Err(error) = images.fetch(&claim, &url).await {
                 let reason = error.to_string();
                 tracing::info!(image = %claim.id, reason, "import refused or interrupted");

@@ -77,14 +77,14 @@ pub struct Object {
 }
 
 impl Object {
-    /// The copy of a blob in a bucket.
+    /// The replica of a blob in a bucket.
     pub(crate) fn find_complete(reader: &Reader<'_>, hash: Sha256, bucket: &str) -> Option<(Object, Revision)> {
         let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
         let mut all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
         all.find(|(object, _)| object.bucket == bucket && object.state == ObjectState::Complete)
     }
 
-    /// The buckets with a copy of a blob.
+    /// The buckets with a replica of a blob.
     pub(crate) fn buckets(reader: &Reader<'_>, hash: Sha256) -> Vec<String> {
         let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
         let all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());

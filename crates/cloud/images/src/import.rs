@@ -148,8 +148,7 @@ impl Image {
                 image
             }
             Some(_) | None => {
-                let reason =
-                    format!("{ATTEMPTS_MAX} processes have begun the import, and each of them ended before it");
+                let reason = format!("the import was interrupted {ATTEMPTS_MAX} times by the exit of its process");
                 self.ended(Status::Queued, failed(&reason), now)
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   queued ──claim──▶ saving(token) ── received and synced ── checked ── blob in place ── copied ──commit──▶ active
-//!      ▲                  │ refused, broken off, too large, idle
+//!      ▲                  │ refused, interrupted, too large, idle
 //!      └──────────────────┘
 //! ```
 //! The claim is a compare-and-swap, so of two uploads one wins. Only the holder of the token can finish; if the image
@@ -68,7 +68,7 @@ pub enum IngestError {
     #[error(transparent)]
     Image(#[from] ImageError),
     /// It has data, or another upload is in progress.
-    #[error("the image is {status}: only a queued image takes data")]
+    #[error("the image is {status}: data can only be uploaded to a queued image")]
     NotQueued {
         /// Its status.
         status: &'static str,
@@ -100,7 +100,7 @@ pub enum IngestError {
         received: u64,
     },
     /// The sender aborted.
-    #[error("the upload broke off: {reason}")]
+    #[error("the upload was interrupted: {reason}")]
     Broken {
         /// The stream's error.
         reason: String,
@@ -462,11 +462,11 @@ impl Images {
             return;
         }
         // Recorded holders are called too: they only have to confirm.
-        let have =
+        let present =
             holders.iter().filter(|peer| **peer != self.context.name && membership.reachable.contains_key(*peer));
-        let have = membership.bucket.iter().chain(have).cloned();
+        let present = membership.bucket.iter().chain(present).cloned();
         let order: Vec<String> =
-            have.chain(membership.candidates(hash, &holders).into_iter().map(str::to_owned)).collect();
+            present.chain(membership.candidates(hash, &holders).into_iter().map(str::to_owned)).collect();
         let request = ReplicaRequest { hash, size_bytes, from: vec![self.context.name.clone()] };
         let mut created = 0;
         let replicating = async {
@@ -488,7 +488,7 @@ impl Images {
         if created < needed {
             tracing::warn!(
                 blob = %hash, created, needed, in_time,
-                "an image becomes active with fewer copies than configured; the missing ones are made later"
+                "an image becomes active with fewer replicas than configured; the missing ones are created later"
             );
         }
     }

@@ -6,11 +6,11 @@
 //! to `queued`, and the blob is removed.
 //!
 //! Every process with the public API is an image service, a peer of the others, with its own directory. A blob is
-//! stored by `image.copies` of them, and any of them can serve it.
+//! stored by `image.replicas` of them, and any of them can serve it.
 //!
 //! - [`image`]: the record and its parts. [`rules`]: access control, as pure functions.
 //! - [`list`]: sorted image lists, from an index. [`quota`]: project limits; [`usage`]: project usage.
-//! - [`service`]: [`Images`], the operations; [`ingest`]: uploads; [`opening`]: how a service starts.
+//! - [`service`]: [`Images`], the operations; [`ingest`]: uploads; [`startup`]: how a service starts.
 //! - [`import`]: imports and their history; [`fetch`] runs them, [`web`] opens URLs; [`tasks`]: imports in lists.
 //! - [`holders`]: the replica records. [`replication`]: replica placement, as pure functions; [`reconciler`] decides
 //!   when to act, [`replica`] acts. [`exchange`]: the calls between services, over gRPC.
@@ -39,7 +39,6 @@ pub mod layout;
 pub mod list;
 pub mod metadefs;
 pub mod needed;
-pub mod opening;
 pub mod quota;
 pub mod reconciler;
 mod record;
@@ -48,6 +47,7 @@ pub mod replication;
 pub mod rules;
 pub mod service;
 mod share;
+pub mod startup;
 mod state;
 pub mod tasks;
 pub mod usage;
@@ -72,11 +72,11 @@ pub use ingest::IngestError;
 pub use layout::Layout;
 pub use list::{ImageList, Part, SortOrder};
 pub use metadefs::{MetadefError, Namespace, PartKind};
-pub use opening::OpenError;
-pub use replica::HoldError;
+pub use replica::ReplicaError;
 pub use replication::{Membership, UnderReplicatedBlob, lacking};
 pub use rules::{Change, ChangeError, Viewer};
 pub use service::{Images, Limits, indexes};
+pub use startup::OpenError;
 pub use tasks::Task;
 pub use unpack::UnpackError;
 pub use usage::Usage;

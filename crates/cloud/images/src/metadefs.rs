@@ -95,7 +95,7 @@ pub enum MetadefError {
         name: String,
     },
     /// The name is taken.
-    #[error("there is a {what} {name} already")]
+    #[error("{what} {name} already exists")]
     Exists {
         /// The kind of item.
         what: &'static str,
@@ -103,7 +103,7 @@ pub enum MetadefError {
         name: String,
     },
     /// It must be unprotected first.
-    #[error("the namespace {name} is protected: nothing of it can be deleted")]
+    #[error("the namespace {name} is protected: neither it nor its parts can be deleted")]
     Protected {
         /// Its name.
         name: String,
@@ -116,7 +116,7 @@ pub enum MetadefError {
     },
     /// It is too large.
     #[error(
-        "the namespace would have {bytes} bytes with all its parts, and {} are possible: create another \
+        "the namespace would have {bytes} bytes with all its parts, and the maximum is {}: create another \
          namespace for some of them",
         LIMITS.value_bytes
     )]
@@ -250,7 +250,7 @@ impl Images {
         &self,
         viewer: &Viewer,
         name: &str,
-        change: impl Fn(&mut Namespace, Wall) -> Result<(), MetadefError>,
+        change: &(dyn Fn(&mut Namespace, Wall) -> Result<(), MetadefError> + Sync),
     ) -> Result<Namespace, MetadefError> {
         let now = self.world.wall();
         let changed = self.view.decide(|reader, txn| {

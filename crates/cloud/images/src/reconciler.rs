@@ -5,7 +5,7 @@
 //! It is level-triggered: each pass examines all records and all image services, and does this service's part. A pass
 //! runs when one of them has changed or a timer is due.
 //!
-//! The replicas of a holder that vanishes count as missing only after `image.settle_seconds`, because a restart is no
+//! The replicas of a holder that vanishes count as missing only after `image.replication_delay_seconds`, because a restart is no
 //! loss. Nothing is ever removed because a service is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use crate::error::ImageError;
 use crate::holders::{Object, ObjectState, ReplicaIndex, fingerprint};
 use crate::image::{Image, ImageId, Status, Upload};
 use crate::needed::unneeded;
-use crate::replica::{HoldError, unconfirmed};
+use crate::replica::{ReplicaError, unconfirmed};
 use crate::replication::{Membership, is_bucket};
 use crate::rules::Viewer;
 use crate::service::Images;
@@ -65,10 +65,10 @@ pub(crate) async fn run(images: Weak<Images>) {
         let changed = select(select(listed, set), select(woken, records));
         match due {
             Some(due) => {
-                let _either_way = world.timeout_at(due, changed).await;
+                let _timeout = world.timeout_at(due, changed).await;
             }
             None => {
-                let _whichever_it_was = changed.await;
+                let _changed = changed.await;
             }
         }
         world.sleep(DEBOUNCE).await;
@@ -219,7 +219,7 @@ impl Images {
                 let size_bytes = index.referenced.get(&hash).copied().unwrap_or_default();
                 let request = ReplicaRequest { hash, size_bytes, from: Vec::new() };
                 let images = Arc::clone(self);
-                self.world.spawn("a copy of a blob", async move { images.run_task(&request, task).await });
+                self.world.spawn("a replica of a blob", async move { images.run_task(&request, task).await });
             }
         }
         next
@@ -300,12 +300,12 @@ impl Images {
     }
 }
 
-fn report(hash: Sha256, task: &Task, error: &HoldError) {
+fn report(hash: Sha256, task: &Task, error: &ReplicaError) {
     match task {
         Task::Pull => {
-            tracing::warn!(blob = %hash, error = %error, "cannot make a missing copy of a blob yet; retrying");
+            tracing::warn!(blob = %hash, error = %error, "cannot create a missing replica of a blob yet; retrying");
         }
-        Task::Drop(_) => tracing::info!(blob = %hash, error = %error, "cannot drop a surplus copy of a blob yet"),
+        Task::Drop(_) => tracing::info!(blob = %hash, error = %error, "cannot drop a surplus replica of a blob yet"),
         Task::Upload(_) => {
             tracing::warn!(blob = %hash, error = %error, "cannot upload a blob to its bucket yet; retrying");
         }

@@ -45,8 +45,11 @@ impl Record for Image {
             owner: self.owner.as_str().to_owned(),
             status: status.into(),
             visibility: visibility_to(self.visibility).into(),
-            disk_format: disk_format_to(self.disk_format).into(),
-            container_format: container_format_to(self.container_format).into(),
+            disk_format: self.disk_format.map_or(stored::DiskFormat::Unspecified, disk_format_to).into(),
+            container_format: self
+                .container_format
+                .map_or(stored::ContainerFormat::Unspecified, container_format_to)
+                .into(),
             min_disk_gib: self.min_disk_gib,
             min_ram_mib: self.min_ram_mib,
             content,
@@ -80,7 +83,7 @@ impl Record for Image {
             name: image.name,
             owner: Project::new(image.owner),
             status,
-            visibility: visibility_from(visibility)?,
+            visibility: visibility_from(visibility).ok_or("it has no visibility")?,
             disk_format: disk_format_from(disk_format),
             container_format: container_format_from(container_format),
             min_disk_gib: image.min_disk_gib,
@@ -108,12 +111,12 @@ impl Record for Image {
         if !self.layout.parts.is_empty() || (self.layout.base.is_some() && matches!(self.status, Status::Saving(_))) {
             return 3;
         }
-        let is_under_way = match &self.status {
+        let is_in_progress = match &self.status {
             Status::StagedData(_) => true,
             Status::Saving(upload) => upload.purpose != Purpose::Data,
             Status::Queued | Status::Active(_) | Status::Deactivated(_) => false,
         };
-        if is_under_way || self.importing().is_some() { 2 } else { 1 }
+        if is_in_progress || self.importing().is_some() { 2 } else { 1 }
     }
 }
 
@@ -260,92 +263,37 @@ fn hash<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
 }
 
 fn member_to(project: &Project, member: &Member) -> stored::Member {
-    let status = match member.status {
-        MemberStatus::Pending => stored::MemberStatus::Pending,
-        MemberStatus::Accepted => stored::MemberStatus::Accepted,
-        MemberStatus::Rejected => stored::MemberStatus::Rejected,
-    };
     stored::Member {
         project: project.as_str().to_owned(),
-        status: status.into(),
+        status: member_status_to(member.status).into(),
         created_us: member.created.as_micros(),
         updated_us: member.updated.as_micros(),
     }
 }
 
 fn member_from(member: stored::Member) -> Result<(Project, Member), String> {
-    let status = match member.status() {
-        stored::MemberStatus::Pending => MemberStatus::Pending,
-        stored::MemberStatus::Accepted => MemberStatus::Accepted,
-        stored::MemberStatus::Rejected => MemberStatus::Rejected,
-        stored::MemberStatus::Unspecified => return Err("a member has no status".into()),
-    };
+    let status = member_status_from(member.status()).ok_or("a member has no status")?;
     let (created, updated) = (Wall::from_micros(member.created_us), Wall::from_micros(member.updated_us));
     Ok((Project::new(member.project), Member { status, created, updated }))
 }
 
-fn visibility_to(visibility: Visibility) -> stored::Visibility {
-    match visibility {
-        Visibility::Private => stored::Visibility::Private,
-        Visibility::Shared => stored::Visibility::Shared,
-        Visibility::Community => stored::Visibility::Community,
-        Visibility::Public => stored::Visibility::Public,
-    }
+/// Both conversions between an enum and its stored twin, whose `Unspecified` is read as `None`.
+macro_rules! conversions {
+    ($to:ident, $from:ident, $type:ident: $($variant:ident)+) => {
+        fn $to(value: $type) -> stored::$type {
+            match value { $($type::$variant => stored::$type::$variant),+ }
+        }
+
+        fn $from(value: stored::$type) -> Option<$type> {
+            match value { stored::$type::Unspecified => None, $(stored::$type::$variant => Some($type::$variant)),+ }
+        }
+    };
 }
 
-fn visibility_from(visibility: stored::Visibility) -> Result<Visibility, String> {
-    match visibility {
-        stored::Visibility::Private => Ok(Visibility::Private),
-        stored::Visibility::Shared => Ok(Visibility::Shared),
-        stored::Visibility::Community => Ok(Visibility::Community),
-        stored::Visibility::Public => Ok(Visibility::Public),
-        stored::Visibility::Unspecified => Err("it has no visibility".into()),
-    }
-}
-
-fn disk_format_to(format: Option<DiskFormat>) -> stored::DiskFormat {
-    match format {
-        None => stored::DiskFormat::Unspecified,
-        Some(DiskFormat::Raw) => stored::DiskFormat::Raw,
-        Some(DiskFormat::Qcow2) => stored::DiskFormat::Qcow2,
-        Some(DiskFormat::Vmdk) => stored::DiskFormat::Vmdk,
-        Some(DiskFormat::Vhd) => stored::DiskFormat::Vhd,
-        Some(DiskFormat::Vhdx) => stored::DiskFormat::Vhdx,
-        Some(DiskFormat::Vdi) => stored::DiskFormat::Vdi,
-        Some(DiskFormat::Iso) => stored::DiskFormat::Iso,
-    }
-}
-
-fn disk_format_from(format: stored::DiskFormat) -> Option<DiskFormat> {
-    match format {
-        stored::DiskFormat::Unspecified => None,
-        stored::DiskFormat::Raw => Some(DiskFormat::Raw),
-        stored::DiskFormat::Qcow2 => Some(DiskFormat::Qcow2),
-        stored::DiskFormat::Vmdk => Some(DiskFormat::Vmdk),
-        stored::DiskFormat::Vhd => Some(DiskFormat::Vhd),
-        stored::DiskFormat::Vhdx => Some(DiskFormat::Vhdx),
-        stored::DiskFormat::Vdi => Some(DiskFormat::Vdi),
-        stored::DiskFormat::Iso => Some(DiskFormat::Iso),
-    }
-}
-
-fn container_format_to(format: Option<ContainerFormat>) -> stored::ContainerFormat {
-    match format {
-        None => stored::ContainerFormat::Unspecified,
-        Some(ContainerFormat::Bare) => stored::ContainerFormat::Bare,
-        Some(ContainerFormat::Compressed) => stored::ContainerFormat::Compressed,
-        Some(ContainerFormat::Ova) => stored::ContainerFormat::Ova,
-    }
-}
-
-fn container_format_from(format: stored::ContainerFormat) -> Option<ContainerFormat> {
-    match format {
-        stored::ContainerFormat::Unspecified => None,
-        stored::ContainerFormat::Bare => Some(ContainerFormat::Bare),
-        stored::ContainerFormat::Compressed => Some(ContainerFormat::Compressed),
-        stored::ContainerFormat::Ova => Some(ContainerFormat::Ova),
-    }
-}
+conversions!(member_status_to, member_status_from, MemberStatus: Pending Accepted Rejected);
+conversions!(visibility_to, visibility_from, Visibility: Private Shared Community Public);
+conversions!(disk_format_to, disk_format_from, DiskFormat: Raw Qcow2 Vmdk Vhd Vhdx Vdi Iso);
+conversions!(container_format_to, container_format_from, ContainerFormat: Bare Compressed Ova);
 
 /// The terms of the blob index: the hashes of the blobs that a stored image references.
 pub(crate) fn blob_terms(bytes: &Bytes) -> Vec<String> {

@@ -43,7 +43,7 @@ pub(crate) fn copy_wait(size_bytes: u64) -> Duration {
 
 /// Why a replica operation failed.
 #[derive(Debug, thiserror::Error)]
-pub enum HoldError {
+pub enum ReplicaError {
     /// The blob cannot be fetched, or there is no space for it.
     #[error(transparent)]
     Blob(#[from] BlobError),
@@ -70,7 +70,7 @@ pub enum HoldError {
         found: Sha256,
     },
     /// A replica is not dropped, because a holder that should retain the blob did not confirm it.
-    #[error("{peer} did not confirm that it keeps the blob: {reason}")]
+    #[error("{peer} did not confirm its replica: {reason}")]
     Unconfirmed {
         /// The service.
         peer: String,
@@ -158,8 +158,8 @@ impl Images {
     /// if no image references it yet. Idempotent.
     ///
     /// # Errors
-    /// See [`HoldError`]. Partial changes are undone.
-    pub async fn hold(self: &Arc<Self>, request: &ReplicaRequest) -> Result<(), HoldError> {
+    /// See [`ReplicaError`]. Partial changes are undone.
+    pub async fn hold(self: &Arc<Self>, request: &ReplicaRequest) -> Result<(), ReplicaError> {
         let pin = BlobPin::new(&self.state, request.hash);
         self.ensure_replica(request).await?;
         let named = self.view.read(|reader| reader.keys_by(BY_BLOB, &request.hash.to_string()).next().is_some()).await;
@@ -173,7 +173,7 @@ impl Images {
     fn await_image(self: &Arc<Self>, request: &ReplicaRequest, pin: BlobPin) {
         let (hash, span) = (request.hash, copy_wait(request.size_bytes) + PIN_MARGIN);
         let since = self.world.now();
-        let _an_earlier_one_of_it = self.state.awaiting.lock().insert(hash, (since, pin));
+        let _replaced = self.state.awaiting.lock().insert(hash, (since, pin));
         let (world, images) = (self.world.clone(), Arc::downgrade(self));
         self.world.spawn("pin of an unreferenced blob", async move {
             world.sleep(span).await;
@@ -185,11 +185,11 @@ impl Images {
     }
 
     /// Ensures a local replica of a blob that the caller has pinned.
-    pub(crate) async fn ensure_replica(self: &Arc<Self>, request: &ReplicaRequest) -> Result<(), HoldError> {
+    pub(crate) async fn ensure_replica(self: &Arc<Self>, request: &ReplicaRequest) -> Result<(), ReplicaError> {
         if self.record_if_present(request).await? {
             return Ok(());
         }
-        let _place = self.state.pulls.acquire().await;
+        let _permit = self.state.pulls.acquire().await;
         // Another call may have pulled it meanwhile.
         if self.record_if_present(request).await? {
             return Ok(());
@@ -201,11 +201,11 @@ impl Images {
             return Err(error.into());
         }
         self.record_replica(request.hash).await?;
-        tracing::info!(blob = %request.hash, bytes = request.size_bytes, "stored a copy of a blob");
+        tracing::info!(blob = %request.hash, bytes = request.size_bytes, "stored a replica of a blob");
         Ok(())
     }
 
-    async fn record_if_present(&self, request: &ReplicaRequest) -> Result<bool, HoldError> {
+    async fn record_if_present(&self, request: &ReplicaRequest) -> Result<bool, ReplicaError> {
         let _blob_lock = self.blob_lock.lock().await;
         if self.blobs.size(request.hash).await? != Some(request.size_bytes) {
             return Ok(false);
@@ -215,10 +215,10 @@ impl Images {
     }
 
     /// Fetches the blob from peers. The result is durable but not yet published.
-    pub(crate) async fn pull(&self, request: &ReplicaRequest) -> Result<ReceivedBlob, HoldError> {
+    pub(crate) async fn pull(&self, request: &ReplicaRequest) -> Result<ReceivedBlob, ReplicaError> {
         let sources = self.sources(request.hash, &request.from);
         let mut pulled = self.pull_from(request, &sources).await;
-        if sources.len() > 1 && matches!(pulled, Err(HoldError::Corrupt { .. })) {
+        if sources.len() > 1 && matches!(pulled, Err(ReplicaError::Corrupt { .. })) {
             // One damaged replica must not hide the good ones.
             for source in sources.chunks(1).rev() {
                 pulled = self.pull_from(request, source).await;
@@ -230,7 +230,7 @@ impl Images {
         pulled
     }
 
-    async fn pull_from(&self, request: &ReplicaRequest, sources: &[String]) -> Result<ReceivedBlob, HoldError> {
+    async fn pull_from(&self, request: &ReplicaRequest, sources: &[String]) -> Result<ReceivedBlob, ReplicaError> {
         if sources.is_empty() {
             return Err(BlobError::Missing { hash: request.hash }.into());
         }
@@ -247,7 +247,7 @@ impl Images {
         let found = Sha256::of(digest);
         if found != request.hash {
             self.blobs.discard(&received).await;
-            return Err(HoldError::Corrupt { expected: request.hash, found });
+            return Err(ReplicaError::Corrupt { expected: request.hash, found });
         }
         Ok(received)
     }
@@ -277,11 +277,11 @@ impl Images {
     }
 
     /// Commits this service's replica of a blob that is in place. The caller holds the blob lock.
-    pub(crate) async fn record_replica(&self, hash: Sha256) -> Result<(), HoldError> {
+    pub(crate) async fn record_replica(&self, hash: Sha256) -> Result<(), ReplicaError> {
         let held = self.replica(hash);
         let recorded = self.view.decide(|reader, txn| {
             if self.is_superseded(reader) {
-                return Err(HoldError::Superseded);
+                return Err(ReplicaError::Superseded);
             }
             if reader.entry(&held.key()).is_none() {
                 txn.create(held.key(), held.encode());
@@ -312,17 +312,17 @@ impl Images {
 
     /// Commits the removal of this service's replica, provided that `retainers` hold the blob, and deletes the file.
     /// The caller holds the blob lock.
-    pub(crate) async fn drop_replica(&self, hash: Sha256, retainers: &[&str]) -> Result<(), HoldError> {
+    pub(crate) async fn drop_replica(&self, hash: Sha256, retainers: &[&str]) -> Result<(), ReplicaError> {
         self.remove_record(hash, retainers).await?;
         Ok(self.blobs.remove(hash).await?)
     }
 
     /// The commit of [`Images::drop_replica`].
-    pub(crate) async fn remove_record(&self, hash: Sha256, retainers: &[&str]) -> Result<(), HoldError> {
+    pub(crate) async fn remove_record(&self, hash: Sha256, retainers: &[&str]) -> Result<(), ReplicaError> {
         let own = self.replica(hash);
         let erased = self.view.decide(|reader, txn| {
             if self.is_superseded(reader) {
-                return Err(HoldError::Superseded);
+                return Err(ReplicaError::Superseded);
             }
             let Some(entry) = reader.entry(&own.key()) else { return Ok(()) };
             self.as_holder(txn);
@@ -343,7 +343,7 @@ impl Images {
         self: &Arc<Self>,
         request: &ReplicaRequest,
         retainers: &[String],
-    ) -> Result<(), HoldError> {
+    ) -> Result<(), ReplicaError> {
         for retainer in retainers {
             let call = self.request_replica(retainer, request);
             match self.world.timeout(CONFIRM_WAIT, call).await {
@@ -355,11 +355,11 @@ impl Images {
         }
         let _blob_lock = self.blob_lock.lock().await;
         if self.state.pins.lock().contains_key(&request.hash) {
-            return Err(HoldError::InUse);
+            return Err(ReplicaError::InUse);
         }
         let retainers: Vec<&str> = retainers.iter().map(String::as_str).collect();
         self.drop_replica(request.hash, &retainers).await?;
-        tracing::info!(blob = %request.hash, ?retainers, "dropping a surplus copy of a blob");
+        tracing::info!(blob = %request.hash, ?retainers, "dropping a surplus replica of a blob");
         Ok(())
     }
 
@@ -389,6 +389,6 @@ fn evidence(reader: &Reader<'_>, hash: Sha256, retainer: &str) -> Option<(Key, R
     reader.entry(&key).map(|entry| (key.clone(), entry.modified))
 }
 
-pub(crate) fn unconfirmed(peer: &str, reason: &str) -> HoldError {
-    HoldError::Unconfirmed { peer: peer.to_owned(), reason: reason.to_owned() }
+pub(crate) fn unconfirmed(peer: &str, reason: &str) -> ReplicaError {
+    ReplicaError::Unconfirmed { peer: peer.to_owned(), reason: reason.to_owned() }
 }

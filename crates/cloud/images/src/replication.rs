@@ -45,9 +45,9 @@ impl Membership {
             return Vec::new();
         }
         let counts = |holder: &&String| self.reachable.contains_key(*holder) || self.unreachable.contains(*holder);
-        let have = holders.iter().filter(counts).count();
+        let present = holders.iter().filter(counts).count();
         let wanted = self.copies - usize::from(self.is_in_bucket(holders)).min(self.copies);
-        let lacking = wanted.min(self.reachable.len() + self.unreachable.len()).saturating_sub(have);
+        let lacking = wanted.min(self.reachable.len() + self.unreachable.len()).saturating_sub(present);
         let mut order = self.candidates(hash, holders);
         order.truncate(lacking);
         order
@@ -81,21 +81,21 @@ impl Membership {
             return None;
         }
         let all = || self.reachable.iter().map(|(name, machine)| (name.as_str(), machine.as_str()));
-        let have: Vec<_> = all().filter(|(name, _)| holders.contains(*name)).collect();
-        let able = match have.is_empty() {
+        let present: Vec<_> = all().filter(|(name, _)| holders.contains(*name)).collect();
+        let eligible = match present.is_empty() {
             true if holders.iter().any(|holder| is_bucket(holder)) => all().collect(),
-            true | false => have,
+            true | false => present,
         };
-        spread(hash, able, BTreeSet::new()).first().copied()
+        spread(hash, eligible, BTreeSet::new()).first().copied()
     }
 
     /// The blob's holders other than a retired bucket, if there are enough of them.
     pub fn without<'a>(&'a self, bucket: &str, holders: &BTreeSet<String>) -> Option<Vec<&'a str>> {
         let services = self.reachable.keys().filter(|name| holders.contains(*name));
         let own = self.bucket.iter().filter(|own| *own != bucket && holders.contains(*own));
-        let have: Vec<&str> = own.chain(services).map(String::as_str).collect();
+        let present: Vec<&str> = own.chain(services).map(String::as_str).collect();
         let wanted = self.copies.min(self.reachable.len() + usize::from(self.bucket.is_some())).max(1);
-        (have.len() >= wanted).then_some(have)
+        (present.len() >= wanted).then_some(present)
     }
 
     fn is_in_bucket(&self, holders: &BTreeSet<String>) -> bool {

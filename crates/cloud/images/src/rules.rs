@@ -144,7 +144,7 @@ pub enum ChangeError {
         needed: &'static str,
     },
     /// A limit is exceeded.
-    #[error("{what}: at most {max} are possible")]
+    #[error("too many {what}: the maximum is {max}")]
     TooMany {
         /// The limited item.
         what: &'static str,

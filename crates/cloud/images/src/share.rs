@@ -64,7 +64,7 @@ impl Images {
         hashes: Bytes,
     ) -> IngestedData {
         // Only closing the semaphore could end the wait, and it is never closed.
-        let _turn = self.state.comparing.acquire().await.ok();
+        let _permit = self.state.comparing.acquire().await.ok();
         if let Some(base) = base {
             match self.write_new_chunks(base, &received, blob, hashes.clone()).await {
                 Ok(Some(arrival)) => {
@@ -195,7 +195,7 @@ impl Images {
                 if run_blocking(move || is_valid(&bytes)).await.map_err(|error| error.to_string())? {
                     break;
                 }
-                tracing::error!(blob = %hash, "a copy of a blob is damaged");
+                tracing::error!(blob = %hash, "a replica of a blob is damaged");
             }
             let Some(peer) = peer else { return Err(found.map_or_else(unreadable, |_| "is damaged".to_owned())) };
             found = collect_bytes(relay(&self.world, &self.context.peers, hash, range.clone(), &[peer]), size).await;

@@ -21,7 +21,7 @@ use store::{Reader, Record};
 
 use crate::holders::Object;
 use crate::image::Image;
-use crate::replica::{HoldError, holders_of, unconfirmed};
+use crate::replica::{ReplicaError, holders_of, unconfirmed};
 use crate::replication::is_bucket;
 use crate::service::{BY_BLOB, Images};
 use crate::state::BlobPin;
@@ -63,7 +63,7 @@ pub fn next_blob(reader: &Reader<'_>, last: Option<Sha256>) -> Option<BlobRef> {
 
 impl Images {
     /// Verifies every replica of a blob, one after the other.
-    pub async fn verify_blob(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Replicas, HoldError> {
+    pub async fn verify_blob(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Replicas, ReplicaError> {
         let mut replicas = Replicas::new();
         for holder in self.view.read(|reader| holders_of(reader, blob.hash)).await? {
             let health = self.verify_at(&holder, blob, bytes_per_second).await;
@@ -84,7 +84,7 @@ impl Images {
         self: &Arc<Self>,
         holder: &str,
         request: &ReplicaRequest,
-    ) -> Result<(), HoldError> {
+    ) -> Result<(), ReplicaError> {
         let blob = BlobRef { hash: request.hash, size_bytes: request.size_bytes };
         match self.verify_at(holder, blob, UNLIMITED).await {
             Ok(Health::Intact | Health::Repaired) => Ok(()),
@@ -108,7 +108,11 @@ impl Images {
     }
 
     /// Verifies this service's replica of a blob, and replaces it if it is bad.
-    pub async fn verify_replica(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Health, HoldError> {
+    pub async fn verify_replica(
+        self: &Arc<Self>,
+        blob: BlobRef,
+        bytes_per_second: u64,
+    ) -> Result<Health, ReplicaError> {
         let _pin = BlobPin::new(&self.state, blob.hash);
         let read = async { self.checksum(self.blobs.read(blob.hash, None).await?.bytes, bytes_per_second).await };
         let unreadable = match read.await {
@@ -136,7 +140,7 @@ impl Images {
 
     /// Removes the records of this service's replicas whose files are missing or have the wrong size. The reconciler then
     /// restores them from other replicas.
-    pub async fn check_files(&self) -> Result<(), HoldError> {
+    pub async fn check_files(&self) -> Result<(), ReplicaError> {
         let index = self.view.read(crate::holders::ReplicaIndex::read).await?;
         let files: BTreeMap<Sha256, u64> = self.blobs.list().await?.into_iter().collect();
         for hash in index.held_by(&self.context.name) {
@@ -153,12 +157,12 @@ impl Images {
 
     /// Moves the file first: after a crash in between, the next start removes the record. The caller holds the blob
     /// lock.
-    async fn quarantine(&self, hash: Sha256) -> Result<(), HoldError> {
+    async fn quarantine(&self, hash: Sha256) -> Result<(), ReplicaError> {
         self.blobs.quarantine(hash).await?;
         self.remove_record(hash, &[]).await
     }
 
-    async fn replace_object(self: &Arc<Self>, bucket: &str, blob: BlobRef) -> Result<Health, HoldError> {
+    async fn replace_object(self: &Arc<Self>, bucket: &str, blob: BlobRef) -> Result<Health, ReplicaError> {
         if let Some((object, _)) = self.view.read(|reader| Object::find_complete(reader, blob.hash, bucket)).await? {
             self.delete_object(&object).await?;
         }

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use api::body::{IgnoredMembers, OrNull};
-use api::{Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Routes};
 use auth::AccessRule;
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::access_rules::RuleRequest;
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 use crate::field_types::AnyText;
 use crate::params::{LIMIT, MARKER};
 use crate::resource::{Field, Resource, fields};
-use crate::{Cloud, list, policy, resource};
+use crate::{Call, list, policy, resource};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -95,9 +94,7 @@ async fn rules(caller: &Caller, cloud: &Identity, user: &str, action: &str) -> R
 }
 
 async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(user): Path<String>,
     query: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
@@ -106,9 +103,7 @@ async fn list(
 }
 
 async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path((user, id)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let rules = rules(&caller, &cloud, &user, "get_access_rule").await?;
@@ -118,8 +113,7 @@ async fn show(
 }
 
 async fn delete(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((user, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::owner_or_admin(&caller, &user, "delete_access_rule")?;

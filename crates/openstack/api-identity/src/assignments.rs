@@ -5,9 +5,8 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use api::{Caller, Dialect, Fault, Json, Param, Parameters, QueryParams, RequestCx, Routes};
+use api::{Dialect, Fault, Json, Param, Parameters, QueryParams, RequestCx, Routes};
 use auth::DomainId;
-use axum::extract::State;
 use identity::Identity;
 use identity::ops::assignments::{Assignment, AssignmentFilter};
 use identity::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
@@ -17,7 +16,7 @@ use store::{DecodeError, Key, Reader, Record};
 use crate::params::{get, is_on};
 use crate::policy::PolicyScope;
 use crate::resource::base;
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 /// Assignments whose names are looked up per read, which blocks updates of the view.
 const NAMES_PER_READ: usize = 500;
@@ -47,13 +46,8 @@ impl Parameters for Filters {
     ];
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_role_assignments")?;
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "list_role_assignments")?;
     let effective = is_on(&params.pairs, "effective");
     if effective && get(&params.pairs, "group.id").is_some() {
         return Err(Fault::bad_request("Combining effective and group filter will always result in an empty list."));
@@ -62,7 +56,7 @@ async fn list(
         return Err(Fault::bad_request("scope.project.id must be specified if include_subtree is also specified."));
     }
     let filter = match parse_filter(&params.pairs) {
-        Some(filter) => narrow(&within, &cloud, filter).await?,
+        Some(filter) => narrow(&allowed, &cloud, filter).await?,
         None => None,
     };
     let found = match filter {
@@ -112,11 +106,11 @@ fn parse_filter(pairs: &[(String, String)]) -> Option<AssignmentFilter> {
 
 /// Restricts the filter to the caller's domain and its projects. `None`: the filter's target is outside it.
 async fn narrow(
-    within: &PolicyScope,
+    allowed: &PolicyScope,
     cloud: &Identity,
     filter: AssignmentFilter,
 ) -> Result<Option<AssignmentFilter>, Fault> {
-    let Some(own) = within.only() else { return Ok(Some(filter)) };
+    let Some(own) = allowed.only() else { return Ok(Some(filter)) };
     let is_within = match &filter.target {
         None => {
             return Ok(Some(AssignmentFilter { target: Some(Target::Domain(own.clone())), subtree: true, ..filter }));

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use api::body::Rest;
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::record::Consumer;
@@ -17,7 +16,7 @@ use crate::field_types::{ClearableText, Envelope};
 use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER};
 use crate::resource::{Field, Object, Resource, base, extra_members, fields, non_empty, object, one};
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -66,30 +65,18 @@ fn without_secret(extra: Object) -> Result<Object, Fault> {
     Ok(extra_members::<Consumer>(extra))
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_consumers")?;
     list::table::<Consumer, _>(&cloud, &cx, &params).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_consumer")?;
     Ok(one(&cx, &cloud.get::<Consumer>("consumer", &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_consumer")?;
@@ -101,9 +88,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<Fields>>,
 ) -> Result<Json<Value>, Fault> {
@@ -112,7 +97,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_consumer(&id, changed.description, &extra).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_consumer")?;
     cloud.delete_consumer(&id).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use api::body::{Flag, IgnoredMembers, List, OrNull};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::DomainId;
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::credentials::NewCredential;
@@ -18,7 +17,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, get};
 use crate::resource::{Field, Resource, fields, object, one};
 use crate::roles::{self, RoleRef};
-use crate::{Cloud, list, policy};
+use crate::{Call, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -113,9 +112,7 @@ async fn refuse_restricted(caller: &Caller, cloud: &Identity) -> Result<(), Faul
 }
 
 async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(user): Path<String>,
     params: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
@@ -131,9 +128,7 @@ async fn list(
 }
 
 async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path((user, id)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     policy::owner_or_reader(&caller, &user, "get_application_credential")?;
@@ -146,9 +141,7 @@ async fn show(
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(user): Path<String>,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -179,8 +172,7 @@ async fn create(
 }
 
 async fn delete(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((user, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::owner_or_admin(&caller, &user, "delete_application_credential")?;

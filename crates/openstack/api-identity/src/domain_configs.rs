@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use api::body::{Any, ByName};
 use api::{Body, Caller, Dialect, Fault, Json, Path, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::configs::{ConfigSelector, KNOWN};
 use identity::record::config::Options;
 use serde_json::{Map, Value, json};
 
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -101,7 +100,7 @@ async fn option_default(caller: Caller, Path((group, name)): Path<(String, Strin
     Ok(response(json!({ name.as_str(): default_of(&group, &name) })))
 }
 
-async fn show(caller: Caller, State(cloud): Cloud, Path(domain): Path<String>) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cloud, .. }: Call, Path(domain): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_domain_config")?;
     Ok(response(objects(cloud.domain_config(&domain, ConfigSelector::default()).await?)))
 }
@@ -122,8 +121,7 @@ fn compliance(domain: &str, name: Option<&str>) -> Result<Json<Value>, Fault> {
 }
 
 async fn show_group(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     if group == COMPLIANCE {
@@ -135,8 +133,7 @@ async fn show_group(
 }
 
 async fn show_option(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group, name)): Path<(String, String, String)>,
 ) -> Result<Json<Value>, Fault> {
     if group == COMPLIANCE {
@@ -149,8 +146,7 @@ async fn show_option(
 }
 
 async fn replace(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path(domain): Path<String>,
     Body(Settings { config }): Body<Settings>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -181,8 +177,7 @@ async fn change(
 }
 
 async fn update(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path(domain): Path<String>,
     Body(Settings { config }): Body<Settings>,
 ) -> Result<Json<Value>, Fault> {
@@ -191,8 +186,7 @@ async fn update(
 }
 
 async fn update_group(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group)): Path<(String, String)>,
     Body(Settings { config }): Body<Settings>,
 ) -> Result<Json<Value>, Fault> {
@@ -201,8 +195,7 @@ async fn update_group(
 }
 
 async fn update_option(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group, name)): Path<(String, String, String)>,
     Body(Settings { config }): Body<Settings>,
 ) -> Result<Json<Value>, Fault> {
@@ -211,21 +204,19 @@ async fn update_option(
     change(&cloud, &domain, ConfigSelector { group: Some(&group), name: Some(&name) }, &options).await
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(domain): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(domain): Path<String>) -> Result<StatusCode, Fault> {
     remove(&caller, &cloud, &domain, ConfigSelector::default()).await
 }
 
 async fn delete_group(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     remove(&caller, &cloud, &domain, ConfigSelector { group: Some(&group), name: None }).await
 }
 
 async fn delete_option(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((domain, group, name)): Path<(String, String, String)>,
 ) -> Result<StatusCode, Fault> {
     remove(&caller, &cloud, &domain, ConfigSelector { group: Some(&group), name: Some(&name) }).await

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::DomainId;
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::domains::DomainPatch;
@@ -17,7 +16,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
 use crate::list::{self, Listable, Query, Source};
 use crate::params::{ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -103,32 +102,20 @@ pub(crate) fn domain_for(caller: &Caller, wanted: Option<&str>) -> Result<Domain
     Ok(scope.map_or_else(|| caller.user_domain.0.clone(), |(id, _)| id.clone()))
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_domains")?;
-    let only = within.only().map(|domain| ("id", domain.as_str()));
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "list_domains")?;
+    let only = allowed.only().map(|domain| ("id", domain.as_str()));
     list::table_where::<Domain, _>(&cloud, &cx, &params, only).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let own = caller.domain.iter().chain(caller.project.as_ref().map(|project| &project.domain));
     let own = own.chain([&caller.user_domain]).any(|(domain, _)| domain.as_str() == id);
     Ok(one(&cx, &policy::reads_or(own, &caller, "get_domain")?.domain(&cloud, &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_domain")?;
@@ -150,9 +137,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -165,7 +150,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_domain(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_domain")?;
     cloud.delete_domain(&id).await?;
     Ok(StatusCode::NO_CONTENT)

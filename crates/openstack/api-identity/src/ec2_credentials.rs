@@ -5,7 +5,6 @@ use std::sync::Arc;
 use api::body::IgnoredMembers;
 use api::{Body, Caller, Dialect, Fault, Json, Path, Repeat, ReplayInfo, RequestCx, Routes};
 use auth::ProjectId;
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::user_credentials::NewUserCredential;
@@ -17,7 +16,7 @@ use store::Record;
 use crate::credential_access::CredentialAccess;
 use crate::field_types::AnyText;
 use crate::resource::base;
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 const ALL: &str = "/users/{user_id}/credentials/OS-EC2";
 
@@ -72,12 +71,7 @@ async fn own(
     Ok(credential)
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(user): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, Path(user): Path<String>) -> Result<Json<Value>, Fault> {
     policy::owner_or_admin(&caller, &user, "ec2_list_credentials")?;
     cloud.get::<User>("user", &user).await?;
     let reach = CredentialAccess::of(&caller, &cloud).await?;
@@ -90,9 +84,7 @@ async fn list(
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(user): Path<String>,
     Body(CreateRequest { project, .. }): Body<CreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -121,9 +113,7 @@ fn created_response(
 
 /// Replays a completed `POST`: returns the current credential.
 async fn replay_create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(user): Path<String>,
     before: ReplayInfo,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -133,9 +123,7 @@ async fn replay_create(
 }
 
 async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path((user, access)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let credential = own(&caller, &cloud, (&user, &access), "ec2_get_credential").await?;
@@ -143,8 +131,7 @@ async fn show(
 }
 
 async fn delete(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((user, access)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::member_or_admin(&caller, &user, "ec2_delete_credential")?;

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use api::body::{Nullable, Text};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::filters::GroupPatch;
@@ -18,7 +17,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Resource, created, fields, non_empty, one};
-use crate::{Cloud, fresh_id, policy};
+use crate::{Call, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -94,30 +93,18 @@ fn filter(criteria: Criteria) -> Result<EndpointFilter, Fault> {
     Ok(EndpointFilter { service, region, interface: kind.as_deref().map(interface).transpose()? })
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoint_groups")?;
     list::table::<EndpointGroup, _>(&cloud, &cx, &params).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_endpoint_group")?;
     Ok(one(&cx, &cloud.get::<EndpointGroup>("endpoint group", &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_endpoint_group")?;
@@ -131,9 +118,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -143,7 +128,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_endpoint_group(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_endpoint_group")?;
     cloud.delete_endpoint_group(&id).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -107,9 +107,9 @@ async fn list(
     Path(ids): Path<Vec<String>>,
     params: QueryParams<ByName>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_grants")?;
+    let allowed = policy::reads(&caller, "list_grants")?;
     let (target, actor, _) = read(route, &ids)?;
-    within.check_assignment_scope(&cloud, (&actor, &target), "list_grants").await?;
+    allowed.check_assignment_scope(&cloud, (&actor, &target), "list_grants").await?;
     let mut path = path(route, "");
     for id in &ids {
         let (from, to) = (path.find('{').unwrap_or(0), path.find('}').map_or(0, |at| at + 1));
@@ -124,8 +124,8 @@ async fn check(
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::reads(&caller, "check_grant")?, grant(route, &ids)?);
-    within.check_assignment_scope(&cloud, (&grant.actor, &grant.target), "check_grant").await?;
+    let (allowed, grant) = (policy::reads(&caller, "check_grant")?, grant(route, &ids)?);
+    allowed.check_assignment_scope(&cloud, (&grant.actor, &grant.target), "check_grant").await?;
     cloud.check_grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -136,8 +136,8 @@ async fn assign(
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::manages(&caller, "create_grant")?, grant(route, &ids)?);
-    within.check_grant(&cloud, &grant, "create_grant").await?;
+    let (allowed, grant) = (policy::manages(&caller, "create_grant")?, grant(route, &ids)?);
+    allowed.check_grant(&cloud, &grant, "create_grant").await?;
     cloud.grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -148,8 +148,8 @@ async fn revoke(
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::manages(&caller, "revoke_grant")?, grant(route, &ids)?);
-    within.check_grant(&cloud, &grant, "revoke_grant").await?;
+    let (allowed, grant) = (policy::manages(&caller, "revoke_grant")?, grant(route, &ids)?);
+    allowed.check_grant(&cloud, &grant, "revoke_grant").await?;
     cloud.revoke_grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use api::body::{OrNull, Rest};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::GroupId;
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::index::GROUPS;
@@ -19,7 +18,7 @@ use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{DOMAIN, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::policy::PolicyScope;
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Cloud, policy, users};
+use crate::{Call, policy, users};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -87,36 +86,24 @@ api::body! {
     }
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_groups")?;
-    let only = within.only().map(|domain| ("domain_id", domain.as_str()));
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "list_groups")?;
+    let only = allowed.only().map(|domain| ("domain_id", domain.as_str()));
     list::table_where::<Group, _>(&cloud, &cx, &params, only).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "get_group")?;
-    Ok(one(&cx, &within.get::<Group>(&cloud, &id).await?))
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "get_group")?;
+    Ok(one(&cx, &allowed.get::<Group>(&cloud, &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let within = policy::manages(&caller, "create_group")?;
+    let allowed = policy::manages(&caller, "create_group")?;
     let domain = domain_for(&caller, new.domain.as_deref())?;
-    within.check_new(&domain, "create_group")?;
+    allowed.check_new(&domain, "create_group")?;
     let group = Group {
         id: GroupId::random(cloud.world()),
         domain,
@@ -130,16 +117,14 @@ async fn create(
 
 /// Rejects a caller that may not change this group or its members.
 async fn authorize_change(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<PolicyScope, Fault> {
-    let within = policy::manages(caller, action)?;
-    let group = within.get::<Group>(cloud, id).await?;
-    within.check_not_privileged(cloud, &Actor::Group(group.id), action).await?;
-    Ok(within)
+    let allowed = policy::manages(caller, action)?;
+    let group = allowed.get::<Group>(cloud, id).await?;
+    allowed.check_not_privileged(cloud, &Actor::Group(group.id), action).await?;
+    Ok(allowed)
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -151,32 +136,29 @@ async fn update(
     Ok(one(&cx, &cloud.update_group(&id, name, changed.description, &extra).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     authorize_change(&caller, &cloud, &id, "delete_group").await?;
     cloud.delete_group(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn members(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     params: QueryParams<users::Filters>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_users_in_group")?;
-    within.check::<Group>(&cloud, &id).await?;
+    let allowed = policy::reads(&caller, "list_users_in_group")?;
+    allowed.check::<Group>(&cloud, &id).await?;
     let expiry_filter = users::TimeFilter::from_query(&params.pairs)?;
     let mut members = cloud.members(&id).await?;
     members.retain(|user| {
-        within.has(&user.domain) && expiry_filter.as_ref().is_none_or(|expiry_filter| expiry_filter.matches(user))
+        allowed.has(&user.domain) && expiry_filter.as_ref().is_none_or(|expiry_filter| expiry_filter.matches(user))
     });
     list::from_items(&cx, &format!("/groups/{id}/users"), &params, members)
 }
 
 async fn add(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((group, user)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     authorize_change(&caller, &cloud, &group, "add_user_to_group").await?.check::<User>(&cloud, &user).await?;
@@ -185,13 +167,12 @@ async fn add(
 }
 
 async fn contains(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((group, user)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    let within = policy::reads_or(caller.user_id.as_str() == user, &caller, "check_user_in_group")?;
-    within.check::<Group>(&cloud, &group).await?;
-    within.check::<User>(&cloud, &user).await?;
+    let allowed = policy::reads_or(caller.user_id.as_str() == user, &caller, "check_user_in_group")?;
+    allowed.check::<Group>(&cloud, &group).await?;
+    allowed.check::<User>(&cloud, &user).await?;
     if cloud.is_member(&group, &user).await? {
         Ok(StatusCode::NO_CONTENT)
     } else {
@@ -200,8 +181,7 @@ async fn contains(
 }
 
 async fn remove(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((group, user)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     authorize_change(&caller, &cloud, &group, "remove_user_from_group").await?.check::<User>(&cloud, &user).await?;

@@ -8,7 +8,7 @@
 
 mod access_rules;
 mod assignments;
-mod auth;
+mod call;
 mod consumers;
 mod credential_access;
 mod credentials;
@@ -34,6 +34,7 @@ mod roles;
 mod services;
 mod signed_requests;
 mod tags;
+mod tokens;
 mod trusts;
 mod user_credentials;
 mod user_options;
@@ -49,6 +50,8 @@ use api::{Dialect, Routes};
 use axum::extract::State;
 use identity::Identity;
 
+use self::call::Call;
+
 /// The state of all handlers.
 pub(crate) type Cloud = State<Arc<Identity>>;
 
@@ -62,7 +65,7 @@ pub fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .titled("Identity")
         .get("/", versions::v3)
-        .merge(auth::routes())
+        .merge(tokens::routes())
         .merge(domains::routes())
         .merge(domain_configs::routes())
         .merge(projects::routes())

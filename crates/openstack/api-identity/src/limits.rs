@@ -8,7 +8,6 @@ use std::sync::Arc;
 use api::body::{List, OrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use auth::{DomainId, ProjectId};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::project_limits::{LimitFilter, NewLimit};
@@ -19,7 +18,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY, get};
 use crate::registered_limits::Amount;
 use crate::resource::{Field, Resource, fields, non_empty, object, one};
-use crate::{Cloud, list, policy};
+use crate::{Call, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -143,12 +142,7 @@ fn visible(caller: &Caller) -> Option<LimitFilter> {
     }
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     let param = |name: &str| get(&params.pairs, name);
     // The limits of one owner are found without scanning all others.
     let filter = match (visible(&caller), param("project_id"), param("domain_id")) {
@@ -167,12 +161,7 @@ async fn list(
     list::from_items(&cx, "/limits", &params, found)
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let limit = cloud.limit(&id).await?;
     let is_visible = match visible(&caller) {
         None => false,
@@ -196,9 +185,7 @@ fn created_response(cx: &RequestCx, limits: &[Limit]) -> (StatusCode, Json<Value
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_limits")?;
@@ -207,18 +194,14 @@ async fn create(
 
 /// Replays a completed `POST /limits`: returns the current limits.
 async fn replay_create(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { cx, cloud, .. }: Call,
     Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     Ok(created_response(&cx, &cloud.created_limits(&read(bulk)?).await?))
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -226,7 +209,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_limit(&id, changed.limit, changed.description).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_limit")?;
     cloud.delete_limit(&id).await?;
     Ok(StatusCode::NO_CONTENT)

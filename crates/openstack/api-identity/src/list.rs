@@ -5,7 +5,7 @@
 //!
 //! Pages are read as described in [`api::list`], from the [`Source`] that each resource names.
 
-use api::list::{List, Order, PageRequest};
+use api::list::{List, Order, PageEntries, PageRequest};
 use api::paging::{Page, ResultPage, next_url, no_marker, url};
 use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
 use crate::params::{get, is_no};
-use crate::resource::{Field, Resource, base, object};
+use crate::resource::{Field, Object, Resource, base, object};
 
 pub(crate) use store::Source;
 
@@ -108,6 +108,35 @@ fn page_request(pairs: &[(String, String)], sort_key: Option<&str>) -> Result<Pa
     })
 }
 
+/// A resource with its type erased, so that sorting, pagination and the response are compiled once.
+trait Entry: Send {
+    fn marker(&self) -> String;
+    fn attribute(&self, name: &str) -> Value;
+    fn to_object(&self, cx: &RequestCx) -> Object;
+}
+
+impl<T: Resource> Entry for T {
+    fn marker(&self) -> String {
+        self.id_text()
+    }
+
+    fn attribute(&self, name: &str) -> Value {
+        T::field(name).map_or(Value::Null, |field| (field.value)(self))
+    }
+
+    fn to_object(&self, cx: &RequestCx) -> Object {
+        object(cx, self)
+    }
+}
+
+fn erase<T: Resource>(item: T) -> Box<dyn Entry> {
+    Box::new(item)
+}
+
+fn erase_all<T: Resource>(items: Vec<T>) -> Vec<Box<dyn Entry>> {
+    items.into_iter().map(erase).collect()
+}
+
 /// A store table, filtered by a query.
 struct Table<'a, T: 'static> {
     reader: &'a Reader<'a>,
@@ -131,12 +160,8 @@ impl<T: Listable> List for Table<'_, T> {
     }
 
     fn value(&self, item: &T, attribute: &str) -> Result<Value, Fault> {
-        Ok(value(item, attribute))
+        Ok(item.attribute(attribute))
     }
-}
-
-fn value<T: Resource>(item: &T, attribute: &str) -> Value {
-    T::field(attribute).map_or(Value::Null, |field| (field.value)(item))
 }
 
 /// Lists the matching records of a table.
@@ -162,13 +187,14 @@ pub(crate) async fn table_where<T: Listable, P: Parameters>(
         query.filters.insert(0, Filter { field, comparison: "", expected });
     }
     let found = cloud.query(|reader| Ok(query.page_request.read(&Table { reader, query: &query }))).await??;
-    response(
-        cx,
-        &format!("{}/{}", T::EXTENSION, T::MANY),
-        &params.pairs,
-        &query.page_request,
-        query.page_request.page(found),
-    )
+    let found = match found {
+        PageEntries::Page(page) => {
+            PageEntries::Page(page.map(|ResultPage { entries, more }| ResultPage { entries: erase_all(entries), more }))
+        }
+        PageEntries::All(all) => PageEntries::All(all.into_iter().map(|(key, item)| (key, erase(item))).collect()),
+    };
+    let path = format!("{}/{}", T::EXTENSION, T::MANY);
+    response(cx, (&path, T::MANY), &params.pairs, &query.page_request, query.page_request.page(found))
 }
 
 /// Lists the matching entries of `items`.
@@ -180,7 +206,7 @@ pub(crate) fn from_items<T: Resource, P: Parameters>(
 ) -> Result<Json<Value>, Fault> {
     let query = Query::<T>::of(params)?;
     items.retain(|item| query.matches(item));
-    response(cx, path, &params.pairs, &query.page_request, query.page_request.page_of(items, value))
+    paginate(cx, (path, T::MANY), &params.pairs, &query.page_request, erase_all(items))
 }
 
 /// Lists the requested page of `items`, sorted by id.
@@ -190,23 +216,32 @@ pub(crate) fn page<T: Resource>(
     pairs: &[(String, String)],
     items: Vec<T>,
 ) -> Result<Json<Value>, Fault> {
-    let page_request = page_request(pairs, None)?;
-    response(cx, path, pairs, &page_request, page_request.page_of(items, value))
+    paginate(cx, (path, T::MANY), pairs, &page_request(pairs, None)?, erase_all(items))
 }
 
-fn response<T: Resource>(
+fn paginate(
     cx: &RequestCx,
-    path: &str,
+    list: (&str, &str),
     pairs: &[(String, String)],
     page_request: &PageRequest,
-    paged: Option<ResultPage<T>>,
+    entries: Vec<Box<dyn Entry>>,
+) -> Result<Json<Value>, Fault> {
+    response(cx, list, pairs, page_request, page_request.page_of(entries, |entry, name| entry.attribute(name)))
+}
+
+fn response(
+    cx: &RequestCx,
+    (path, plural): (&str, &str),
+    pairs: &[(String, String)],
+    page_request: &PageRequest,
+    paged: Option<ResultPage<Box<dyn Entry>>>,
 ) -> Result<Json<Value>, Fault> {
     let paged = paged.ok_or_else(|| no_marker(page_request.marker.as_deref().unwrap_or_default()))?;
     let base = format!("{}{path}", base(cx));
-    let next = paged.entries.last().filter(|_| paged.more).map(|last| next_url(&base, pairs, &last.id_text()));
+    let next = paged.entries.last().filter(|_| paged.more).map(|last| next_url(&base, pairs, &last.marker()));
     let this = url(&base, pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     let mut body = json!({ "links": { "next": next, "self": this, "previous": null } });
-    body[T::MANY] = paged.entries.iter().map(|item| object(cx, item)).collect();
+    body[plural] = paged.entries.iter().map(|entry| entry.to_object(cx)).collect();
     if paged.more {
         body["truncated"] = json!(true);
     }

@@ -6,17 +6,17 @@
 //! | `manager` | as any user | manages the domain's contents | reads everything |
 //! | `member`, `reader` | as any user | reads the domain's contents | reads everything |
 //!
-//! Any user may act on its own resources. [`within()`] implements this table, the functions below apply it to a
+//! Any user may act on its own resources. [`policy_scope()`] implements this table, the functions below apply it to a
 //! request, and [`PolicyScope`] continues with checks that depend on a record.
 
-mod within;
+mod domain_scope;
 
 use api::Fault;
 use auth::Caller;
 use identity::privilege::MANAGER;
 use identity::token::Method;
 
-pub(crate) use self::within::PolicyScope;
+pub(crate) use self::domain_scope::PolicyScope;
 
 #[derive(Clone, Copy)]
 enum Right {
@@ -27,7 +27,7 @@ enum Right {
 }
 
 /// The scope in which the caller has this right.
-fn within(caller: &Caller, right: Right) -> Option<PolicyScope> {
+fn policy_scope(caller: &Caller, right: Right) -> Option<PolicyScope> {
     if caller.is_admin() {
         return Some(PolicyScope::Cloud);
     }
@@ -59,7 +59,7 @@ fn refuse_because(action: &str, why: &str) -> Fault {
 /// The scope in which the caller may manage the contents of domains.
 pub(crate) fn manages(caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
     refuse_ec2_token(caller)?;
-    within(caller, Right::Manage).ok_or_else(|| refuse(action))
+    policy_scope(caller, Right::Manage).ok_or_else(|| refuse(action))
 }
 
 /// The scope in which the caller may read the contents of domains.
@@ -70,7 +70,7 @@ pub(crate) fn reads(caller: &Caller, action: &str) -> Result<PolicyScope, Fault>
 /// Like [`reads`]; `own` marks the caller's own resource, which it may read in any domain.
 pub(crate) fn reads_or(own: bool, caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
     refuse_ec2_token(caller)?;
-    if own { Ok(PolicyScope::Cloud) } else { within(caller, Right::Read).ok_or_else(|| refuse(action)) }
+    if own { Ok(PolicyScope::Cloud) } else { policy_scope(caller, Right::Read).ok_or_else(|| refuse(action)) }
 }
 
 /// The scope in which the caller may read roles. A domain manager needs to see the global ones.

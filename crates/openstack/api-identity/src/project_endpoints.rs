@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Path, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::record::EndpointSelector;
 use serde_json::{Value, json};
 
 use crate::resource::base;
-use crate::{Cloud, list, policy};
+use crate::{Call, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -27,31 +26,20 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .delete("/OS-EP-FILTER/endpoint_groups/{endpoint_group_id}/projects/{project_id}", remove_group)
 }
 
-async fn projects_of_endpoint(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn projects_of_endpoint(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_projects_for_endpoint")?;
     let path = format!("/OS-EP-FILTER/endpoints/{id}/projects");
     list::page(&cx, &path, &[], cloud.projects_with(&EndpointSelector::Endpoint(id)).await?)
 }
 
-async fn endpoints(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(project): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn endpoints(Call { caller, cx, cloud }: Call, Path(project): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints_for_project")?;
     let path = format!("/OS-EP-FILTER/projects/{project}/endpoints");
     list::page(&cx, &path, &[], cloud.endpoints_of(&project).await?)
 }
 
 async fn add_endpoint(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "add_endpoint_to_project")?;
@@ -60,8 +48,7 @@ async fn add_endpoint(
 }
 
 async fn has_endpoint(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::reader(&caller, "check_endpoint_in_project")?;
@@ -70,8 +57,7 @@ async fn has_endpoint(
 }
 
 async fn remove_endpoint(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "remove_endpoint_from_project")?;
@@ -79,42 +65,26 @@ async fn remove_endpoint(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn groups(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(project): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn groups(Call { caller, cx, cloud }: Call, Path(project): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoint_groups_for_project")?;
     let path = format!("/OS-EP-FILTER/projects/{project}/endpoint_groups");
     list::page(&cx, &path, &[], cloud.endpoint_groups_of(&project).await?)
 }
 
-async fn endpoints_of_group(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn endpoints_of_group(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints_associated_with_endpoint_group")?;
     let path = format!("/OS-EP-FILTER/endpoint_groups/{id}/endpoints");
     list::page(&cx, &path, &[], cloud.endpoints_of_group(&id).await?)
 }
 
-async fn projects_of_group(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn projects_of_group(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_projects_associated_with_endpoint_group")?;
     let path = format!("/OS-EP-FILTER/endpoint_groups/{id}/projects");
     list::page(&cx, &path, &[], cloud.projects_with(&EndpointSelector::Group(id)).await?)
 }
 
 async fn add_group(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((id, project)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "add_endpoint_group_to_project")?;
@@ -123,9 +93,7 @@ async fn add_group(
 }
 
 async fn show_group(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path((id, project)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_endpoint_group_in_project")?;
@@ -137,8 +105,7 @@ async fn show_group(
 }
 
 async fn remove_group(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((id, project)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "remove_endpoint_group_from_project")?;

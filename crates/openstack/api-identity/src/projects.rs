@@ -6,11 +6,8 @@ mod roots;
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
-use api::{
-    Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes,
-};
+use api::{Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::{DomainId, ProjectId};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::index::{PROJECTS, Term};
@@ -28,7 +25,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
 use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{DOMAIN, ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get, is_on};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, object, one};
-use crate::{Cloud, fresh_id, policy};
+use crate::{Call, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -107,7 +104,7 @@ impl Parameters for WithTags {
 
 /// Whether these tags pass the tag filters. `value` looks up a query parameter.
 fn tags_match<'a>(tags: &[String], value: impl Fn(&str) -> Option<&'a str>) -> bool {
-    let has = |tag: &str| tags.iter().any(|have| have == tag);
+    let has = |tag: &str| tags.iter().any(|other| other == tag);
     value("tags").is_none_or(|wanted| wanted.split(',').all(has))
         && value("tags-any").is_none_or(|wanted| wanted.split(',').any(has))
         && value("not-tags").is_none_or(|unwanted| !unwanted.split(',').all(has))
@@ -153,26 +150,19 @@ api::body! {
     }
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<WithTags>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_projects")?;
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<WithTags>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "list_projects")?;
     if !is_on(&params.pairs, "is_domain") {
-        let only = within.only().map(|domain| ("domain_id", domain.as_str()));
+        let only = allowed.only().map(|domain| ("domain_id", domain.as_str()));
         return list::table_where::<Project, _>(&cloud, &cx, &params, only).await;
     }
     let mut domains = cloud.all::<Domain>().await?;
-    domains.retain(|domain| within.has(&domain.id) && tags_match(&domain.tags, |name| get(&params.pairs, name)));
+    domains.retain(|domain| allowed.has(&domain.id) && tags_match(&domain.tags, |name| get(&params.pairs, name)));
     list::from_items(&cx, "/projects", &params, domains.into_iter().map(Root).collect())
 }
 
 async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     params: QueryParams<HierarchyParams>,
 ) -> Result<Json<Value>, Fault> {
@@ -188,13 +178,11 @@ async fn show(
 
 /// The id is derived from the idempotency key, if any, so that [`replay_create`] finds the created project or domain.
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     IdempotentId(key): IdempotentId,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let within = policy::manages(&caller, "create_project")?;
+    let allowed = policy::manages(&caller, "create_project")?;
     let id = key.map_or_else(|| fresh_id(&cloud), |key| key.simple().to_string());
     let bad_id = |error: auth::BadName| Fault::internal(error);
     let immutable = new.options.and_then(|options| options.immutable).flatten();
@@ -210,12 +198,12 @@ async fn create(
         let domain = Domain { id, name, description, enabled, deleting: false, tags, extra, immutable };
         return Ok(created(&cx, &Root(cloud.create_domain(domain).await?)));
     }
-    if let (Some(parent), Some(_)) = (&new.parent, within.only()) {
-        within.node(&cloud, parent).await?;
+    if let (Some(parent), Some(_)) = (&new.parent, allowed.only()) {
+        allowed.node(&cloud, parent).await?;
     }
     let (domain, parent) = resolve_parent(&caller, &cloud, new.domain.as_deref(), new.parent.as_deref()).await?;
-    within.check_new(&domain, "create_project")?;
-    within.check_name(&domain, &name, "create_project")?;
+    allowed.check_new(&domain, "create_project")?;
+    allowed.check_name(&domain, &name, "create_project")?;
     let id = id.parse().map_err(bad_id)?;
     let project = Project { id, domain, name, description, enabled, deleting: false, parent, tags, extra, immutable };
     Ok(created(&cx, &cloud.create_project(project).await?))
@@ -223,9 +211,7 @@ async fn create(
 
 /// Replays a completed `POST /projects`: returns the current project.
 async fn replay_create(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { cx, cloud, .. }: Call,
     IdempotentId(key): IdempotentId,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let id = key.map(|key| key.simple().to_string()).unwrap_or_default();
@@ -260,14 +246,12 @@ async fn resolve_parent(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::manages(&caller, "update_project")?;
-    let node = within.changeable_node(&cloud, &id, "update_project").await?;
+    let allowed = policy::manages(&caller, "update_project")?;
+    let node = allowed.changeable_node(&cloud, &id, "update_project").await?;
     let (domain, parent, is_domain) = match &node {
         Node::Project(project) => (Some(project.domain.as_str()), Some(project.parent_id()), false),
         Node::Domain(_) => (None, None, true),
@@ -285,7 +269,7 @@ async fn update(
     let immutable = options.and_then(|options| options.immutable);
     Ok(match node {
         Node::Project(project) => {
-            within.check_name(&project.domain, name.as_deref().unwrap_or_default(), "update_project")?;
+            allowed.check_name(&project.domain, name.as_deref().unwrap_or_default(), "update_project")?;
             let patch = ProjectPatch { name, description, enabled, tags, extra, immutable };
             one(&cx, &cloud.update_project(&id, &patch).await?)
         }
@@ -296,7 +280,7 @@ async fn update(
     })
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     match policy::manages(&caller, "delete_project")?.changeable_node(&cloud, &id, "delete_project").await? {
         Node::Project(_) => cloud.delete_project(&id).await?,
         Node::Domain(_) => cloud.delete_domain(&id).await?,

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Nullable, OrNull, Rest};
-use api::{
-    Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes,
-};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::record::{Extra, Region};
@@ -16,7 +13,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Cloud, fresh_id, policy};
+use crate::{Call, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -65,21 +62,11 @@ api::body! {
     }
 }
 
-async fn list(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { cx, cloud, .. }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     list::table::<Region, _>(&cloud, &cx, &params).await
 }
 
-async fn show(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cx, cloud, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     Ok(one(&cx, &cloud.get::<Region>("region", &id).await?))
 }
 
@@ -106,9 +93,7 @@ async fn create_with_id(
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     key: IdempotentId,
     Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -118,9 +103,7 @@ async fn create(
 
 /// Replays a completed `POST /regions`: returns the current region.
 async fn replay_create(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { cx, cloud, .. }: Call,
     key: IdempotentId,
     Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -128,9 +111,7 @@ async fn replay_create(
 }
 
 async fn put(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -142,9 +123,7 @@ async fn put(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(region): Body<Envelope<Fields>>,
 ) -> Result<Json<Value>, Fault> {
@@ -154,7 +133,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_region(&id, region.description, region.parent, &extra).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_region")?;
     cloud.delete_region(&id).await?;
     Ok(StatusCode::NO_CONTENT)

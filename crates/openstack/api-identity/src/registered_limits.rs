@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use api::body::{Count, List, Nullable, OrNull, Text};
-use api::{
-    Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayInfo, RequestCx, Routes,
-};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayInfo, RequestCx, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::limits::LimitPatch;
@@ -20,7 +17,7 @@ use store::Record;
 use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Resource, fields, non_empty, object, one};
-use crate::{Cloud, fresh_id, list, policy};
+use crate::{Call, fresh_id, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -95,21 +92,11 @@ api::body! {
     }
 }
 
-async fn list(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { cx, cloud, .. }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     list::from_items(&cx, "/registered_limits", &params, cloud.registered_limits().await?)
 }
 
-async fn show(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cx, cloud, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     Ok(one(&cx, &cloud.registered_limit(&id).await?))
 }
 
@@ -119,9 +106,7 @@ fn created_response(cx: &RequestCx, limits: &[RegisteredLimit]) -> (StatusCode, 
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(BulkCreateRequest { limits }): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_registered_limits")?;
@@ -137,12 +122,7 @@ async fn create(
 }
 
 /// Replays a completed `POST /registered_limits`: returns the current limits.
-async fn replay_create(
-    _caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    before: ReplayInfo,
-) -> Result<(StatusCode, Json<Value>), Fault> {
+async fn replay_create(Call { cx, cloud, .. }: Call, before: ReplayInfo) -> Result<(StatusCode, Json<Value>), Fault> {
     let mut limits = Vec::new();
     for id in before.ids() {
         limits.push(cloud.registered_limit(id).await?);
@@ -151,9 +131,7 @@ async fn replay_create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -163,7 +141,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_registered_limit(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_registered_limit")?;
     cloud.delete_registered_limit(&id).await?;
     Ok(StatusCode::NO_CONTENT)

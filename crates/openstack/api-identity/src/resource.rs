@@ -35,7 +35,7 @@ macro_rules! fields {
 pub(crate) use fields;
 
 /// A resource as the API presents it.
-pub(crate) trait Resource: Sized + 'static {
+pub(crate) trait Resource: Sized + Send + 'static {
     /// Its name in a body.
     const ONE: &'static str;
     /// The plural name, in bodies and paths.

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use api::body::{IgnoredMembers, OrNull, Rest};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::{DomainId, RoleId};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::index::{ROLES, Term};
@@ -18,7 +17,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
 use crate::list::{self, Listable, Query, Source};
 use crate::params::{LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one};
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -121,36 +120,24 @@ pub(crate) fn ids_or_names(roles: Vec<RoleRef>) -> Result<Vec<String>, Fault> {
     roles.into_iter().map(|role| role.id.or(role.name).ok_or_else(nameless)).collect()
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads_roles(&caller, "list_roles")?;
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads_roles(&caller, "list_roles")?;
     // Only global roles.
-    let only = within.only().map(|_| ("domain_id", ""));
+    let only = allowed.only().map(|_| ("domain_id", ""));
     list::table_where::<Role, _>(&cloud, &cx, &params, only).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads_roles(&caller, "get_role")?;
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads_roles(&caller, "get_role")?;
     let role = cloud.get::<Role>("role", &id).await?;
-    if role.domain.is_some() && within.only().is_some() {
+    if role.domain.is_some() && allowed.only().is_some() {
         return Err(Fault::not_found(format!("Could not find role: {id}.")));
     }
     Ok(one(&cx, &role))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_role")?;
@@ -168,9 +155,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -187,7 +172,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_role(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_role")?;
     cloud.delete_role(&id).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::catalog::ServicePatch;
@@ -16,7 +15,7 @@ use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::list::{self, Listable};
 use crate::params::{ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Cloud, fresh_id, policy};
+use crate::{Call, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -87,30 +86,18 @@ api::body! {
     }
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_services")?;
     list::table::<Service, _>(&cloud, &cx, &params).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_service")?;
     Ok(one(&cx, &cloud.get::<Service>("service", &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_service")?;
@@ -126,9 +113,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -139,7 +124,7 @@ async fn update(
     Ok(one(&cx, &cloud.update_service(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_service")?;
     cloud.delete_service(&id).await?;
     Ok(StatusCode::NO_CONTENT)

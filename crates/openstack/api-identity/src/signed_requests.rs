@@ -7,17 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::body::{Any, IgnoredMembers, OrNull, Value};
-use api::{Body, Caller, Dialect, Fault, Json, Repeat, RequestCx, Routes};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Repeat, Routes};
 use http::{HeaderMap, StatusCode};
 use identity::login::SignedPayload;
 use identity::signature::{SignedRequest, SignedText};
 use identity::{Identity, VerifiedToken};
 use world::Wall;
 
-use crate::auth::{enforces_access_rules, login_fault, token_response, with_token};
 use crate::field_types::AnyText;
-use crate::{Cloud, policy};
+use crate::tokens::{enforces_access_rules, login_fault, token_response, with_token};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone).post("/ec2tokens", ec2, Repeat::harmless()).post("/s3tokens", s3, Repeat::harmless())
@@ -107,9 +106,7 @@ fn missing() -> Fault {
 }
 
 async fn ec2(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     request_headers: HeaderMap,
     Body(input): Body<Ec2Body>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Fault> {
@@ -136,9 +133,7 @@ async fn ec2(
 
 /// The service learns the signer's identity, but gets no token.
 async fn s3(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     request_headers: HeaderMap,
     Body(input): Body<S3Body>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Fault> {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use api::body::{IgnoredMembers, Set};
 use api::{Body, Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::tags::TagChange;
@@ -12,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::field_types::AnyText;
 use crate::resource::base;
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -49,35 +48,24 @@ fn response(cx: &RequestCx, id: &str, tags: &[String]) -> Json<Value> {
     Json(json!({ "tags": tags, "links": { "self": itself, "next": null, "previous": null } }))
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     Ok(response(&cx, &id, &read(&caller, &cloud, &id).await?))
 }
 
 async fn replace(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(Tags { tags, .. }): Body<Tags>,
 ) -> Result<Json<Value>, Fault> {
     Ok(response(&cx, &id, &write(&caller, &cloud, &id, TagChange::Set(tags)).await?))
 }
 
-async fn clear(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn clear(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     write(&caller, &cloud, &id, TagChange::Set(Vec::new())).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn has(
-    caller: Caller,
-    State(cloud): Cloud,
-    Path((id, tag)): Path<(String, String)>,
-) -> Result<StatusCode, Fault> {
+async fn has(Call { caller, cloud, .. }: Call, Path((id, tag)): Path<(String, String)>) -> Result<StatusCode, Fault> {
     if read(&caller, &cloud, &id).await?.contains(&tag) {
         Ok(StatusCode::NO_CONTENT)
     } else {
@@ -85,18 +73,13 @@ async fn has(
     }
 }
 
-async fn add(
-    caller: Caller,
-    State(cloud): Cloud,
-    Path((id, tag)): Path<(String, String)>,
-) -> Result<StatusCode, Fault> {
+async fn add(Call { caller, cloud, .. }: Call, Path((id, tag)): Path<(String, String)>) -> Result<StatusCode, Fault> {
     write(&caller, &cloud, &id, TagChange::Add(tag)).await?;
     Ok(StatusCode::CREATED)
 }
 
 async fn remove(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     write(&caller, &cloud, &id, TagChange::Remove(tag)).await?;

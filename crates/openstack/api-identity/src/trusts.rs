@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use api::body::{Count, Flag, IgnoredMembers, List, OrNull};
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::trusts::{NewTrust, TrustFilter};
@@ -16,7 +15,7 @@ use crate::field_types::{AnyText, Envelope};
 use crate::params::{LIMIT, MARKER, get};
 use crate::resource::{Field, Resource, base, fields, object, one};
 use crate::roles::{self, RoleRef};
-use crate::{Cloud, list, policy};
+use crate::{Call, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -125,12 +124,7 @@ async fn details(cx: &RequestCx, cloud: &Identity, trust: &Trust) -> Result<Json
     Ok(Json(json!({ Trust::ONE: details })))
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     let user = |name: &str| get(&params.pairs, name);
     let none = |_| Fault::not_found("Could not find user.");
     let of = match (user("trustor_user_id"), user("trustee_user_id")) {
@@ -151,20 +145,13 @@ async fn list(
     list::from_items(&cx, "/OS-TRUST/trusts", &params, cloud.trusts(&of).await?)
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let trust = visible_trust(&caller, &cloud, &id, "get_trust").await?;
     details(&cx, &cloud, &trust).await
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner(&caller, &new.trustor, "create_trust")?;
@@ -197,7 +184,7 @@ async fn create(
 }
 
 /// Also deletes a used-up trust, which invalidates its tokens.
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let trust = cloud.trust(&id).await?;
     policy::owner_or_admin(&caller, trust.trustor.as_str(), "delete_trust")?;
     refuse_credential(&caller)?;
@@ -205,21 +192,14 @@ async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> 
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn list_roles(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn list_roles(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let trust = visible_trust(&caller, &cloud, &id, "list_roles_for_trust").await?;
     let roles: Vec<_> = roles_of(&cloud, &trust).await?.iter().map(|role| object(&cx, role)).collect();
     Ok(Json(json!({ "roles": roles, "links": links(&cx, &trust) })))
 }
 
 async fn show_role(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path((id, role)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let trust = visible_trust(&caller, &cloud, &id, "get_role_for_trust").await?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use api::body::{IgnoredMembers, Nullable, OrNull, Rest};
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use auth::{ProjectId, UserId};
-use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::index::SECRETS_BY_USER;
@@ -19,7 +18,7 @@ use crate::field_types::{AnyText, Envelope};
 use crate::list::{self, Listable, Query, Source};
 use crate::params::{LIMIT, MARKER, get};
 use crate::resource::{Field, Object, Resource, extra_members, fields, object};
-use crate::{Cloud, policy};
+use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -139,12 +138,7 @@ async fn own(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Resul
     Ok(credential)
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::refuse_ec2_token(&caller)?;
     let access = CredentialAccess::of(&caller, &cloud).await?;
     let Json(mut answer) = if caller.is_admin() && access.is_unlimited() {
@@ -162,19 +156,12 @@ async fn list(
     Ok(Json(answer))
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     credential_response(&cx, &cloud, &own(&caller, &cloud, &id, "get_credential").await?)
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner_or_admin(&caller, &new.user, "create_credential")?;
@@ -194,9 +181,7 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -218,7 +203,7 @@ async fn update(
     credential_response(&cx, &cloud, &cloud.update_user_credential(&id, &patch).await?)
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     own(&caller, &cloud, &id, "delete_credential").await?;
     cloud.delete_user_credential(&id).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Flag, IgnoredMembers, Nullable, OrNull, Rest};
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::ProjectId;
 use axum::extract::State;
 use http::StatusCode;
@@ -21,7 +21,7 @@ use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{ByName, DOMAIN, ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one};
 use crate::user_options::{self, Options};
-use crate::{Cloud, policy, projects};
+use crate::{Call, Cloud, policy, projects};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -188,38 +188,26 @@ fn project(id: Option<String>) -> Result<Option<ProjectId>, Fault> {
     id.filter(|id| !id.is_empty()).map(|id| id.parse().map_err(bad)).transpose()
 }
 
-async fn list(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    params: QueryParams<Filters>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads(&caller, "list_users")?;
+async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads(&caller, "list_users")?;
     TimeFilter::from_query(&params.pairs)?;
-    let only = within.only().map(|domain| ("domain_id", domain.as_str()));
+    let only = allowed.only().map(|domain| ("domain_id", domain.as_str()));
     list::table_where::<User, _>(&cloud, &cx, &params, only).await
 }
 
-async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
-    let within = policy::reads_or(caller.user_id.as_str() == id, &caller, "get_user")?;
-    Ok(one(&cx, &within.get::<User>(&cloud, &id).await?))
+async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    let allowed = policy::reads_or(caller.user_id.as_str() == id, &caller, "get_user")?;
+    Ok(one(&cx, &allowed.get::<User>(&cloud, &id).await?))
 }
 
 async fn create(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let within = policy::manages(&caller, "create_user")?;
+    let allowed = policy::manages(&caller, "create_user")?;
     let domain = domain_for(&caller, new.domain.as_deref())?;
-    within.check_new(&domain, "create_user")?;
-    within.check_name(&domain, &new.name, "create_user")?;
+    allowed.check_new(&domain, "create_user")?;
+    allowed.check_name(&domain, &new.name, "create_user")?;
     let user = NewUser {
         name: new.name,
         description: new.description.unwrap_or_default(),
@@ -234,16 +222,14 @@ async fn create(
 }
 
 async fn update(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::manages(&caller, "update_user")?;
-    let current = within.get::<User>(&cloud, &id).await?;
-    within.check_not_privileged(&cloud, &Actor::User(current.id.clone()), "update_user").await?;
-    within.check_name(&current.domain, changed.name.as_deref().unwrap_or_default(), "update_user")?;
+    let allowed = policy::manages(&caller, "update_user")?;
+    let current = allowed.get::<User>(&cloud, &id).await?;
+    allowed.check_not_privileged(&cloud, &Actor::User(current.id.clone()), "update_user").await?;
+    allowed.check_name(&current.domain, changed.name.as_deref().unwrap_or_default(), "update_user")?;
     check_unchanged("User ID", changed.id.as_deref(), Some(&id))?;
     check_unchanged("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
     let patch = UserPatch {
@@ -259,10 +245,10 @@ async fn update(
     Ok(one(&cx, &cloud.update_user(&id, &patch).await?))
 }
 
-async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
-    let within = policy::manages(&caller, "delete_user")?;
-    let user = within.get::<User>(&cloud, &id).await?;
-    within.check_not_privileged(&cloud, &Actor::User(user.id), "delete_user").await?;
+async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+    let allowed = policy::manages(&caller, "delete_user")?;
+    let user = allowed.get::<User>(&cloud, &id).await?;
+    allowed.check_not_privileged(&cloud, &Actor::User(user.id), "delete_user").await?;
     cloud.delete_user(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -281,29 +267,25 @@ async fn change_password(
 }
 
 async fn groups(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     params: QueryParams<ByName>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_groups_for_user")?;
-    within.check::<User>(&cloud, &id).await?;
+    let allowed = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_groups_for_user")?;
+    allowed.check::<User>(&cloud, &id).await?;
     let mut groups = cloud.groups_of(&id).await?;
-    groups.retain(|group| within.has(&group.domain));
+    groups.retain(|group| allowed.has(&group.domain));
     list::from_items(&cx, &format!("/users/{id}/groups"), &params, groups)
 }
 
 async fn user_projects(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(id): Path<String>,
     params: QueryParams<projects::Filters>,
 ) -> Result<Json<Value>, Fault> {
-    let within = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_user_projects")?;
-    within.check::<User>(&cloud, &id).await?;
+    let allowed = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_user_projects")?;
+    allowed.check::<User>(&cloud, &id).await?;
     let mut projects = cloud.projects_of(&id).await?;
-    projects.retain(|project| within.has(&project.domain));
+    projects.retain(|project| allowed.has(&project.domain));
     list::from_items(&cx, &format!("/users/{id}/projects"), &params, projects)
 }

@@ -34,7 +34,7 @@ pub(crate) async fn upload(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: QueryParams<UploadParameters>,
+    _params: QueryParams<UploadParameters>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Fault> {
@@ -49,7 +49,7 @@ pub(crate) async fn stage(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: QueryParams<UploadParameters>,
+    _params: QueryParams<UploadParameters>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Fault> {
@@ -92,7 +92,7 @@ pub(crate) async fn download(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: QueryParams<DownloadParameters>,
+    _params: QueryParams<DownloadParameters>,
     headers: HeaderMap,
 ) -> Result<Response, Fault> {
     let (id, viewer) = (fault::image_id(&id)?, viewer(&caller));

@@ -71,7 +71,7 @@ pub(crate) async fn import(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: QueryParams<ImportParameters>,
+    _params: QueryParams<ImportParameters>,
     headers: HeaderMap,
     Body(Import { method, stores: named, all_stores, .. }): Body<Import>,
 ) -> Result<StatusCode, Fault> {

@@ -58,9 +58,9 @@ async fn change(
     images: &Images,
     caller: &Caller,
     name: &str,
-    change: impl Fn(&mut Namespace, Wall) -> Result<(), MetadefError> + Send,
+    change: impl Fn(&mut Namespace, Wall) -> Result<(), MetadefError> + Send + Sync,
 ) -> Result<Namespace, Fault> {
-    images.change_namespace(&viewer(caller), name, change).await.map_err(fault)
+    images.change_namespace(&viewer(caller), name, &change).await.map_err(fault)
 }
 
 /// The summary of a namespace, as shown in lists.

@@ -208,7 +208,7 @@ async fn image_lifecycle() {
     }
     cloud.get("p1:member", &file).await.is(204);
     cloud.send("p1:member", "PUT", &file, &[("content-type", "application/json")], vec![]).await.is(415);
-    cloud.put_file("p1:member", &id, b"QFI\xfb").await.is(400).assert_contains("said to be raw");
+    cloud.put_file("p1:member", &id, b"QFI\xfb").await.is(400).assert_contains("declared as raw");
     cloud.put_file("p1:reader", &id, b"0123456789").await.is(403);
     cloud.put_file("p1:member", &id, b"0123456789").await.is(204);
     cloud.put_file("p1:member", &id, b"0123456789").await.is(409);

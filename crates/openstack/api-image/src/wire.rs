@@ -18,12 +18,12 @@ pub(crate) fn image(image: &Image) -> Value {
     }
     // Report import progress as a multi-store Glance does: clients poll these properties.
     let import = image.imports.last().map(|import| &import.outcome);
-    let about_import = match import {
+    let import_property = match import {
         Some(Outcome::Running) => Some("os_glance_importing_to_stores"),
         Some(Outcome::Failed(_)) if image.status == Status::Queued => Some("os_glance_failed_import"),
         Some(Outcome::Succeeded | Outcome::Failed(_)) | None => None,
     };
-    if let Some(name) = about_import {
+    if let Some(name) = import_property {
         body.insert(name.to_owned(), Value::from(STORE));
     }
     let own = json!({

@@ -82,7 +82,7 @@ impl Header {
         // A single byte at 104; older version 3 headers end before it and mean zlib.
         let compression = if header_bytes > V3_BYTES { bytes.get(104).copied().unwrap_or(0) } else { 0 };
         if compression > 1 || (compression != 0) != (features & COMPRESSION_TYPE != 0) {
-            return Err(FormatError::Header { what: "its compression type is not known" });
+            return Err(FormatError::Header { what: "its compression type is not supported" });
         }
         match be32(bytes, 60) {
             0 => header.with_refcount_table(be32(bytes, 56)),
@@ -99,7 +99,7 @@ impl Header {
             return bad("its clusters are too small to have subclusters");
         }
         if self.version == 3 && (self.header_bytes < V3_BYTES || !self.header_bytes.is_multiple_of(8)) {
-            return bad("its header length is impossible");
+            return bad("its header length is invalid");
         }
         if u64::from(self.header_bytes) > self.cluster_bytes() {
             return bad("its header is longer than a cluster");
@@ -108,7 +108,7 @@ impl Header {
             return bad("its reference counts are wider than 64 bits");
         }
         if self.virtual_bytes == 0 {
-            return bad("its disk has no bytes");
+            return bad("its virtual size is zero");
         }
         if self.virtual_bytes > VIRTUAL_BYTES_MAX {
             return Err(FormatError::DiskTooLarge { virtual_bytes: self.virtual_bytes });
@@ -128,7 +128,7 @@ impl Header {
     fn with_refcount_table(mut self, clusters: u32) -> Result<Header, FormatError> {
         self.refcount_table_bytes = u64::from(clusters) << self.cluster_bits;
         if !(1..=REFCOUNT_TABLE_BYTES_MAX).contains(&self.refcount_table_bytes) {
-            return Err(FormatError::Header { what: "its reference count table has an impossible size" });
+            return Err(FormatError::Header { what: "its reference count table has an invalid size" });
         }
         if self.refcount_table == 0 || !self.refcount_table.is_multiple_of(self.cluster_bytes()) {
             return Err(FormatError::Header { what: "its reference count table is not at the start of a cluster" });
@@ -138,8 +138,10 @@ impl Header {
 
     /// Walks the extensions in the first cluster (less, if the file is shorter).
     pub(super) fn check_extensions(&self, cluster: &[u8]) -> Result<(), FormatError> {
-        const CUT: FormatError = FormatError::Header { what: "an extension does not end within the first cluster" };
-        let mut rest = usize::try_from(self.header_bytes).ok().and_then(|start| cluster.get(start..)).ok_or(CUT)?;
+        const TRUNCATED: FormatError =
+            FormatError::Header { what: "an extension does not end within the first cluster" };
+        let mut rest =
+            usize::try_from(self.header_bytes).ok().and_then(|start| cluster.get(start..)).ok_or(TRUNCATED)?;
         // Old writers end the list with the cluster instead of an end mark.
         while rest.len() >= 8 {
             let (kind, length) = (be32(rest, 0), be32(rest, 4));
@@ -151,8 +153,8 @@ impl Header {
                 _ => {}
             }
             let length =
-                usize::try_from(length).ok().and_then(|length| length.checked_next_multiple_of(8)).ok_or(CUT)?;
-            rest = length.checked_add(8).and_then(|whole| rest.get(whole..)).ok_or(CUT)?;
+                usize::try_from(length).ok().and_then(|length| length.checked_next_multiple_of(8)).ok_or(TRUNCATED)?;
+            rest = length.checked_add(8).and_then(|whole| rest.get(whole..)).ok_or(TRUNCATED)?;
         }
         Ok(())
     }

@@ -50,10 +50,10 @@ fn foreign_disks_are_accepted_unless_truncated() {
         assert!((5 << 20..=(5 << 20) + larger).contains(&found), "{name} {options}: {found} bytes");
         for percent in [50, 80, 98] {
             let cut = run(format, &file[..file.len() / 100 * percent]).0.map_err(|refusal| refusal.to_string());
-            assert!(matches!(&cut, Err(text) if text.contains("cut off")), "{percent}% of {name} {options}: {cut:?}");
+            assert!(matches!(&cut, Err(text) if text.contains("truncated")), "{percent}% of {name} {options}: {cut:?}");
         }
         if !options.contains("fixed") || name == "vhdx" {
-            check(DiskFormat::Raw, &file, "said to be raw, but its bytes are");
+            check(DiskFormat::Raw, &file, "declared as raw, but its data is");
         }
         check(DiskFormat::Qcow2, &file, "does not begin with a qcow2 header");
         let other = if format == DiskFormat::Vdi { DiskFormat::Vmdk } else { DiskFormat::Vdi };
@@ -82,7 +82,7 @@ fn disks_that_need_other_files_are_refused_by_name() {
             &["create", "-q", "-f", "vmdk", "-F", "vmdk", "-b", "parent.vmdk", "child.vmdk"],
         ],
     );
-    check(DiskFormat::Vmdk, &read("child.vmdk"), "differs from a parent disk");
+    check(DiskFormat::Vmdk, &read("child.vmdk"), "depends on a parent disk");
     // A header without a size makes readers look for other files in the text behind it.
     let mut sizeless = converted(dir.path(), "vmdk", "subformat=monolithicSparse");
     sizeless[12..20].fill(0);
@@ -90,16 +90,16 @@ fn disks_that_need_other_files_are_refused_by_name() {
 
     let mut differencing = converted(dir.path(), "vpc", "subformat=dynamic");
     differencing[63] = 4;
-    check(DiskFormat::Vhd, &differencing, "differs from a parent disk");
+    check(DiskFormat::Vhd, &differencing, "depends on a parent disk");
     let mut snapshot = converted(dir.path(), "vdi", "static=off");
     snapshot[440] = 1;
-    check(DiskFormat::Vdi, &snapshot, "differs from another disk");
+    check(DiskFormat::Vdi, &snapshot, "depends on a parent disk");
     let vhdx = converted(dir.path(), "vhdx", "subformat=dynamic");
     let metadata = vhdx.windows(8).position(|bytes| bytes == b"metadata").unwrap();
     let mut checkpoint = vhdx.clone();
     // The first metadata item: the block size, followed by the has-parent flag.
     checkpoint[metadata + (64 << 10) + 4] |= 2;
-    check(DiskFormat::Vhdx, &checkpoint, "differs from a parent disk");
+    check(DiskFormat::Vhdx, &checkpoint, "depends on a parent disk");
     let mut in_use = vhdx;
     for header in [64 << 10, 128 << 10] {
         in_use[header + 48] = 1;
@@ -121,7 +121,7 @@ fn vmdk_with_trailing_header_is_accepted() {
     std::fs::write(dir.path().join("export"), &export).unwrap();
     qemu_img(dir.path(), &[&["compare", "-q", "-f", "vmdk", "-F", "raw", "export", "disk"]]);
     check(DiskFormat::Vmdk, &export, "disk of 5242880 bytes");
-    check(DiskFormat::Vmdk, &export[..export.len() - 512], "it is cut off, or something was added to it");
+    check(DiskFormat::Vmdk, &export[..export.len() - 512], "it is truncated, or has trailing data");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn impossible_disk_sizes_are_refused() {
     ] {
         let mut file = converted(dir.path(), name, options);
         file[at..at + 8].copy_from_slice(&sizes);
-        check(format, &file, "bytes, at most");
+        check(format, &file, "bytes; the maximum is");
     }
 }
 
@@ -146,9 +146,9 @@ fn only_valid_isos_are_accepted() {
     cd[16 * 2048 + 80..][..4].copy_from_slice(&512_u32.to_le_bytes());
     check(DiskFormat::Iso, &cd, "disk of 1048576 bytes");
     check(DiskFormat::Raw, &cd, "disk of 1048576 bytes");
-    check(DiskFormat::Iso, &cd[..600 << 10], "cut off: its volume reaches to byte");
+    check(DiskFormat::Iso, &cd[..600 << 10], "truncated: its volume ends at byte");
     check(DiskFormat::Iso, &[0; 65536], "does not begin with an ISO header");
-    check(DiskFormat::Iso, b"QFI\xfb and more", "its bytes are qcow2");
+    check(DiskFormat::Iso, b"QFI\xfb and more", "its data is qcow2");
 }
 
 proptest! {

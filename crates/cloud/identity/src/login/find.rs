@@ -1,10 +1,10 @@
 //! Resolves the users, projects, domains and application credentials of a login, by id or by name.
 
+use auth::{DomainId, ProjectId, UserId};
 use store::{DecodeError, Reader, Record};
 
 use super::{DomainRef, Ref};
 use crate::record::{ApplicationCredential, Domain, NameOf, Project, User};
-use auth::{DomainId, ProjectId, UserId};
 
 pub(super) fn default_project(reader: &Reader<'_>, user: &UserId) -> Result<Option<ProjectId>, DecodeError> {
     Ok(reader.get::<User>(user)?.and_then(|(user, _)| user.default_project))

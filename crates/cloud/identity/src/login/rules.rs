@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
+use auth::{DomainId, UserId};
 use world::Wall;
 
 use crate::signing::SigningKey;
 use crate::token::{self, Claims, Method, TokenScope};
 use crate::verify::VerifiedToken;
-use auth::{DomainId, UserId};
 
 /// The lifetime of a receipt.
 const RECEIPT_SPAN: Duration = Duration::from_secs(300);

@@ -20,7 +20,7 @@ impl Identity {
     pub(crate) async fn issue_counted(
         &self,
         id: &str,
-        issue: impl Fn(&Reader<'_>) -> Result<Option<IssuedToken>, LoginError>,
+        issue: impl Fn(&Reader<'_>) -> Result<Option<IssuedToken>, LoginError> + Sync,
     ) -> Result<Option<IssuedToken>, LoginError> {
         let decide = |reader: &Reader<'_>| {
             let issued = issue(reader);

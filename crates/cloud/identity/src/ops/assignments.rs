@@ -7,6 +7,7 @@ mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use auth::{GroupId, ProjectId, RoleId, UserId};
 use store::Record;
 
 use self::rules::RoleGraph;
@@ -16,7 +17,6 @@ use crate::index::{GRANTS_BY_ROLE, GRANTS_BY_TARGET, MEMBERS_BY_GROUP};
 use crate::record::{Actor, Grant, Membership, Target};
 use crate::rights;
 use crate::service::Identity;
-use auth::{GroupId, ProjectId, RoleId, UserId};
 
 /// Maximum inherited assignments expanded per response: group members times inheriting projects can be very many.
 const INHERITED_MAX: usize = 50_000;

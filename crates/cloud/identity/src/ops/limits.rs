@@ -9,8 +9,8 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use super::{link, require_no_link, set};
 use crate::check;
 use crate::commit::{Decision, require};
-use crate::counted::{self, LedgerBatch, LedgerResource};
 use crate::error::Error;
+use crate::ledger_limits::{self, LedgerBatch, LedgerResource};
 use crate::record::{Limit, LimitScope, NameClaim, Region, RegisteredLimit, Service};
 use crate::service::Identity;
 
@@ -40,8 +40,8 @@ impl Identity {
         self.query(|reader| {
             let stored = reader.all::<RegisteredLimit>().map(|found| self.with_default(reader, found?.0));
             let mut all = stored.collect::<Result<Vec<_>, DecodeError>>()?;
-            for counted in counted::all(self.ledgers) {
-                if let Some(limit) = self.without_record(reader, counted)? {
+            for quota in ledger_limits::all(self.ledgers) {
+                if let Some(limit) = self.without_record(reader, quota)? {
                     all.push(self.with_default(reader, limit)?);
                 }
             }
@@ -61,8 +61,8 @@ impl Identity {
         if let Some((limit, revision)) = reader.get::<RegisteredLimit>(&id)? {
             return Ok((limit, Some(revision)));
         }
-        let shown = counted::all(self.ledgers).find(|counted| counted.default_id() == id);
-        let found = shown.map(|counted| self.without_record(reader, counted)).transpose()?.flatten();
+        let shown = ledger_limits::all(self.ledgers).find(|quota| quota.default_id() == id);
+        let found = shown.map(|quota| self.without_record(reader, quota)).transpose()?.flatten();
         Ok((found.ok_or_else(|| Error::not_found(KIND, id))?, None))
     }
 
@@ -70,21 +70,19 @@ impl Identity {
     fn without_record(
         &self,
         reader: &Reader<'_>,
-        counted: LedgerResource,
+        quota: LedgerResource,
     ) -> Result<Option<RegisteredLimit>, DecodeError> {
-        let (ledger, of) = (counted.ledger, counted.limited());
+        let (ledger, of) = (quota.ledger, quota.limited());
         let has_record = self.conflicting_scopes(&of).iter().any(|scope| reader.entry(&scope.key()).is_some());
-        let is_first = ledger.default(reader, counted.resource)? == ledger.first_default(counted.resource);
-        let limit = || RegisteredLimit { id: counted.default_id(), of, default_limit: 0, description: String::new() };
+        let is_first = ledger.default(reader, quota.resource)? == ledger.first_default(quota.resource);
+        let limit = || RegisteredLimit { id: quota.default_id(), of, default_limit: 0, description: String::new() };
         Ok((!has_record && !is_first).then(limit))
     }
 
     /// Fills in the default from the ledger, if one counts the resource.
     fn with_default(&self, reader: &Reader<'_>, limit: RegisteredLimit) -> Result<RegisteredLimit, DecodeError> {
         Ok(match LedgerResource::find(self.ledgers, &limit.of) {
-            Some(counted) => {
-                RegisteredLimit { default_limit: counted.ledger.default(reader, counted.resource)?, ..limit }
-            }
+            Some(quota) => RegisteredLimit { default_limit: quota.ledger.default(reader, quota.resource)?, ..limit },
             None => limit,
         })
     }
@@ -103,8 +101,8 @@ impl Identity {
                 }
                 require_scope(reader, &mut txn, &limit.of)?;
                 check::text("description", &limit.description)?;
-                let counted = LedgerResource::find(self.ledgers, &limit.of);
-                if counted.map(|counted| self.without_record(reader, counted)).transpose()?.flatten().is_some() {
+                let quota = LedgerResource::find(self.ledgers, &limit.of);
+                if quota.map(|quota| self.without_record(reader, quota)).transpose()?.flatten().is_some() {
                     return Err(Error::duplicate(KIND, &limit.of.resource));
                 }
                 self.claim_scope(reader, &mut txn, limit, None)?;
@@ -176,8 +174,8 @@ impl Identity {
     /// The record to store for a limit. An amount that belongs to a ledger is added to the batch instead of the record.
     fn record(&self, batch: &mut LedgerBatch, limit: RegisteredLimit) -> RegisteredLimit {
         match LedgerResource::find(self.ledgers, &limit.of) {
-            Some(counted) => {
-                batch.add(counted, None, Some(limit.default_limit));
+            Some(quota) => {
+                batch.add(quota, None, Some(limit.default_limit));
                 RegisteredLimit { default_limit: 0, ..limit }
             }
             None => limit,
@@ -187,8 +185,8 @@ impl Identity {
     /// Resets the ledger default that a limit has set. A record with an amount has set none: it dates from a release in
     /// which limits were not quotas, so the ledger's default was set separately.
     fn reset_default(&self, batch: &mut LedgerBatch, record: &RegisteredLimit) {
-        if let Some(counted) = LedgerResource::find(self.ledgers, &record.of).filter(|_| record.default_limit == 0) {
-            batch.add(counted, None, None);
+        if let Some(quota) = LedgerResource::find(self.ledgers, &record.of).filter(|_| record.default_limit == 0) {
+            batch.add(quota, None, None);
         }
     }
 
@@ -196,7 +194,7 @@ impl Identity {
     /// a ledger has one default per resource.
     fn conflicting_scopes(&self, of: &LimitScope) -> Vec<LimitScope> {
         match LedgerResource::find(self.ledgers, of) {
-            Some(counted) => vec![counted.limited(), LimitScope { region: None, ..counted.limited() }],
+            Some(quota) => vec![quota.limited(), LimitScope { region: None, ..quota.limited() }],
             None => vec![of.clone()],
         }
     }

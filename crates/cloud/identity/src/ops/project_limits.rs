@@ -12,10 +12,10 @@ use store::{DecodeError, Key, Reader, Record, Txn};
 use super::limits::{BATCH_MAX, require_scope};
 use super::{depend_on, set};
 use crate::commit::Decision;
-use crate::counted::{self, LedgerBatch, LedgerResource};
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{LIMITS_BY_OWNER, PROJECTS, Term};
+use crate::ledger_limits::{self, LedgerBatch, LedgerResource};
 use crate::record::catalog::service_id;
 use crate::record::{Domain, Limit, LimitOwner, LimitScope, Project};
 use crate::service::Identity;
@@ -135,8 +135,8 @@ impl Identity {
         if let Some((limit, _)) = reader.get::<Limit>(&id)?.filter(|(limit, _)| limit.limit.is_some()) {
             return Ok(limit);
         }
-        for counted in counted::all(self.ledgers) {
-            if let Some(limit) = counted.find_limit(reader, id)? {
+        for quota in ledger_limits::all(self.ledgers) {
+            if let Some(limit) = quota.find_limit(reader, id)? {
                 return Ok(limit);
             }
         }
@@ -221,8 +221,8 @@ impl Identity {
             if let Some(entry) = reader.entry(&limit.key()) {
                 txn.remove(limit.key(), entry.modified);
             }
-            if let Some((counted, project)) = self.counted_for(&limit.owner, &limit.of) {
-                batch.add(counted, Some(project), None);
+            if let Some((quota, project)) = self.ledger_resource(&limit.owner, &limit.of) {
+                batch.add(quota, Some(project), None);
             }
             batch.apply(reader, &mut txn)?;
             Decision::plain(txn, ())
@@ -231,24 +231,24 @@ impl Identity {
     }
 
     /// The ledger resource and project of a limit, if a ledger stores it.
-    fn counted_for<'h>(&self, owner: &'h LimitOwner, of: &LimitScope) -> Option<(LedgerResource, &'h ProjectId)> {
+    fn ledger_resource<'h>(&self, owner: &'h LimitOwner, of: &LimitScope) -> Option<(LedgerResource, &'h ProjectId)> {
         match owner {
-            LimitOwner::Project(project) => LedgerResource::find(self.ledgers, of).map(|counted| (counted, project)),
+            LimitOwner::Project(project) => LedgerResource::find(self.ledgers, of).map(|quota| (quota, project)),
             LimitOwner::Domain(_) => None,
         }
     }
 
     fn id_for(&self, owner: &LimitOwner, of: &LimitScope) -> String {
-        let counted = self.counted_for(owner, of).and_then(|(counted, project)| counted.id(project));
-        counted.unwrap_or_else(|| Limit::id_for(owner, of))
+        let quota = self.ledger_resource(owner, of).and_then(|(quota, project)| quota.id(project));
+        quota.unwrap_or_else(|| Limit::id_for(owner, of))
     }
 
     /// Creates the record of a limit, or replaces it if unchanged since the read. An amount that belongs to a ledger is
     /// added to the batch instead of the record.
     fn write(&self, reader: &Reader<'_>, txn: &mut Txn, batch: &mut LedgerBatch, limit: &Limit) {
         let mut record = limit.clone();
-        if let (Some((counted, project)), Some(amount)) = (self.counted_for(&limit.owner, &limit.of), limit.limit) {
-            batch.add(counted, Some(project), Some(amount));
+        if let (Some((quota, project)), Some(amount)) = (self.ledger_resource(&limit.owner, &limit.of), limit.limit) {
+            batch.add(quota, Some(project), Some(amount));
             record.limit = None;
         }
         match reader.entry(&record.key()) {

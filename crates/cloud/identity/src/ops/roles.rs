@@ -72,7 +72,7 @@ impl Identity {
     pub(crate) async fn remove_role(
         &self,
         id: &str,
-        check_deletable: impl Fn(&Role) -> Result<(), Error>,
+        check_deletable: impl Fn(&Role) -> Result<(), Error> + Sync,
     ) -> Result<(), Error> {
         let dependents = |reader: &Reader<'_>, role: &Role| {
             let mut keys: Vec<_> = reader.keys_by(GRANTS_BY_ROLE, role.id.as_str()).cloned().collect();

@@ -25,7 +25,7 @@ impl TagChange {
             TagChange::Set(new) => tags.clone_from(new),
             TagChange::Add(tag) if tags.contains(tag) => {}
             TagChange::Add(tag) => tags.push(tag.clone()),
-            TagChange::Remove(tag) if tags.contains(tag) => tags.retain(|have| have != tag),
+            TagChange::Remove(tag) if tags.contains(tag) => tags.retain(|other| other != tag),
             TagChange::Remove(tag) => return Err(Error::not_found("project tag", tag)),
         }
         check::tags(tags)

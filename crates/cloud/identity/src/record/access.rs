@@ -1,7 +1,7 @@
 //! Roles, role assignments and group memberships.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, KeyRange, Record, WrittenBy};
+use store::{About, KeyRange, Record, WrittenBy};
 
 use super::keystone_events;
 
@@ -127,14 +127,6 @@ impl Actor {
     /// All grants to this actor at `target`.
     pub fn grants_at(&self, target: &Target) -> KeyRange {
         KeyRange::prefix(format!("{}{}/{}/", Grant::TABLE, self.part(), target.part()).as_bytes())
-    }
-
-    /// The key of the user or group record.
-    pub fn key(&self) -> Key {
-        match self {
-            Actor::User(id) => super::User::key_of(id),
-            Actor::Group(id) => super::Group::key_of(id),
-        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use auth::AuthError;
 use world::World;
 
 use super::keys::SkewedClock;
@@ -13,7 +14,6 @@ use crate::login::{Proof, Ref, ScopeRequest};
 use crate::ops::access_rules::RuleRequest;
 use crate::ops::credentials::NewCredential;
 use crate::record::{ApplicationCredential, Project, User};
-use auth::AuthError;
 
 fn rule_request(service: &str, method: &str, path: &str) -> RuleRequest {
     let [service, method, path] = [service, method, path].map(|text| Some(text.to_owned()));

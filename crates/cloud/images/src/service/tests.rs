@@ -138,7 +138,7 @@ async fn packed_images_are_checked_and_stored_as_sent() {
     }
     for (container, bytes, text) in [
         (ContainerFormat::Compressed, &b"plain"[..], "not compressed"),
-        (ContainerFormat::Compressed, &PACKED[..20], "cut off"),
+        (ContainerFormat::Compressed, &PACKED[..20], "truncated"),
         (ContainerFormat::Ova, PACKED, "not a tar archive"),
     ] {
         let id = queued_as(&images, container).await.id;
@@ -158,7 +158,7 @@ async fn rejected_upload_leaves_queued_image_and_no_file() {
     let endless = stream::iter([Ok::<_, String>(Bytes::from_static(b"first"))]).chain(stream::pending());
     let short = stream::iter([Ok::<_, String>(Bytes::from_static(b"short"))]);
     let results = [
-        (upload(&images, id, b"QFI\xfb\0\0\0\x03 and so on").await, "said to be raw"),
+        (upload(&images, id, b"QFI\xfb\0\0\0\x03 and so on").await, "declared as raw"),
         (upload(&images, id, &[0; 101]).await, "larger than 100 bytes"),
         (images.ingest(&owner(), id, None, broken).await, "the client went away"),
         (images.ingest(&owner(), id, None, endless).await, "no data arrived"),

@@ -18,19 +18,19 @@ const PORTS: [u16; 2] = [80, 443];
 
 /// Non-public IPv4 ranges: network, prefix length, description.
 const NON_PUBLIC_V4: &[([u8; 4], u32, &str)] = &[
-    ([0, 0, 0, 0], 8, "no host's"),
+    ([0, 0, 0, 0], 8, "unspecified"),
     ([10, 0, 0, 0], 8, PRIVATE),
     ([100, 64, 0, 0], 10, "in the private network of a provider"),
     ([127, 0, 0, 0], 8, LOOPBACK),
-    ([168, 63, 129, 16], 32, "for the metadata of a cloud"),
-    ([169, 254, 169, 254], 32, "for the metadata of a cloud"),
+    ([168, 63, 129, 16], 32, "a cloud metadata address"),
+    ([169, 254, 169, 254], 32, "a cloud metadata address"),
     ([169, 254, 0, 0], 16, LINK_LOCAL),
     ([172, 16, 0, 0], 12, PRIVATE),
     ([192, 0, 0, 0], 24, RESERVED),
     ([192, 0, 2, 0], 24, DOCUMENTATION),
     ([192, 88, 99, 0], 24, RESERVED),
     ([192, 168, 0, 0], 16, PRIVATE),
-    ([198, 18, 0, 0], 15, "for tests of networks"),
+    ([198, 18, 0, 0], 15, "reserved for benchmarks"),
     ([198, 51, 100, 0], 24, DOCUMENTATION),
     ([203, 0, 113, 0], 24, DOCUMENTATION),
     ([224, 0, 0, 0], 4, MULTICAST),
@@ -50,7 +50,7 @@ const NON_PUBLIC_V6: &[([u16; 4], u32, &str)] = &[
 ];
 const GLOBAL_V6: ([u16; 4], u32) = ([0x2000, 0, 0, 0], 3);
 
-const DOCUMENTATION: &str = "for examples in documentation";
+const DOCUMENTATION: &str = "reserved for documentation";
 const LINK_LOCAL: &str = "link-local";
 const LOOPBACK: &str = "loopback";
 const MULTICAST: &str = "multicast";
@@ -185,7 +185,7 @@ mod tests {
         }
         for (address, kind) in [
             ("127.0.0.1", "loopback"),
-            ("0.0.0.0", "no host's"),
+            ("0.0.0.0", "unspecified"),
             ("10.1.2.3", "private"),
             ("172.31.255.255", "private"),
             ("192.168.0.1", "private"),
@@ -231,9 +231,9 @@ mod tests {
         assert_eq!(read(" HTTP://Example.COM/a b#part\n").unwrap(), "http://example.com/a%20b");
         assert_eq!(literal(&parse("http://0x7f.1/").unwrap()), Some("127.0.0.1".parse().unwrap()));
         for (bad, text) in [
-            ("", "no address"),
-            ("example.com/a", "no address"),
-            ("http://", "no address"),
+            ("", "not a valid URL"),
+            ("example.com/a", "not a valid URL"),
+            ("http://", "not a valid URL"),
             ("file:///etc/passwd", "not by file"),
             ("ftp://example.com/a", "not by ftp"),
             ("http://me:secret@example.com/a", "password"),

@@ -173,7 +173,7 @@ async fn disallowed_addresses_are_never_contacted() {
         (at_closed("127.0.0.1"), "loopback"),
         (at_closed("2130706433"), "loopback"),
         (at_closed("[::ffff:127.0.0.1]"), "loopback"),
-        (at_open("/by-name"), "the name closed.test leads to no address"),
+        (at_open("/by-name"), "the name closed.test resolves to no address"),
         (at_open("/by-address"), "loopback"),
         (at_open("/by-file"), "not by file"),
         (at_open("/for-ever"), "more than 5 times"),

@@ -184,15 +184,15 @@ async fn domain_scope_shows_a_limit_without_reading_others() {
     scoped["auth"]["scope"] = json!({ "domain": { "id": domain } });
     let anna = cloud.call("", "POST", "/auth/tokens", scoped).await.headers["x-subject-token"].clone();
     let anna = anna.to_str().unwrap();
-    for (within, status) in [(domain.as_str(), 200), ("default", 404)] {
-        let project = json!({ "name": "p", "domain_id": within });
+    for (domain_id, status) in [(domain.as_str(), 200), ("default", 404)] {
+        let project = json!({ "name": "p", "domain_id": domain_id });
         let project = cloud.create(&admin, "/projects", "project", project).await;
         let limit =
             json!({ "service_id": network, "resource_name": "port", "resource_limit": 1, "project_id": project });
         let created = cloud.check(&admin, "POST /limits", json!({ "limits": [limit] }), 201).await;
         let path = format!("GET /limits/{}", created["limits"][0]["id"].as_str().unwrap());
         // Corrupt a sibling project's limits, so that reading them would fail.
-        let other = json!({ "name": "other", "domain_id": within });
+        let other = json!({ "name": "other", "domain_id": domain_id });
         let other = cloud.create(&admin, "/projects", "project", other).await;
         let mut txn = store::Txn::new();
         txn.create(NetworkQuotas.key(&other.parse().unwrap()), "?");

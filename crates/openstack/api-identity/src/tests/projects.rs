@@ -35,7 +35,7 @@ async fn domain_acts_as_a_project() {
     let user = cloud.create(&admin, "/users", "user", json!({ "name": "anna" })).await;
     let grant = format!("PUT {path}/users/{user}/roles/{}", cloud.role(&admin, "reader").await);
     let refused = cloud.check(&admin, &grant, Value::Null, 403).await;
-    assert!(refused["error"]["message"].as_str().unwrap().contains("give the role on the domain"));
+    assert!(refused["error"]["message"].as_str().unwrap().contains("assign the role on the domain"));
 
     let change = |changes: Value| json!({ "project": changes });
     cloud.check(&admin, &format!("PATCH {path}"), change(json!({ "is_domain": false })), 400).await;

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use auth::RoleId;
 use store::Record;
 
 use crate::error::Error;
 use crate::gather::Source;
 use crate::record::{Implication, Role};
 use crate::service::Identity;
-use auth::RoleId;
 
 pub(super) struct RoleGraph {
     /// The roles that each role implies directly.

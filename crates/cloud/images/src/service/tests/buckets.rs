@@ -116,7 +116,7 @@ async fn leftovers_of_a_dead_service_are_removed() {
         files.put_opts(&object.path(), "left".into(), object_store::PutOptions::default()).await.unwrap();
         let written = a.view.decide(|_, txn| {
             txn.create(store::Record::key(&object), store::Record::encode(&object));
-            Ok::<_, crate::HoldError>(())
+            Ok::<_, crate::ReplicaError>(())
         });
         written.await.unwrap();
     }

@@ -86,7 +86,7 @@ async fn staged_data_is_imported_at_once() {
     let id = queued(&images).await.id;
     let too_early = images.import(&owner(), id, Source::Staged, by()).await;
     assert!(matches!(too_early, Err(ImportError::NotStaged { status: "queued" })), "{too_early:?}");
-    assert!(stage(&images, id, b"QFI\xfb").await.unwrap_err().to_string().contains("said to be raw"));
+    assert!(stage(&images, id, b"QFI\xfb").await.unwrap_err().to_string().contains("declared as raw"));
     let staged = stage(&images, id, BYTES).await.unwrap();
     assert_eq!((staged.status.name(), staged.content()), ("uploading", None));
     assert_eq!(home.files("blobs").len(), 1);
@@ -110,7 +110,7 @@ async fn web_imports_finish_and_report_their_outcome() {
     let images = open(&home, Arc::new(store::memory::open(&home.world))).await;
     let id = queued(&images).await.id;
     assert!(matches!(import(&images, id, "ftp://images.test/").await, Err(ImportError::Web(WebError::Scheme { .. }))));
-    for (url, text) in [(WRONG, "said to be raw"), ("http://images.test/missing", "status 404")] {
+    for (url, text) in [(WRONG, "declared as raw"), ("http://images.test/missing", "status 404")] {
         import(&images, id, url).await.unwrap();
         let image = settled(&images, id).await;
         assert_eq!(image.status, Status::Queued);
@@ -158,7 +158,7 @@ async fn busy_project_does_not_block_other_imports() {
     }
     let id = queued(&images).await.id;
     let refused = import(&images, id, WHOLE).await.unwrap_err();
-    assert_eq!(refused.to_string(), "50 imports of this project have not ended yet: try again when one of them has");
+    assert_eq!(refused.to_string(), "50 imports of this project have not ended yet: retry when one has finished");
     assert_eq!(images.get(&owner(), id).await.unwrap().status, Status::Queued);
     let other = Requester { project: Project::new("p2"), ..by() };
     images.import(&Viewer::CLOUD, id, Source::Web(WHOLE.into()), other).await.unwrap();

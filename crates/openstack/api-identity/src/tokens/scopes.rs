@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use api::{Caller, Dialect, Fault, Json, QueryParams, RequestCx, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, QueryParams, Routes};
 use identity::Identity;
 use serde_json::{Value, json};
 
 use crate::resource::base;
-use crate::{Cloud, domains, list, projects};
+use crate::{Call, domains, list, projects};
 
 pub(super) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -18,9 +17,7 @@ pub(super) fn routes() -> Routes<Arc<Identity>> {
 }
 
 async fn projects(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     params: QueryParams<projects::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = cloud.projects_of(caller.user_id.as_str()).await?;
@@ -29,9 +26,7 @@ async fn projects(
 }
 
 async fn domains(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     params: QueryParams<domains::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = cloud.domains_of(caller.user_id.as_str()).await?;
@@ -39,7 +34,7 @@ async fn domains(
     list::from_items(&cx, "/auth/domains", &params, found)
 }
 
-async fn system(caller: Caller, cx: RequestCx, State(cloud): Cloud) -> Result<Json<Value>, Fault> {
+async fn system(Call { caller, cx, cloud }: Call) -> Result<Json<Value>, Fault> {
     let has = cloud.has_system_role(caller.user_id.as_str()).await?;
     let system = if has { json!([{ "all": true }]) } else { json!([]) };
     Ok(Json(json!({ "system": system, "links": { "self": format!("{}/auth/system", base(&cx)) } })))

@@ -23,7 +23,7 @@ use world::Wall;
 use crate::field_types::Envelope;
 use crate::params::{get, is_on};
 use crate::resource::base;
-use crate::{Cloud, policy};
+use crate::{Call, Cloud, policy};
 
 const SUBJECT: HeaderName = HeaderName::from_static("x-subject-token");
 const ACCESS_RULES: &str = "OpenStack-Identity-Access-Rules";
@@ -184,9 +184,7 @@ pub(crate) fn enforces_access_rules(headers: &HeaderMap) -> bool {
 }
 
 async fn show(
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     headers: HeaderMap,
     params: QueryParams<Validation>,
 ) -> Result<TokenResponse, Fault> {
@@ -200,8 +198,7 @@ async fn show(
 }
 
 async fn revoke(
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     headers: HeaderMap,
     _: QueryParams<Subject>,
 ) -> Result<StatusCode, Fault> {
@@ -210,7 +207,7 @@ async fn revoke(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn catalog(caller: Caller, cx: RequestCx, State(cloud): Cloud) -> Result<(HeaderMap, Json<Value>), Fault> {
+async fn catalog(Call { caller, cx, cloud }: Call) -> Result<(HeaderMap, Json<Value>), Fault> {
     if caller.project.is_none() && caller.domain.is_none() && !caller.is_system() {
         return Err(Fault::forbidden("This token has no scope, so there is no catalog for it."));
     }
