@@ -1,96 +1,47 @@
-//! A guest's serial console: copied from QEMU's memory into bounded files.
-//!
-//! QEMU keeps the newest serial output in a ring buffer and never waits for a reader. The agent reads it when the
-//! console is requested, when the guest ends, and periodically in between. After a restart, the agent still finds the
-//! newest output. If the agent is killed between reading and writing, one block of output is lost, and QEMU keeps the
-//! rest.
+//! Channels between users and a guest: the serial log, interactive consoles, and the guest agent.
 
-use std::sync::Weak;
-use std::time::Duration;
+mod guest_agent;
+mod session;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::json;
+use driver::{DriverError, GuestId};
+use qemu::commands::Getfd;
+use qemu::files::io_error;
+use qemu::monitor::qmp_error;
+use qemu::running::Running;
+use qemu::tail::console_log;
+use tokio::net::UnixStream;
 
-use crate::argv::CONSOLE_BYTES;
-use crate::console_session::SerialSession;
-use crate::monitor::{CommandError, Monitor};
-use crate::tail::Stream;
+use crate::guest::guests::Guests;
 
-/// Bytes read at a time, well below the limit of a QMP line.
-const CHUNK_BYTES: usize = 64 << 10;
-const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The console of a running guest.
-pub(crate) struct Console {
-    stream: Stream,
-    /// Concurrent readers would reorder the output.
-    read_lock: tokio::sync::Mutex<()>,
-    /// The interactive serial session, while a user is connected ([`crate::console_session`]).
-    pub(crate) session: tokio::sync::Mutex<Weak<SerialSession>>,
-}
-
-impl Console {
-    pub(crate) fn new(stream: Stream) -> Console {
-        Console { stream, read_lock: tokio::sync::Mutex::default(), session: tokio::sync::Mutex::default() }
-    }
-
-    /// The newest stored output.
-    pub(crate) fn last(&self, bytes: usize) -> Vec<u8> {
-        self.stream.last(bytes).unwrap_or_default()
-    }
-
-    /// Stores output that bypassed the ring buffer.
-    pub(crate) fn append(&self, bytes: &[u8]) {
-        self.stream.append(bytes);
-    }
-
-    /// Drains QEMU's ring buffer into the files. Returns whether it had any output.
-    pub(crate) async fn pull(&self, monitor: &Monitor) -> Result<bool, CommandError> {
-        let _turn = self.read_lock.lock().await;
-        match self.drain(monitor).await {
-            // An agent killed during a console session leaves the port without a reader.
-            Err(CommandError::Refused(_)) if self.session.lock().await.strong_count() == 0 => {
-                monitor.execute("chardev-change", to_memory(), TIMEOUT).await?;
-                Ok(false)
-            }
-            // During a session, output is stored as it arrives.
-            Err(CommandError::Refused(_)) => Ok(false),
-            done => done,
+impl Guests {
+    pub(crate) async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
+        if let Some(running) = self.tracked(guest) {
+            // If the monitor does not answer, return the output read earlier.
+            let _may_be_older = running.console.pull(&running.monitor).await;
         }
-    }
-
-    async fn drain(&self, monitor: &Monitor) -> Result<bool, CommandError> {
-        // Guests of an earlier release write to a pipe, which is read continuously.
-        if self.stream.has_pipe() {
-            return Ok(false);
-        }
-        let mut any = false;
-        loop {
-            let wanted = json!({"device": "console", "size": CHUNK_BYTES, "format": "base64"});
-            let answer = monitor.execute("ringbuf-read", wanted, TIMEOUT).await?;
-            let bytes = STANDARD.decode(answer.as_str().unwrap_or_default());
-            let bytes = bytes.map_err(|error| CommandError::Refused(format!("its console is not base64: {error}")))?;
-            if !bytes.is_empty() {
-                self.stream.append(&bytes);
-                any = true;
-            }
-            if bytes.len() < CHUNK_BYTES {
-                return Ok(any);
-            }
-        }
+        let last = console_log(self.layout.guest(guest).path()).last(bytes);
+        last.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .map_err(|error| io_error("cannot read the guest's console", &error))
     }
 }
 
-/// The QMP arguments that connect the serial port to the ring buffer, as at startup.
-pub(crate) fn to_memory() -> serde_json::Value {
-    json!({"id": "console", "backend": {"type": "ringbuf", "data": {"size": CONSOLE_BYTES}}})
+/// Passes QEMU one end of a new socket pair under this name, and returns the other.
+pub(crate) async fn pass_socket(running: &Running, fdname: &str) -> Result<UnixStream, DriverError> {
+    let cannot = |error: std::io::Error| io_error("cannot connect to the guest", &error);
+    let (own, its) = std::os::unix::net::UnixStream::pair().map_err(cannot)?;
+    own.set_nonblocking(true).map_err(cannot)?;
+    running.pass(Getfd { fdname }, its).await.map_err(|error| qmp_error("cannot connect to the guest", error))?;
+    UnixStream::from_std(own).map_err(cannot)
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::accel::Accel;
-    use crate::{argv, tests_support};
+    use crate::guest::argv;
+    use crate::guest::prepare::USERS_FIRST;
+    use qemu::accel::Accel;
+    use qemu::probe::boot_sector;
+
+    use crate::tests_support;
 
     /// Prints 1.1 MiB as serial drivers do, waiting until the port accepts each byte; then exits.
     const TALKATIVE: [u8; 35] = [
@@ -116,6 +67,9 @@ mod tests {
         let mut sector = [0; 512];
         sector[..TALKATIVE.len()].copy_from_slice(&TALKATIVE);
         sector[510..].copy_from_slice(&[0x55, 0xaa]);
-        assert_eq!(guests.boot_sector(&sector, &port, Accel::Tcg, "300").await, Ok((true, String::new())));
+        assert_eq!(
+            boot_sector(&guests.tools, guests.root.then_some(USERS_FIRST), &sector, &port, Accel::Tcg, "300").await,
+            Ok((true, String::new()))
+        );
     }
 }

@@ -10,13 +10,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use driver::{DriverError, Part};
-use serde_json::{Value, json};
+use qemu::accel::Accel;
+use qemu::commands::{CpuExpansion, CpuModel, QmpCapabilities, QueryCpuModelExpansion, Quit};
+use qemu::files::{io_error, spawn_error};
+use qemu::qmp;
+use qemu::qmp::Line;
+use qemu::tools::Tools;
+use serde_json::Value;
 
-use crate::accel::Accel;
-use crate::disk::{Tools, spawn_error};
-use crate::hardware::{HOST_CPU_MODEL, has_uefi, model};
-use crate::layout::io_error;
-use crate::qmp::{self, Line};
+use crate::guest::hardware::{HOST_CPU_MODEL, has_uefi, model};
 
 /// The timeout of the query.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -131,27 +133,26 @@ pub(crate) async fn query(
 async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, DriverError> {
     let cannot = |error: std::io::Error| io_error("cannot query QEMU for the guest CPU model", &error);
     let model = model(accel, processor);
-    let question = json!({ "type": "full", "model": { "name": model } });
-    let lines = [
-        qmp::command(0, "qmp_capabilities", &Value::Null),
-        qmp::command(QUERY_ID, "query-cpu-model-expansion", &question),
-        qmp::command(2, "quit", &Value::Null),
-    ];
+    let query = QueryCpuModelExpansion { r#type: "full", model: CpuModel { name: model } };
+    let lines = [qmp::command(0, &QmpCapabilities), qmp::command(QUERY_ID, &query), qmp::command(2, &Quit)];
     // All input is written before it starts, and it ends by itself, even if this process has been killed meanwhile.
-    let (input, mut said) = std::io::pipe().map_err(cannot)?;
-    said.write_all(&lines.concat()).map_err(cannot)?;
-    drop(said);
+    let (input, mut writer) = std::io::pipe().map_err(cannot)?;
+    writer.write_all(&lines.concat()).map_err(cannot)?;
+    drop(writer);
     let mut command = tokio::process::Command::new(&tools.qemu);
     command.args(["-M", "none", "-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio"]);
     command.args(["-accel", accel.name()]).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let qemu = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&tools.qemu, &error))?;
     let output = qemu.wait_with_output().await.map_err(cannot)?;
     let answers = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| qmp::parse(line).ok());
-    let refused = |said: &str| DriverError::Refused(format!("QEMU does not report the guest CPU model: {said}"));
+    let refused = |reason: &str| DriverError::Refused(format!("QEMU does not report the guest CPU model: {reason}"));
     for answer in answers {
         match answer {
-            Line::Return(QUERY_ID, mut value) => return Ok(value["model"]["props"].take()),
-            Line::Error(_, said) => return Err(refused(&said)),
+            Line::Return(QUERY_ID, value) => {
+                let expansion = serde_json::from_value::<CpuExpansion>(value);
+                return expansion.map(|it| it.model.props).map_err(|error| refused(&error.to_string()));
+            }
+            Line::Error(_, reason) => return Err(refused(&reason)),
             Line::Greeting | Line::Return(..) | Line::Event(_) => {}
         }
     }
@@ -191,8 +192,10 @@ pub(crate) fn cells() -> Vec<Part> {
 
 #[cfg(test)]
 mod tests {
+    use crate::guest::hardware::DEFAULT_CPU_MODEL;
+    use serde_json::json;
+
     use super::*;
-    use crate::hardware::DEFAULT_CPU_MODEL;
 
     #[tokio::test]
     async fn traits_follow_the_guest_cpu_model() {

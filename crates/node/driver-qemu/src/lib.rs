@@ -5,76 +5,26 @@
 //! takes precedence over any record: a guest runs if a process carries its marker and its lock is held. Every action
 //! checks the state first, and applies only the missing changes.
 //!
-//! - all guests: `guests`
-//! - the process: `argv` (pure), `hardware` (fixed for a guest's lifetime), `launch`, `start`, `process`, `cgroup`,
-//!   `accel` (KVM only when proven), `probe`
-//! - interactive consoles: `console_session`
-//! - its output: `qmp` (pure) and `monitor`, `console`, `tail` (bounded logs), `running` (a guest that this agent manages),
-//!   `care` (tasks while it runs)
-//! - its disks: `prepare`, `images` and `evict`, `convert`, `disk`, `iso` (config drive), `layout`
-//! - its volumes: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools`, `ceph` and `full_pools`
-//!   for shared storage; `nbd_export` and `tls` for guests on other nodes; `remote_volume`; `encryption`
-//! - changes to it: `reconfigure`, `suspend`, `guest_agent`; its migration: `outgoing`, `incoming`, `migration`
-//! - its network: `net`
+//! - `guest`: records, command line, start, supervision; `layout` lists the files
+//! - `hotplug`: volumes and NICs
+//! - `migration`: the source and the destination
+//! - `console`: the serial log, interactive consoles, the guest agent
+//! - `net`: the node's networks, or user-mode networking
 //! - features of guests, for placement: `features`
 //! - this agent's share of a host with several agents: `share`
 //!
-//! Out of scope: deciding which guests should run, and where.
+//! Out of scope: the process and QMP ([`qemu`]), volume data ([`node_storage`]), and deciding which guests run where.
 
-mod accel;
-mod argv;
-mod care;
-mod ceph;
-mod ceph_clients;
-mod cgroup;
 mod console;
-mod console_session;
-mod convert;
-mod cpu;
-mod disk;
-mod drive;
-mod encryption;
-mod evict;
 mod features;
-mod full_pools;
-mod guest_agent;
-mod guests;
-mod hardware;
-mod host;
-mod images;
-mod incoming;
-mod iso;
-mod keepalive;
-mod launch;
+mod guest;
+mod hotplug;
 mod layout;
-mod lend;
 mod migration;
-mod monitor;
 mod net;
-mod nics;
-mod outgoing;
-mod plug;
-mod pools;
-mod prepare;
-mod probe;
-mod process;
-mod qmp;
-mod reconfigure;
-mod remote_volume;
-mod running;
 mod share;
-mod smbios;
-mod space;
-mod start;
-mod suspend;
-mod tail;
 #[cfg(test)]
 mod tests_support;
-mod tls;
-mod volume_copies;
-mod volume_data;
-mod volume_migration;
-mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -83,17 +33,20 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, FoundGuest, GuestId, GuestSpec,
-    ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, NetworkId, NetworkState, Nic,
-    OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
+    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, FoundGuest, GuestId, GuestSpec, Hypervisor,
+    ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power, Progress,
+    Run, Storage, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
+use node_storage::Ceph;
+use node_storage::space::check_exported;
+use qemu::accel::Acceleration;
+use qemu::files::{io_error, remove_synced};
+use qemu::host;
+use qemu::tools::Tools;
 use world::World;
 
-pub use accel::Acceleration;
-use ceph::Ceph;
-pub use disk::Tools;
-use guests::Guests;
-use layout::io_error;
+use crate::guest::guests::Guests;
+
 pub use share::Share;
 
 /// The networking mode of guests.
@@ -126,12 +79,13 @@ pub struct Config {
 }
 
 /// The driver for real guests. Dropping it leaves every guest as it is.
+#[derive(Clone)]
 pub struct QemuDriver {
     guests: Arc<Guests>,
 }
 
 impl QemuDriver {
-    /// Opens the driver on its directory. Running guests are adopted by [`Driver::find`].
+    /// Opens the driver on its directory. Running guests are adopted by [`Hypervisor::find`].
     ///
     /// # Errors
     /// If QEMU is missing or the directory cannot be used; the message says which.
@@ -141,30 +95,36 @@ impl QemuDriver {
         let net = net::open(&world, &config.networking)?;
         let mut guests = Guests::open(world, config, net, version)
             .map_err(|error| io_error("cannot open the state directory", &error))?;
-        guests.ceph = Ceph::find(&guests.tools).await;
+        guests.storage.ceph = Ceph::find(&guests.tools).await;
         guests.kvm.check()?;
         guests.remove_old_probes().await?;
-        guests.probe_kvm().await;
+        guests.kvm.probe(&guests.tools, guests.root.then_some(guest::prepare::USERS_FIRST)).await;
         if let Err(error) = guests.refresh_features().await {
             tracing::warn!(%error, "the node reports no CPU or disk traits");
         }
         Ok(QemuDriver { guests: Arc::new(guests) })
     }
 
+    /// This driver and its networking, as the agent uses them.
+    pub fn driver(&self) -> Driver {
+        let this = Arc::new(self.clone());
+        Driver { hypervisor: this.clone(), storage: this, network: self.guests.net.clone() }
+    }
+
     /// Removes the cgroups of a stopped guest; its next run creates them again. For shutting down a cell: otherwise
     /// they exist as long as the guest, and are removed with it.
     pub async fn remove_groups(&self, guest: GuestId) -> Result<(), DriverError> {
-        self.guests.remove_groups(guest).await
+        self.guests.cgroups.remove(&self.guests.world, guest).await
     }
 
     /// Ends the processes that export volumes to other nodes. The next agent starts them again.
     pub async fn stop_exports(&self) -> Result<(), DriverError> {
-        self.guests.stop_exports().await
+        self.guests.storage.exports.stop_exports().await
     }
 }
 
 #[async_trait]
-impl Driver for QemuDriver {
+impl Hypervisor for QemuDriver {
     fn capacity(&self) -> Capacity {
         let mut facts = BTreeMap::new();
         host::cpu_facts(&mut facts);
@@ -174,7 +134,7 @@ impl Driver for QemuDriver {
         Capacity {
             vcpus: self.guests.share.vcpus(),
             memory_mib: self.guests.share.memory_mib(),
-            disk_gib: self.guests.disk_gib(),
+            disk_gib: self.guests.share.disk_gib(&self.guests.layout),
             hypervisor: "QEMU".into(),
             hypervisor_version: major * 1_000_000 + minor * 1_000 + micro,
             facts,
@@ -191,21 +151,10 @@ impl Driver for QemuDriver {
         self.guests.inventory().await
     }
 
-    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
-        self.guests.ceph()?.volumes(pool).await
-    }
-
     fn watch(&self, watcher: Arc<dyn Watcher>) {
-        self.guests.watch(watcher);
-        self.guests.resume_exports();
-    }
-
-    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
-        self.guests.net().ensure(network).await
-    }
-
-    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
-        self.guests.net().remove(network).await
+        self.guests.net.watch(&watcher);
+        self.guests.reports.lock().watch(watcher);
+        self.guests.storage.exports.resume_exports();
     }
 
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
@@ -238,7 +187,7 @@ impl Driver for QemuDriver {
     }
 
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
-        layout::remove_synced(&self.guests.layout.guest(guest).pre_resize_disk())
+        remove_synced(&self.guests.layout.guest(guest).pre_resize_disk())
     }
 
     async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
@@ -291,55 +240,6 @@ impl Driver for QemuDriver {
         self.guests.detach(guest, volume, grace).await
     }
 
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
-        self.guests.grow(guest, volume, gib).await
-    }
-
-    async fn ensure_copied(
-        &self,
-        guest: Option<GuestId>,
-        from: &VolumeLocation,
-        to: &Volume,
-    ) -> Result<(), DriverError> {
-        self.guests.copy_volume(guest, from, to).await
-    }
-
-    async fn export_volume(
-        &self,
-        guest: Option<GuestId>,
-        volume: &VolumeLocation,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
-        self.guests.export_volume(guest, volume, format, into).await
-    }
-
-    async fn export_unallocated(
-        &self,
-        volume: &Volume,
-        images: &dyn ImageSource,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
-        self.guests.export_unallocated(volume, images, format, into).await
-    }
-
-    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
-        self.guests.keys.insert(volume, key)
-    }
-
-    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
-        self.guests.set_nbd_export(volume, export).await
-    }
-
-    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
-        self.guests.export_port(volume)
-    }
-
-    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
-        self.guests.remove_data(volume).await
-    }
-
     async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
         self.guests.plug_nic(guest, nic).await
     }
@@ -358,5 +258,62 @@ impl Driver for QemuDriver {
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError> {
         self.guests.export(guest, into).await
+    }
+}
+
+#[async_trait]
+impl Storage for QemuDriver {
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        self.guests.storage.ceph()?.volumes(pool).await
+    }
+
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
+        self.guests.grow(guest, volume, gib).await
+    }
+
+    async fn ensure_copied(
+        &self,
+        guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError> {
+        self.guests.storage.backend(to).copy(self.guests.writer(guest), from, to).await
+    }
+
+    async fn export_volume(
+        &self,
+        guest: Option<GuestId>,
+        volume: &VolumeLocation,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.guests.storage.at(volume).export(self.guests.writer(guest), volume.volume, format, into).await?;
+        check_exported(into)
+    }
+
+    async fn export_unallocated(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.guests.storage.export_unallocated(volume, images, format, into).await
+    }
+
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+        self.guests.storage.keys.insert(volume, key)
+    }
+
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+        self.guests.storage.exports.set_nbd_export(volume, export).await
+    }
+
+    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
+        self.guests.storage.exports.export_port(volume)
+    }
+
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
+        self.guests.storage.at(volume).remove(volume.volume).await
     }
 }

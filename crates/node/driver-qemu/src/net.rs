@@ -1,7 +1,5 @@
 //! The driver's interface to the node's networking, and its implementations.
 
-mod node;
-mod paths;
 mod user;
 
 use std::collections::BTreeMap;
@@ -9,16 +7,17 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{DriverError, NetworkId, NetworkState, Nic, PortId, Watcher};
+use driver::{DriverError, Network, NetworkId, Nic, PortId, Watcher};
+use node_net::NodeNetwork;
 use world::World;
 
 use crate::Networking;
 
 /// Opens the configured networking.
-pub(crate) fn open(world: &World, networking: &Networking) -> Result<Box<dyn Net>, DriverError> {
+pub(crate) fn open(world: &World, networking: &Networking) -> Result<Arc<dyn Net>, DriverError> {
     Ok(match networking {
-        Networking::User => Box::new(user::UserNet::default()),
-        Networking::Node(config) => Box::new(node::NodeNetworks::open(world, config)?),
+        Networking::User => Arc::new(user::UserNet::default()),
+        Networking::Node(config) => Arc::new(NodeNetwork::open(world, config)?),
     })
 }
 
@@ -39,7 +38,7 @@ pub(crate) struct NetInventory {
 
 /// The node's networking, as the driver uses it. Every method is idempotent.
 #[async_trait]
-pub(crate) trait Net: Send + Sync {
+pub(crate) trait Net: Network {
     /// A human-readable description of this networking mode and its limitations.
     fn describe(&self) -> &'static str;
 
@@ -51,10 +50,6 @@ pub(crate) trait Net: Send + Sync {
 
     /// Sets the watcher that receives the data that guests post to their metadata service.
     fn watch(&self, _watcher: &Arc<dyn Watcher>) {}
-
-    async fn ensure(&self, network: &NetworkState) -> Result<(), DriverError>;
-
-    async fn remove(&self, network: NetworkId) -> Result<(), DriverError>;
 
     /// The backend for a port on a network that was ensured.
     async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError>;
@@ -68,4 +63,41 @@ pub(crate) trait Net: Send + Sync {
 
     /// The existing networks and ports.
     async fn inventory(&self) -> Result<NetInventory, DriverError>;
+}
+
+#[async_trait]
+impl Net for NodeNetwork {
+    fn describe(&self) -> &'static str {
+        NodeNetwork::DESCRIPTION
+    }
+
+    fn facts(&self, facts: &mut BTreeMap<String, String>) {
+        NodeNetwork::facts(self, facts);
+    }
+
+    fn serves_metadata(&self) -> bool {
+        true
+    }
+
+    fn watch(&self, watcher: &Arc<dyn Watcher>) {
+        NodeNetwork::watch(self, watcher);
+    }
+
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+        NodeNetwork::plug(self, nic).await.map(NicBackend::Tap)
+    }
+
+    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+        NodeNetwork::stand_by(self, nic).await.map(NicBackend::Tap)
+    }
+
+    async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
+        NodeNetwork::unplug(self, network, port).await
+    }
+
+    async fn inventory(&self) -> Result<NetInventory, DriverError> {
+        let found = self.networks().await?;
+        let networks = found.iter().map(|network| network.id).collect();
+        Ok(NetInventory { networks, taps: Some(found.into_iter().flat_map(|network| network.taps).collect()) })
+    }
 }

@@ -6,9 +6,12 @@
 use std::fs::File;
 use std::num::NonZeroU32;
 use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
-use crate::host;
+use qemu::host;
+use qemu::host::free_bytes;
+
 use crate::layout::Layout;
 
 /// The minimum number of CPUs per share, if the host has that many: no server may have more vCPUs than its node.
@@ -54,8 +57,8 @@ impl Share {
             // If the other directories cannot be read, the shares still fit, but shrink as the others build guests.
             let others = self.others(own).unwrap_or_default();
             let all = std::iter::once(own).chain(&others);
-            let disks: Vec<PathBuf> = all.flat_map(|layout| [layout.guests(), layout.volumes()]).collect();
-            (host::guest_disk_bytes(own.root(), &disks) / u64::from(self.parts.get())) >> 30
+            let disks: Vec<PathBuf> = all.flat_map(|layout| [layout.guests(), layout.storage.volumes()]).collect();
+            (guest_disk_bytes(own.root(), &disks) / u64::from(self.parts.get())) >> 30
         })
     }
 
@@ -82,6 +85,15 @@ impl Share {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Disk capacity for guests: the free space at `root` plus the space already used by the disks in these directories.
+pub(crate) fn guest_disk_bytes(root: &Path, disks: &[PathBuf]) -> u64 {
+    let mut bytes = free_bytes(root).unwrap_or(0);
+    for disk in disks.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten() {
+        bytes += std::fs::metadata(disk.path().join("disk.qcow2")).map_or(0, |disk| disk.blocks() * 512);
+    }
+    bytes
 }
 
 /// The result of trying to lock uid allocation.

@@ -9,14 +9,15 @@ use driver::{
     GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState, RemoteState, Run,
     Subnet,
 };
-
+use qemu::accel::{Accel, Acceleration};
+use qemu::tools::Tools;
 use world::World;
 
-use crate::accel::Accel;
-use crate::argv::{Netdev, Plan, fd};
-use crate::guests::Guests;
-use crate::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
-use crate::{Acceleration, Config, Networking, Share, Tools};
+use crate::guest::argv::{Netdev, Plan, fd};
+use crate::guest::guests::Guests;
+use crate::guest::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
+use crate::share::Share;
+use crate::{Config, Networking};
 
 pub(crate) fn spec() -> GuestSpec {
     let id = |text: &str| text.parse().expect("a UUID");
@@ -96,7 +97,9 @@ pub(crate) fn rerun_in_namespaces(name: &str, more: &str, prepare: &str) -> bool
     inside.arg(std::env::current_exe().expect("a test is a program")).args(["--nocapture", "--exact", name]);
     let done = inside.env(INSIDE, "1").output().expect("`unshare` is part of the base system");
     let output = [done.stdout, done.stderr].concat();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&output));
+    let output = String::from_utf8_lossy(&output);
+    // A name that matches no test succeeds too.
+    assert!(done.status.success() && output.contains(" 1 passed;"), "{output}");
     true
 }
 

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use driver::{DriverError, NetworkId, NetworkState, Nic, PortId};
+use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId};
 use ipnet::IpNet;
 
-use super::{Net, NetInventory, NicBackend};
+use crate::net::{Net, NetInventory, NicBackend};
 
 /// Where clouds serve metadata.
 const METADATA: &str = "169.254.169.254";
@@ -26,16 +26,8 @@ pub(crate) struct UserNet {
 }
 
 #[async_trait]
-impl Net for UserNet {
-    fn describe(&self) -> &'static str {
-        "user mode: guests can connect to the outside, but cannot be reached; security groups are not enforced"
-    }
-
-    fn serves_metadata(&self) -> bool {
-        false
-    }
-
-    async fn ensure(&self, network: &NetworkState) -> Result<(), DriverError> {
+impl Network for UserNet {
+    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
         let mut networks = self.networks.lock();
         if networks.get(&network.spec.id).is_none_or(|known| known.version <= network.version) {
             networks.insert(network.spec.id, network.clone());
@@ -43,9 +35,20 @@ impl Net for UserNet {
         Ok(())
     }
 
-    async fn remove(&self, network: NetworkId) -> Result<(), DriverError> {
+    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.networks.lock().remove(&network);
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Net for UserNet {
+    fn describe(&self) -> &'static str {
+        "user mode: guests can connect to the outside, but cannot be reached; security groups are not enforced"
+    }
+
+    fn serves_metadata(&self) -> bool {
+        false
     }
 
     async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
@@ -141,8 +144,8 @@ mod tests {
         guest.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let mut qemu = Command::new("qemu-system-x86_64");
         qemu.args(["-M", "none", "-nodefaults", "-display", "none"]).stdin(Stdio::null());
-        qemu.args(["-netdev", &format!("user,id=net{}", own_options()), "-netdev", "socket,id=card,fd=3"]);
-        qemu.args(["-netdev", "hubport,id=a,hubid=0,netdev=net", "-netdev", "hubport,id=b,hubid=0,netdev=card"]);
+        qemu.args(["-netdev", &format!("user,id=net{}", own_options()), "-netdev", "socket,id=nic,fd=3"]);
+        qemu.args(["-netdev", "hubport,id=a,hubid=0,netdev=net", "-netdev", "hubport,id=b,hubid=0,netdev=nic"]);
         qemu.fd_mappings(vec![FdMapping { parent_fd: far.into(), child_fd: 3 }]).unwrap();
         let mut qemu = qemu.spawn().unwrap();
         // QEMU learns the guest's MAC address from its ARP request for the gateway.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::{ConsoleSession, ConsoleType, Driver, GuestId, Run};
+use driver::{ConsoleSession, ConsoleType, GuestId, Hypervisor, Run, Storage};
 use driver_qemu::{Networking, QemuDriver};
 use world::World;
 
@@ -41,7 +41,7 @@ async fn console_sessions_keep_the_log_going() {
     let guest = spec.id;
     let _cleanup = Cleanup(guest);
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     let mut screen = connect(&agent, guest, ConsoleType::Screen).await;
@@ -66,7 +66,7 @@ async fn console_sessions_keep_the_log_going() {
     drop((one, other, screen));
     drop(agent);
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     agent.console(guest, 100).await.unwrap();
     let mut again = connect(&agent, guest, ConsoleType::Serial).await;

@@ -1,6 +1,6 @@
 //! Encrypted volumes: only the guest sees the plaintext.
 
-use driver::{Driver, Encryption, ImageFormat, Run, Volume};
+use driver::{Encryption, Hypervisor, ImageFormat, Run, Storage, Volume};
 use driver_qemu::Networking;
 
 use super::volumes::{GRACE, WATCHER, existing, fresh, refused};
@@ -25,7 +25,7 @@ async fn encrypted_volumes_are_read_by_their_guest_alone() {
     let disk = Volume { encryption: encrypted(256), ..fresh(&world, 1) };
     spec.volumes = vec![root.clone()];
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     refused(agent.ensure_prepared(&spec, &source).await, "the key of the encrypted volume");
     agent.set_volume_key(root.id, KEY).unwrap();
     agent.set_volume_key(disk.id, KEY).unwrap();

@@ -17,10 +17,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Driver, DriverError, GuestId, GuestSpec, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkSpec, NetworkState,
-    Nic, ObservedState, PortId, PortState, RemoteState, Run, StopCause, Subnet, Watcher,
+    DriverError, GuestId, GuestSpec, Hypervisor, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkSpec,
+    NetworkState, Nic, ObservedState, PortId, PortState, RemoteState, Run, StopCause, Storage, Subnet, Watcher,
 };
-use driver_qemu::{Acceleration, Config, Networking, QemuDriver, Share, Tools};
+use driver_qemu::{Config, Networking, QemuDriver, Share};
+use qemu::accel::Acceleration;
+use qemu::tools::Tools;
 use world::World;
 
 const BOOT: Duration = Duration::from_secs(300);
@@ -221,7 +223,7 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     // The first agent builds and starts it; each step is idempotent.
     let agent = open(&world, dir.path(), networking()).await;
     agent.watch(Arc::new(EndRecorder(sender.clone())));
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     for _ in 0..2 {
         agent.ensure_prepared(&spec, &source).await.unwrap();
     }
@@ -236,7 +238,7 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     drop(agent);
     let agent = open(&world, dir.path(), networking()).await;
     agent.watch(Arc::new(EndRecorder(sender.clone())));
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     let found = agent.find().await.unwrap();
     assert_eq!((found.len(), found[0].guest, found[0].observed), (1, guest, ObservedState::Running(Run(1))));
     agent.ensure_running(&spec, Run(1)).await.unwrap();
@@ -275,7 +277,7 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     for _ in 0..2 {
         agent.ensure_absent(guest).await.unwrap();
     }
-    agent.ensure_no_network(network.spec.id).await.unwrap();
+    agent.driver().network.ensure_no_network(network.spec.id).await.unwrap();
     assert_eq!(agent.find().await.unwrap(), []);
     assert_eq!(std::fs::read_dir(dir.path().join("guests")).unwrap().count(), 0);
     let groups = ["", "memory/", "cpu/", "pids/", "unified/"]
@@ -295,7 +297,7 @@ async fn guest_reports_power_off_and_failed_starts_at_once() {
     let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let agent = open(&world, dir.path(), Networking::User).await;
     agent.watch(Arc::new(EndRecorder(sender)));
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     let unprepared = agent.ensure_running(&spec, Run(1)).await;
     assert!(matches!(&unprepared, Err(DriverError::Failed(text)) if text.contains("not prepared")), "{unprepared:?}");
 
@@ -333,7 +335,7 @@ async fn guest_with_uefi_and_other_devices_keeps_its_hardware() {
         [("hw_firmware_type", "uefi"), ("hw_disk_bus", "scsi"), ("hw_vif_model", "e1000"), ("hw_machine_type", "q35")];
     spec.hardware = wanted.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     let recorded = || std::fs::read_to_string(dir.path().join(format!("guests/{}/hardware.json", spec.id))).unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
@@ -369,7 +371,7 @@ async fn guest_boots_from_a_compressed_vmdk() {
     let (spec, network) = spec(&world, image);
     let _cleanup = Cleanup(spec.id);
     let agent = open(&world, &dir.path().join("node"), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     wait_for_console(&world, &agent, spec.id, "named-by-drive login:").await;
@@ -405,7 +407,7 @@ fn agents_killed_during_a_start_never_start_two_guests() {
         runtime.block_on(async {
             let agent = open(&world, &dir.path().join("state"), Networking::User).await;
             found.push(agent.find().await.unwrap().first().map(|one| one.observed));
-            agent.ensure_network(&network).await.unwrap();
+            agent.driver().network.ensure_network(&network).await.unwrap();
             agent.ensure_prepared(&spec, &File(tiny())).await.unwrap();
             agent.ensure_running(&spec, Run(run)).await.unwrap();
             assert_eq!(processes(spec.id).len(), 1, "after {delay_ms} ms");
@@ -439,7 +441,7 @@ async fn agent_to_be_killed(dir: &Path, run: Run) {
     (port.network, port.id, port.guest) = (spec.nics[0].network, spec.nics[0].port, spec.id);
     Arc::make_mut(&mut network.spec).id = spec.nics[0].network;
     let agent = open(&world, &dir.join("state"), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &File(tiny())).await.unwrap();
     agent.ensure_running(&spec, run).await.unwrap();
     std::future::pending::<()>().await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use driver::{Driver, Exporter, GuestId, ImageFormat, Run, Volume, VolumeExport, VolumeLocation};
+use driver::{Exporter, GuestId, Hypervisor, ImageFormat, Run, Storage, Volume, VolumeExport, VolumeLocation};
 use driver_qemu::Networking;
 
 use super::volumes::{GRACE, WATCHER, data, existing, fresh, refused};
@@ -43,7 +43,7 @@ async fn volume_is_exported_to_a_guest_on_another_node() {
         };
         Volume { exporter: Some(exporter), attachment_epoch, ..existing(&volume) }
     };
-    other.ensure_network(&network).await.unwrap();
+    other.driver().network.ensure_network(&network).await.unwrap();
     spec.volumes = vec![exported(1).await];
     other.ensure_prepared(&spec, &source).await.unwrap();
     other.ensure_running(&spec, Run(1)).await.unwrap();
@@ -83,7 +83,7 @@ async fn volume_is_exported_to_a_guest_on_another_node() {
         }),
         ..existing(&volume)
     };
-    refused(home.ensure_exported(volume.id, &export(1)).await, "another server has got");
+    refused(home.ensure_exported(volume.id, &export(1)).await, "attached to another server");
     other.ensure_attached(&spec, &second, &source).await.unwrap();
     let is_back = async {
         while other.console(guest, 1 << 20).await.unwrap().matches("disks vdc:2:kept.").count() < 2 {

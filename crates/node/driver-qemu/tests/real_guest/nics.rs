@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{Driver, DriverError, GuestSpec, NetworkId, NetworkState, Nic, PortId, PortState, Run};
+use driver::{DriverError, GuestSpec, Hypervisor, NetworkId, NetworkState, Nic, PortId, PortState, Run, Storage};
 use driver_qemu::{Networking, QemuDriver};
 use world::World;
 
@@ -59,7 +59,7 @@ async fn hotplug_nics(machine: &str) {
     spec.hardware = [("hw_machine_type".to_owned(), machine.to_owned())].into();
     let (second, other) = extra_nic(&world, &spec, &network);
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     let says = async |agent: &QemuDriver, line: &str| wait_for_console(&world, agent, guest, line).await;
@@ -67,7 +67,7 @@ async fn hotplug_nics(machine: &str) {
 
     let first = spec.nics[0].clone();
     spec.nics.push(second.clone());
-    agent.ensure_network(&other).await.unwrap();
+    agent.driver().network.ensure_network(&other).await.unwrap();
     for _ in 0..2 {
         agent.ensure_nic(&spec, &second).await.unwrap();
     }
@@ -77,7 +77,7 @@ async fn hotplug_nics(machine: &str) {
     drop(agent);
     let agent = open(&world, dir.path(), Networking::User).await;
     for network in [&network, &other] {
-        agent.ensure_network(network).await.unwrap();
+        agent.driver().network.ensure_network(network).await.unwrap();
     }
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     for _ in 0..2 {

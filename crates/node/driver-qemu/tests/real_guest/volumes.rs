@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use driver::{Driver, DriverError, GuestSpec, Run, Volume, VolumeId};
+use driver::{DriverError, GuestSpec, Hypervisor, Run, Storage, Volume, VolumeId};
 use driver_qemu::{Networking, QemuDriver};
 use world::World;
 
@@ -86,7 +86,7 @@ async fn volumes_attach_extend_and_detach_while_running() {
     let [first, second] = [1, 2].map(|gib| fresh(&world, gib));
     spec.volumes = vec![first.clone()];
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     let says = async |agent: &QemuDriver, line: &str| wait_for_console(&world, agent, guest, line).await;
@@ -104,7 +104,7 @@ async fn volumes_attach_extend_and_detach_while_running() {
     // The next agent finds the volumes that the previous one plugged in.
     drop(agent);
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     assert!(
         matches!(agent.ensure_no_volume(&first.location()).await, Err(DriverError::Failed(_))),
@@ -150,7 +150,7 @@ async fn guest_boots_from_a_volume() {
     spec.image.sha256 = "0".repeat(64);
     spec.volumes = vec![Volume { image: Some(image), is_root: true, ..fresh(&world, 2) }, fresh(&world, 1)];
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     wait_for_console(&world, &agent, guest, "named-by-drive login:").await;
@@ -176,7 +176,7 @@ async fn volume_copies_are_complete_and_independent() {
     let [hot, cold, later] = [1, 2, 1].map(|gib| fresh(&world, gib));
     spec.volumes = vec![first.clone()];
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.ensure_network(&network).await.unwrap();
+    agent.driver().network.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     let says = async |line: &str| wait_for_console(&world, &agent, guest, line).await;

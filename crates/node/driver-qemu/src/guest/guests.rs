@@ -1,0 +1,226 @@
+//! All guests of a node: their shared state, and the processes that this agent tracks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use driver::{CEPH, DriverError, ENCRYPTION, FoundGuest, GuestId, Inventory, ObservedState, Run, StopCause};
+use node_storage::{NodeStorage, Writer};
+use qemu::accel::{Device, KvmStatus};
+use qemu::cgroup::Cgroups;
+use qemu::files::io_error;
+use qemu::process::{MarkedProcess, Process, scan_error};
+use qemu::running::{Phase, Running};
+use qemu::tools::Tools;
+use qemu::{accel, process};
+use world::World;
+
+use crate::guest::care::care;
+use crate::guest::full_pools;
+use crate::guest::hardware::DEFAULT_CPU_MODEL;
+use crate::guest::reports::Reports;
+use crate::layout::{GuestDir, Layout};
+use crate::migration::outgoing::OutgoingMigrations;
+use crate::net::Net;
+use crate::share::Share;
+use crate::{Config, features};
+
+pub(crate) struct Guests {
+    pub(crate) world: World,
+    pub(crate) layout: Layout,
+    pub(crate) tools: Tools,
+    pub(crate) cgroups: Cgroups,
+    pub(crate) share: Share,
+    pub(crate) storage: NodeStorage,
+    pub(crate) kvm: KvmStatus,
+    /// The CPU model of new guests.
+    pub(crate) processor: String,
+    pub(crate) net: Arc<dyn Net>,
+
+    /// The release of QEMU.
+    pub(crate) version: (u64, u64, u64),
+    pub(crate) sending: OutgoingMigrations,
+    pub(crate) root: bool,
+
+    running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
+    pub(crate) reports: parking_lot::Mutex<Reports>,
+    features: parking_lot::Mutex<BTreeSet<String>>,
+    /// Held while a user is chosen and recorded.
+    pub(crate) users: tokio::sync::Mutex<()>,
+}
+
+impl Guests {
+    pub(crate) fn open(
+        world: World,
+        config: Config,
+        net: Arc<dyn Net>,
+        version: (u64, u64, u64),
+    ) -> std::io::Result<Guests> {
+        let layout = Layout::create(&config.state_dir)?;
+        let qemu = format!("{}.{}.{}", version.0, version.1, version.2);
+        let root = rustix::process::geteuid().is_root();
+        let device = Device::detect(root);
+        let kvm = layout.root().join("kvm.json");
+        let kvm = KvmStatus::open(kvm, accel::host(&qemu), &config.boot_id, device, config.acceleration);
+        let (cgroups, guests) = (Cgroups::detect(config.share.name.as_deref()), layout.clone());
+        let in_use = Box::new(move || guests.images_in_use());
+        Ok(Guests {
+            storage: NodeStorage::open(
+                &world,
+                &layout.storage,
+                &config.tools,
+                &cgroups,
+                net.serves_metadata(),
+                in_use,
+            )?,
+            world,
+            tools: config.tools,
+            cgroups,
+            share: config.share,
+            layout,
+            kvm,
+            processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
+            net,
+
+            version,
+            sending: OutgoingMigrations::default(),
+            root,
+
+            running: parking_lot::Mutex::default(),
+            reports: parking_lot::Mutex::default(),
+            features: parking_lot::Mutex::default(),
+            users: tokio::sync::Mutex::default(),
+        })
+    }
+
+    pub(crate) fn facts(&self, facts: &mut BTreeMap<String, String>) {
+        facts.insert("acceleration".into(), self.kvm.accel().name().into());
+        facts.insert("kvm".into(), self.kvm.describe().into());
+        facts.insert("processor".into(), self.processor.clone());
+        facts.insert("limits".into(), self.cgroups.describe());
+        facts.insert("network".into(), self.net.describe().into());
+        self.net.facts(facts);
+        facts.extend(self.storage.ceph.as_ref().map(|ceph| (CEPH.to_owned(), ceph.release.clone())));
+        facts.insert(ENCRYPTION.into(), "luks".into());
+        let confined =
+            if self.root { "a user of its own for each guest" } else { "the agent's user for all guests (not root)" };
+        facts.insert("users".into(), confined.into());
+    }
+
+    /// The features of guests on this node, as last determined.
+    pub(crate) fn features(&self) -> BTreeSet<String> {
+        self.features.lock().clone()
+    }
+
+    /// Queries QEMU for the guest features under the current accelerator, and notifies the watcher if they changed.
+    pub(crate) async fn refresh_features(&self) -> Result<(), DriverError> {
+        let asked = features::query(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
+        let late = |_| DriverError::Failed("QEMU does not report the guest CPU model".into());
+        let current = self.world.timeout(features::ANSWER_WAIT_MAX, asked).await.map_err(late)??;
+        let before = std::mem::replace(&mut *self.features.lock(), current.clone());
+        let watcher = self.reports.lock().watcher.clone();
+        if let Some(watcher) = watcher.filter(|_| before != current) {
+            watcher.changed();
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<FoundGuest>, DriverError> {
+        let mut found = Vec::new();
+        let guests = self.layout.all_guests().map_err(|error| io_error("cannot list the guests", &error))?;
+        let all = process::scan().map_err(scan_error)?;
+        for guest in guests {
+            let running = self.find_running_in(guest, &all).await;
+            let running = running.map_err(|error| DriverError::Failed(format!("guest {guest}: {error}")))?;
+            let observed = match running {
+                Some(running) => running.observe().await,
+                None => ObservedState::Stopped,
+            };
+            found.push(FoundGuest { guest, observed });
+        }
+        Ok(found)
+    }
+
+    /// The guests in the state directory, and the networks of the node.
+    pub(crate) async fn inventory(self: &Arc<Self>) -> Result<Inventory, DriverError> {
+        let guests = self.find().await?;
+        let plugged = self.net.inventory().await?;
+        let disks = guests.iter().map(|found| found.guest).filter(|guest| self.layout.has_disk(*guest));
+        let volumes = self.storage.layout.all_volumes().map_err(|error| io_error("cannot list the volumes", &error))?;
+        Ok(Inventory { disks: disks.collect(), guests, taps: plugged.taps, networks: plugged.networks, volumes })
+    }
+
+    /// The guest's run, if it is running. Adopts the process if it is not tracked yet.
+    pub(crate) async fn find_running(self: &Arc<Self>, guest: GuestId) -> Result<Option<Arc<Running>>, DriverError> {
+        self.find_running_in(guest, &[]).await
+    }
+
+    /// The same, looking first among `seen`.
+    async fn find_running_in(
+        self: &Arc<Self>,
+        guest: GuestId,
+        seen: &[MarkedProcess],
+    ) -> Result<Option<Arc<Running>>, DriverError> {
+        if let Some(running) = self.tracked(guest) {
+            return Ok(Some(running));
+        }
+        let dir = self.layout.guest(guest);
+        if !dir.path().exists() {
+            return Ok(None);
+        }
+        let uid = dir.record()?.map_or(0, |record| record.uid);
+        match process::find_lock_holder(&self.world, seen, (guest, uid), &dir.lock()).await? {
+            Some((process, run)) => self.track(guest, &dir, process, run, Phase::Up).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The same for a volume's guest, if it has one.
+    pub(crate) fn writer(self: &Arc<Self>, guest: Option<GuestId>) -> Writer<'_> {
+        Box::pin(async move { if let Some(guest) = guest { self.find_running(guest).await } else { Ok(None) } })
+    }
+
+    pub(crate) fn tracked(&self, guest: GuestId) -> Option<Arc<Running>> {
+        self.running.lock().get(&guest).filter(|running| !running.is_over()).map(Arc::clone)
+    }
+
+    pub(crate) fn track(
+        self: &Arc<Self>,
+        guest: GuestId,
+        dir: &GuestDir,
+        process: Process,
+        run: Run,
+        phase: Phase,
+    ) -> Result<Arc<Running>, DriverError> {
+        let mut tracked = self.running.lock();
+        if let Some(running) = tracked.get(&guest).filter(|running| running.run == run && !running.is_over()) {
+            return Ok(Arc::clone(running));
+        }
+        let weak: Weak<Guests> = Arc::downgrade(self);
+        let cgroups = self.cgroups.clone();
+        let out_of_memory = move || cgroups.out_of_memory(guest);
+        let ended = move |running: &Arc<Running>, before: Phase, cause: StopCause| {
+            let Some(guests) = weak.upgrade() else { return };
+            guests.untrack(guest, running);
+            tracing::info!(%guest, run = running.run.0, ?cause, "a guest's process has ended");
+            match before {
+                Phase::Up => guests.reports.lock().report(guest, running.run, cause),
+                Phase::Starting | Phase::Stopping | Phase::Over => {}
+            }
+        };
+        let running = Running::attach(&self.world, dir.path(), process, run, phase, out_of_memory, ended)?;
+        let (weak, events) = (Arc::downgrade(&running), running.monitor.events());
+        self.world.spawn("guest care", care(Arc::downgrade(self), guest, weak, events));
+        if self.storage.ceph.is_some() {
+            self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
+        }
+        tracked.insert(guest, Arc::clone(&running));
+        Ok(running)
+    }
+
+    fn untrack(&self, guest: GuestId, running: &Arc<Running>) {
+        let mut tracked = self.running.lock();
+        if tracked.get(&guest).is_some_and(|one| Arc::ptr_eq(one, running)) {
+            tracked.remove(&guest);
+        }
+    }
+}

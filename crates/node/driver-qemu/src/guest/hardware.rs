@@ -1,0 +1,265 @@
+//! The hardware that stays fixed for a guest's lifetime: its versioned machine type, its CPU model, and the PCI slot of
+//! each device.
+//!
+//! Guests notice when these change: Windows must be reactivated, NICs get other names, and a guest whose exact machine
+//! type is unknown can never migrate. So they are recorded before the first start and used for every later one,
+//! regardless of the installed QEMU.
+//!
+//! A guest started by an earlier release has no such record. It gets one at its next start, with its previous CPU model
+//! and PCI slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use driver::hardware::Hardware;
+use driver::{DriverError, GuestSpec, PortId, VolumeId};
+use qemu::accel::Accel;
+use qemu::files;
+use qemu::files::{io_error, write_atomic};
+use qemu::tools::Tools;
+use serde::{Deserialize, Serialize};
+
+use crate::layout::GuestDir;
+
+/// The default CPU model: x86-64-v2, which nearly all distributions run on, with AES. Every host of the last fifteen
+/// years supports it.
+pub(crate) const DEFAULT_CPU_MODEL: &str = "Westmere";
+/// The host's CPU: faster for some programs, but the guest can only migrate to identical hosts.
+pub(crate) const HOST_CPU_MODEL: &str = "host";
+
+/// PCI slots for devices; those below and above belong to the machine.
+const SLOTS: std::ops::Range<u8> = 2..0x1b;
+
+/// The bridge for volumes and hot-plugged NICs on PCI Express machines, whose root slots do not support hot-plug.
+pub(crate) const BRIDGE: &str = "volumes";
+/// The prefix of a volume's device name, followed by its id.
+const VOLUME: &str = "volume ";
+/// The prefix of a NIC that the guest had at its first start, followed by the port id.
+const BOOT_NIC: &str = "port ";
+/// The prefix of a hot-plugged NIC.
+const HOTPLUGGED_NIC: &str = "later port ";
+
+/// UEFI firmware from Debian's ovmf package: its code and initial variables.
+pub(crate) const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
+const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
+
+/// Whether guests can boot with UEFI on this node.
+pub(crate) fn has_uefi() -> bool {
+    [UEFI_CODE, UEFI_VARIABLES].iter().all(|path| std::path::Path::new(path).exists())
+}
+
+/// Creates a guest's firmware variables, if it has none.
+pub(crate) fn ensure_nvram(dir: &GuestDir) -> Result<(), DriverError> {
+    if !has_uefi() {
+        return Err(DriverError::Refused("hw_firmware_type uefi needs the package ovmf, which this node lacks".into()));
+    }
+    if dir.nvram().exists() {
+        return Ok(());
+    }
+    let created = std::fs::read(UEFI_VARIABLES).and_then(|bytes| write_atomic(&dir.nvram(), &bytes));
+    created.map_err(|error| io_error("cannot create the guest's firmware variables", &error))
+}
+
+/// The recorded hardware.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HardwareRecord {
+    /// The version of this record's format.
+    pub(crate) version: u32,
+    /// Its machine type, with a version.
+    pub(crate) machine: String,
+    /// Its CPU model, as QEMU names it, or [`HOST_CPU_MODEL`].
+    pub(crate) processor: String,
+    /// The PCI slots of its devices and attached volumes.
+    pub(crate) slots: BTreeMap<String, u8>,
+}
+
+impl HardwareRecord {
+    /// The PCI address of the named device, as `-device` options. A new device gets the next free slot.
+    pub(crate) fn address(&mut self, device: &str) -> String {
+        let slot = self.slot(device, &BTreeSet::new());
+        let bus = if self.is_q35() { "pcie.0" } else { "pci.0" };
+        format!("bus={bus},addr={slot:#x}")
+    }
+
+    /// The same for a volume. `busy`: slots of a running guest, which may be in use without being recorded here.
+    pub(crate) fn volume_address(&mut self, volume: VolumeId, busy: &BTreeSet<u8>) -> String {
+        let slot = self.slot(&format!("{VOLUME}{volume}"), busy);
+        let bus = if self.is_q35() { BRIDGE } else { "pci.0" };
+        format!("bus={bus},addr={slot:#x}")
+    }
+
+    /// The same for the boot volume, which stays attached for the guest's lifetime.
+    pub(crate) fn root_volume_address(&mut self, volume: VolumeId) -> String {
+        self.address(&format!("{VOLUME}{volume}"))
+    }
+
+    /// The same for a NIC that the guest starts with.
+    pub(crate) fn nic_address(&mut self, port: PortId) -> String {
+        if self.is_hotplugged(port) {
+            self.hotplugged_nic_address(port, &BTreeSet::new())
+        } else {
+            self.address(&format!("{BOOT_NIC}{port}"))
+        }
+    }
+
+    /// The same for a NIC hot-plugged into a running guest, whose `busy` slots may be in use without being recorded
+    /// here.
+    pub(crate) fn hotplugged_nic_address(&mut self, port: PortId, busy: &BTreeSet<u8>) -> String {
+        let slot = self.slot(&format!("{HOTPLUGGED_NIC}{port}"), busy);
+        let bus = if self.is_q35() { BRIDGE } else { "pci.0" };
+        format!("bus={bus},addr={slot:#x}")
+    }
+
+    /// Whether this port's NIC was hot-plugged.
+    pub(crate) fn is_hotplugged(&self, port: PortId) -> bool {
+        self.slots.contains_key(&format!("{HOTPLUGGED_NIC}{port}"))
+    }
+
+    /// Removes all NICs except these.
+    pub(crate) fn retain_nics(&mut self, keep: impl Fn(PortId) -> bool) {
+        let port = |device: &str| device.strip_prefix(BOOT_NIC).or(device.strip_prefix(HOTPLUGGED_NIC))?.parse().ok();
+        self.slots.retain(|device, _| port(device).is_none_or(&keep));
+    }
+
+    /// The slot of a device. Slot numbers are unique across both buses.
+    fn slot(&mut self, device: &str, busy: &BTreeSet<u8>) -> u8 {
+        let taken = |slot: &u8| busy.contains(slot) || self.slots.values().any(|other| other == slot);
+        let free = SLOTS.clone().find(|slot| !taken(slot)).unwrap_or(SLOTS.end);
+        *self.slots.entry(device.to_owned()).or_insert(free)
+    }
+
+    /// Refuses more devices than there are slots.
+    pub(crate) fn check(&self) -> Result<(), DriverError> {
+        match self.slots.values().any(|slot| *slot >= SLOTS.end) {
+            true => Err(DriverError::Refused(format!("the server has more than {} disks and NICs", SLOTS.len()))),
+            false => Ok(()),
+        }
+    }
+
+    /// The volumes that should be attached while the guest runs.
+    pub(crate) fn volumes(&self) -> Vec<VolumeId> {
+        let ids = self.slots.keys().filter_map(|device| device.strip_prefix(VOLUME));
+        ids.filter_map(|id| id.parse().ok()).collect()
+    }
+
+    /// Removes all volumes except these.
+    pub(crate) fn retain_volumes(&mut self, keep: impl Fn(VolumeId) -> bool) {
+        for volume in self.volumes().into_iter().filter(|volume| !keep(*volume)) {
+            self.slots.remove(&format!("{VOLUME}{volume}"));
+        }
+    }
+
+    /// Whether its machine has PCI Express.
+    pub(crate) fn is_q35(&self) -> bool {
+        self.machine.starts_with("pc-q35-")
+    }
+
+    /// The record in `dir`, if there is one.
+    pub(crate) fn read(dir: &GuestDir) -> Result<Option<HardwareRecord>, DriverError> {
+        files::read(&dir.hardware())
+    }
+
+    /// The volumes in the record in `dir`.
+    pub(crate) fn volumes_in(dir: &GuestDir) -> Result<Vec<VolumeId>, DriverError> {
+        Ok(HardwareRecord::read(dir)?.map_or(Vec::new(), |recorded| recorded.volumes()))
+    }
+
+    pub(crate) fn write(&self, dir: &GuestDir) -> Result<(), DriverError> {
+        files::write(&dir.hardware(), self).map_err(|error| io_error("cannot record the guest's hardware", &error))
+    }
+
+    /// The hardware of a guest without a record, with this CPU model.
+    pub(crate) async fn fresh(
+        tools: &Tools,
+        wanted: &Hardware,
+        processor: &str,
+    ) -> Result<HardwareRecord, DriverError> {
+        let name = if wanted.machine.is_empty() { "pc" } else { &wanted.machine };
+        let listed = tools.machines().await?;
+        let machine = machine_in(&listed, name).ok_or_else(|| {
+            DriverError::Refused(format!("hw_machine_type {name} is not available with the QEMU of this node"))
+        })?;
+        Ok(HardwareRecord { version: 1, machine, processor: processor.to_owned(), slots: BTreeMap::new() })
+    }
+}
+
+/// QEMU's name for a CPU model under this accelerator.
+pub(crate) fn model(accel: Accel, processor: &str) -> &str {
+    match (accel, processor) {
+        (Accel::Kvm, HOST_CPU_MODEL) => "host",
+        (Accel::Tcg, HOST_CPU_MODEL) => "max",
+        (Accel::Kvm | Accel::Tcg, name) => name,
+    }
+}
+
+/// The hardware that the guest's image and flavor request.
+pub(crate) fn wanted(spec: &GuestSpec) -> Result<Hardware, DriverError> {
+    Hardware::from_properties(&spec.hardware).map_err(DriverError::Refused)
+}
+
+/// The versioned name of a machine in QEMU's list of them, whose lines are `NAME DESCRIPTION (alias of VERSIONED)`.
+fn machine_in(listed: &str, name: &str) -> Option<String> {
+    let line = listed.lines().find(|line| line.split_whitespace().next() == Some(name))?;
+    let alias = line.split("(alias of ").nth(1).and_then(|rest| rest.split(')').next());
+    Some(alias.unwrap_or(name).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::layout::Layout;
+
+    use super::*;
+
+    #[test]
+    fn devices_keep_their_pci_slots() {
+        let dir = tempfile::tempdir().unwrap();
+        let guest = Layout::create(dir.path()).unwrap().guest(crate::tests_support::spec().id);
+        std::fs::create_dir_all(guest.path()).unwrap();
+        let mut recorded = crate::tests_support::hardware_record();
+        assert_eq!(
+            ["rng", "root", "net"].map(|device| recorded.address(device)),
+            ["2", "3", "4"].map(|at| format!("bus=pci.0,addr=0x{at}"))
+        );
+        recorded.write(&guest).unwrap();
+        let mut later = HardwareRecord::read(&guest).unwrap().unwrap();
+        assert_eq!(later, recorded);
+        later.slots.remove("root");
+        assert_eq!(
+            (later.address("net"), later.address("new")),
+            ("bus=pci.0,addr=0x4".into(), "bus=pci.0,addr=0x3".into())
+        );
+    }
+
+    #[test]
+    fn volume_keeps_its_slot_until_detached() {
+        let id = |number: usize| format!("00000000-0000-4000-8000-{number:012}").parse().unwrap();
+        let ids: Vec<VolumeId> = (0..30).map(id).collect();
+        let mut recorded = crate::tests_support::hardware_record();
+        let address = |recorded: &mut HardwareRecord, id: usize| recorded.volume_address(ids[id], &[2, 3].into());
+        assert_eq!(
+            [0, 1, 0].map(|id| address(&mut recorded, id)),
+            ["4", "5", "4"].map(|at| format!("bus=pci.0,addr=0x{at}"))
+        );
+        assert_eq!((recorded.address("net"), recorded.volumes()), ("bus=pci.0,addr=0x2".into(), ids[..2].to_vec()));
+        recorded.retain_volumes(|id| id != ids[0]);
+        assert_eq!((recorded.volumes(), address(&mut recorded, 2)), (vec![ids[1]], "bus=pci.0,addr=0x4".into()));
+        recorded.check().unwrap();
+        (0..30).for_each(|id| drop(address(&mut recorded, id)));
+        assert!(matches!(recorded.check(), Err(DriverError::Refused(text)) if text.contains("more than 25")));
+        let mut express = HardwareRecord { machine: "pc-q35-7.2".into(), ..crate::tests_support::hardware_record() };
+        assert_eq!(
+            (express.address("root"), address(&mut express, 0)),
+            ("bus=pcie.0,addr=0x2".into(), "bus=volumes,addr=0x4".into())
+        );
+    }
+
+    #[tokio::test]
+    async fn machine_types_are_recorded_with_their_version() {
+        let tools = Tools::default();
+        let fresh = HardwareRecord::fresh(&tools, &Hardware::default(), DEFAULT_CPU_MODEL).await.unwrap();
+        assert!(fresh.machine.starts_with("pc-i440fx-"), "{}", fresh.machine);
+        let old = Hardware { machine: "pc-q35-0.1".into(), ..Hardware::default() };
+        assert!(
+            matches!(HardwareRecord::fresh(&tools, &old, DEFAULT_CPU_MODEL).await, Err(DriverError::Refused(text)) if text.contains("pc-q35-0.1"))
+        );
+    }
+}

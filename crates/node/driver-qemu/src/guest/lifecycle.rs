@@ -1,0 +1,195 @@
+//! Starts, stops and removes guests: checks their state, then applies the missing changes.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::{DriverError, GuestId, GuestSpec, Run, Volume};
+use node_storage::space::check_exported;
+use qemu::files::{ids_in, io_error};
+use qemu::process;
+use qemu::running::{Phase, Running};
+
+use crate::guest::guests::Guests;
+use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
+use crate::guest::start::Start;
+use crate::guest::{hardware, suspend};
+use crate::migration::incoming;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Guests {
+    pub(crate) async fn run(self: &Arc<Self>, spec: &GuestSpec, run: Run) -> Result<(), DriverError> {
+        let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
+        let lock = loop {
+            match self.find_running(spec.id).await? {
+                // An incoming guest that does not listen yet was only partly started.
+                Some(running) if running.run == run && spec.incoming_migration().is_some() => {
+                    match self.migration_ports(spec.id) {
+                        Ok(_) => return Ok(()),
+                        Err(_) => running.stop(None).await?,
+                    }
+                }
+                Some(running) if running.run == run => {
+                    running.wait_until_up().await?;
+                    return self.finish_start(spec, &running).await;
+                }
+                Some(running) if running.run > run => {
+                    return Err(DriverError::Refused(format!(
+                        "run {} of the guest has begun already, after {}",
+                        running.run.0, run.0
+                    )));
+                }
+                Some(earlier) => earlier.stop(None).await?,
+                None => {}
+            }
+            if !self.layout.has_disk(spec.id) && spec.incoming_migration().is_none() {
+                return Err(DriverError::Failed("the guest has no disk on this node: it was not prepared".into()));
+            }
+            // An agent that checks the guest holds its lock for a moment.
+            match process::lock(&dir.lock()).map_err(|error| io_error("cannot lock the guest", &error))? {
+                Some(lock) => break lock,
+                None => self.world.sleep(POLL_INTERVAL).await,
+            }
+        };
+        self.remove_incoming_record(spec.id)?;
+        suspend::discard_memory(&dir, false)?;
+        let spec = &*self.without_fenced_volumes(spec).await?;
+        for volume in &spec.volumes {
+            self.storage.backend(volume).reclaim(volume).await?;
+        }
+        let record = self.record(&dir, spec).await?;
+        let wanted = hardware::wanted(spec)?;
+        let recorded = match HardwareRecord::read(&dir)? {
+            Some(recorded) => recorded,
+            // An earlier release created it, with this CPU model.
+            None => HardwareRecord::fresh(&self.tools, &wanted, HOST_CPU_MODEL).await?,
+        };
+        for volume in &spec.volumes {
+            self.storage.backend(volume).check(volume).await?;
+        }
+        let mut nic_backends = Vec::new();
+        for nic in &spec.nics {
+            nic_backends.push(if spec.incoming_migration().is_some() {
+                self.net.stand_by(nic).await?
+            } else {
+                self.net.plug(nic).await?
+            });
+        }
+        let mut ceph_key = None;
+        for volume in &spec.volumes {
+            if ceph_key.is_none() {
+                ceph_key = self.storage.at(&volume.location()).ceph_key().await?;
+            }
+        }
+        let key = |volume: &Volume| volume.encryption.map(|_| self.storage.keys.get(volume.id)).transpose();
+        let secrets = spec.volumes.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+        let start = Start {
+            tools: &self.tools,
+            cgroups: &self.cgroups,
+            dir: &dir,
+            storage: &self.storage,
+            secrets,
+            ceph_key,
+            spec,
+            run,
+            accel: self.kvm.accel(),
+            wanted,
+            recorded,
+            config_drive: self.wants_config_drive(spec),
+            nic_backends,
+            user: self.root.then_some(record.uid),
+
+            lock,
+        };
+        let process = start.start()?;
+        let running = self.track(spec.id, &dir, process, run, Phase::Starting)?;
+        running.wait_until_up().await?;
+        let released = self.finish_start(spec, &running).await;
+        if released.is_err() {
+            running.stop(None).await?;
+        }
+        released
+    }
+
+    /// Completes the start of a guest's process: receives, restores or resumes the guest.
+    async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<(), DriverError> {
+        if let Some(incoming) = spec.incoming_migration() {
+            return self.receive(running, spec, incoming).await;
+        }
+        self.resume_suspended(spec.id, running).await?;
+        self.resume_after_confirm(spec.id, running).await
+    }
+
+    pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
+        if let Some(running) = self.find_running(guest).await? {
+            running.stop(graceful).await?;
+        }
+        suspend::discard_memory(&self.layout.guest(guest), true)
+    }
+
+    pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<(), DriverError> {
+        let Some(running) = self.find_running(guest).await? else {
+            return Err(DriverError::Failed("the guest does not run".into()));
+        };
+        running.pause(paused).await
+    }
+
+    pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<(), DriverError> {
+        self.stop(guest, None).await?;
+        self.sending.forget(guest);
+        let dir = self.layout.guest(guest);
+        for volume in HardwareRecord::volumes_in(&dir)? {
+            self.unregister_client(guest, volume).await;
+            self.storage.layout.remove_remote_volume(volume)?;
+        }
+        for port in dir.record()?.map_or(Vec::new(), |record| record.ports) {
+            let (Ok(network), Ok(port)) = (port.network.parse(), port.port.parse()) else {
+                return Err(DriverError::Failed(format!(
+                    "{}/guest.json is damaged: it names no port",
+                    dir.path().display()
+                )));
+            };
+            self.net.unplug(network, port).await?;
+        }
+        self.cgroups.remove(&self.world, guest).await?;
+        dir.remove().map_err(|error| io_error("cannot remove the guest's files", &error))
+    }
+
+    pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<(), DriverError> {
+        let disk = self.layout.guest(guest).disk();
+        if !disk.exists() {
+            return Err(DriverError::Failed("the guest has no disk on this node".into()));
+        }
+        let extent = self.storage.img.extent(&disk).await?;
+        let _space = self.storage.reserve_export(extent, (driver::ImageFormat::Qcow2, 1))?;
+        match self.find_running(guest).await? {
+            Some(running) => {
+                self.storage.img.create_empty(into, extent.virtual_bytes).await?;
+                running.export("disk", into).await?;
+            }
+            None => self.storage.img.flatten(&disk, into).await?,
+        }
+        check_exported(into)
+    }
+
+    /// Removes the test guests of an earlier release, which were booted from tenants' images.
+    pub(crate) async fn remove_old_probes(&self) -> Result<(), DriverError> {
+        for id in ids_in(&self.layout.probes()).map_err(|error| io_error("cannot list old tests of KVM", &error))? {
+            self.remove_old_probe(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_old_probe(&self, id: GuestId) -> Result<(), DriverError> {
+        let cannot = |error: std::io::Error| io_error("cannot remove an old test of KVM", &error);
+        for left in process::scan().map_err(cannot)?.into_iter().filter(|one| one.guest == id) {
+            if let Some((process, _)) = process::find_in(&[left], id, left.uid).map_err(cannot)? {
+                process.kill().map_err(cannot)?;
+                process.ended().await.map_err(cannot)?;
+            }
+        }
+        self.cgroups.remove(&self.world, id).await?;
+        self.layout.probe(id).remove().map_err(cannot)
+    }
+}

@@ -1,0 +1,62 @@
+//! Disk changes when a guest is reconfigured: rebuild, grow, or revert to the pre-resize disk.
+
+use std::sync::Arc;
+
+use driver::{DiskChange, DriverError, GuestSpec, ImageSource, Volume};
+use node_storage::qemu_img::{commit_file, overlay_bytes};
+use qemu::files::{io_error, remove_synced, rename_synced};
+
+use crate::guest::guests::Guests;
+
+impl Guests {
+    pub(crate) async fn reconfigure(
+        self: &Arc<Self>,
+        spec: &GuestSpec,
+        change: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        let dir = self.layout.guest(spec.id);
+        // Each rescue begins with a fresh disk.
+        remove_synced(&dir.rescue_disk())?;
+        match change {
+            DiskChange::Unchanged => Ok(()),
+            DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), images).await,
+            DiskChange::Grow if spec.has_disk() => self.grow_disk(spec).await,
+            DiskChange::Revert if dir.pre_resize_disk().exists() => rename_synced(&dir.pre_resize_disk(), &dir.disk())
+                .map_err(|error| io_error("cannot restore the guest's pre-resize disk", &error)),
+            DiskChange::Grow | DiskChange::Revert => Ok(()),
+        }
+    }
+
+    async fn rebuild(
+        self: &Arc<Self>,
+        spec: &GuestSpec,
+        root: Option<&Volume>,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        // Remove nothing before its replacement is on this node.
+        let image = root.and_then(|root| root.image.as_ref()).or(spec.has_disk().then_some(&spec.image));
+        if let Some(image) = image {
+            self.storage.images.ensure(image, images).await?;
+        }
+        if let Some(root) = root {
+            self.storage.at(&root.location()).remove(root.id).await?;
+            self.storage.backend(root).ensure(root, images).await?;
+        }
+        let dir = self.layout.guest(spec.id);
+        // Another OS may need different hardware.
+        [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()].iter().try_for_each(|file| remove_synced(file))
+    }
+
+    async fn grow_disk(&self, spec: &GuestSpec) -> Result<(), DriverError> {
+        let dir = self.layout.guest(spec.id);
+        let bytes = overlay_bytes(&spec.image, spec.disk_gib)?;
+        if self.storage.img.virtual_bytes(&dir.disk()).await? >= bytes {
+            return Ok(());
+        }
+        let fresh = dir.join("earlier.new");
+        self.storage.copy_idle_file(&dir.disk(), &fresh).await?;
+        commit_file(&fresh, &dir.pre_resize_disk())?;
+        self.storage.img.grow_volume(&dir.disk(), bytes).await
+    }
+}

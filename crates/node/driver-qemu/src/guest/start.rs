@@ -1,0 +1,179 @@
+//! Starts the process of a prepared guest: opens, creates and passes everything it needs.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use driver::hardware::{Firmware, Hardware};
+use driver::{DriverError, GuestSpec, Run};
+use node_storage::NodeStorage;
+use qemu::accel::Accel;
+use qemu::block::VolumeData;
+use qemu::cgroup::{Cgroups, Limits};
+use qemu::files::{io_error, spawn_error};
+use qemu::launch::Launch;
+use qemu::monitor;
+use qemu::process::Process;
+use qemu::tail::log_pipe;
+use qemu::tools::Tools;
+
+use crate::guest::argv::{Netdev, Plan, VolumeBackend, fd};
+use crate::guest::hardware::HardwareRecord;
+use crate::guest::{argv, hardware, suspend};
+use crate::layout::GuestDir;
+use crate::net::NicBackend;
+
+/// The inputs of one start.
+pub(crate) struct Start<'a> {
+    pub(crate) tools: &'a Tools,
+    pub(crate) cgroups: &'a Cgroups,
+    pub(crate) dir: &'a GuestDir,
+    pub(crate) storage: &'a NodeStorage,
+    /// The keys of its volumes, in order; `None` for unencrypted ones.
+    pub(crate) secrets: Vec<Option<String>>,
+    /// The Ceph key, if it has volumes in pools.
+    pub(crate) ceph_key: Option<String>,
+    pub(crate) spec: &'a GuestSpec,
+    pub(crate) run: Run,
+    pub(crate) accel: Accel,
+    /// The hardware that its image and flavor request.
+    pub(crate) wanted: Hardware,
+    /// The hardware recorded at its first start.
+    pub(crate) recorded: HardwareRecord,
+    pub(crate) config_drive: bool,
+    pub(crate) nic_backends: Vec<NicBackend>,
+    pub(crate) user: Option<u32>,
+
+    /// The guest's lock: inherited by the process, and released when that exits.
+    pub(crate) lock: File,
+}
+
+impl Start<'_> {
+    /// Starts QEMU. If the agent is killed at any point, there is either no process or one that its marker identifies.
+    pub(crate) fn start(mut self) -> Result<Process, DriverError> {
+        let spec = self.spec;
+        let mut descriptors: Vec<(OwnedFd, i32)> = vec![(self.lock.into(), fd::LOCK)];
+        let (log_hold, log_write) =
+            log_pipe(self.dir.path()).map_err(|error| io_error("cannot create the log of the guest's QEMU", &error))?;
+        descriptors.push((log_hold, fd::LOG_HOLD));
+        let listener = monitor::bind(&self.dir.join("monitor"))
+            .map_err(|error| io_error("cannot create the guest's monitor socket", &error))?;
+        descriptors.push((listener.into(), fd::MONITOR));
+        let open = |path: &Path, write: bool| {
+            let opened = File::options().read(true).write(write).open(path);
+            opened.map(OwnedFd::from).map_err(|error| io_error(&format!("cannot open {}", path.display()), &error))
+        };
+        if spec.has_disk() {
+            descriptors.push((open(&self.dir.disk(), true)?, fd::DISK));
+        }
+        if spec.has_disk() && !spec.is_flat {
+            descriptors.push((open(&self.storage.layout.base(&spec.image), false)?, fd::BASE));
+        }
+        if self.config_drive {
+            descriptors.push((open(&self.dir.config(), false)?, fd::CONFIG));
+        }
+        if self.wanted.firmware == Firmware::Uefi {
+            descriptors.push((open(Path::new(hardware::UEFI_CODE), false)?, fd::FIRMWARE));
+            descriptors.push((open(&self.dir.nvram(), true)?, fd::NVRAM));
+        }
+        let mut netdevs = Vec::new();
+        let mut next_tap = fd::TAPS;
+        for backend in self.nic_backends {
+            netdevs.push(match backend {
+                NicBackend::Tap(tap) => {
+                    descriptors.push((tap, next_tap));
+                    next_tap += 1;
+                    Netdev::Tap(next_tap - 1)
+                }
+                NicBackend::User(options) => Netdev::User(options),
+            });
+        }
+        let (mut volumes, mut next) = (Vec::new(), next_tap);
+        for volume in &spec.volumes {
+            let (data, stored) = match self.storage.backend(volume).open(volume.id, self.user)? {
+                VolumeData::File(file) => (file, VolumeBackend::File(next)),
+                VolumeData::Nbd(exporter, keys) => (keys, VolumeBackend::Nbd(exporter, next)),
+                VolumeData::Pool(image) => {
+                    volumes.push(VolumeBackend::Pool(image));
+                    continue;
+                }
+            };
+            descriptors.push((data.into(), next));
+            volumes.push(stored);
+            next += 1;
+        }
+        let mut secrets = Vec::new();
+        for secret in &self.secrets {
+            secrets.push(match secret {
+                Some(secret) => {
+                    let secret = in_memory(secret).map_err(|error| io_error("cannot pass a key to QEMU", &error))?;
+                    descriptors.push((secret, next));
+                    next += 1;
+                    Some(next - 1)
+                }
+                None => None,
+            });
+        }
+        let mut rescue = None;
+        if let Some(image) = &spec.rescue {
+            descriptors.push((open(&self.dir.rescue_disk(), true)?, next));
+            descriptors.push((open(&self.storage.layout.base(image), false)?, next + 1));
+            (rescue, next) = (Some((next, next + 1)), next + 2);
+            // The rescue disk must be the first disk, and this start's slots are not recorded.
+            self.recorded.slots.clear();
+        }
+        let key = match &self.ceph_key {
+            Some(key) => {
+                descriptors
+                    .push((in_memory(key).map_err(|error| io_error("cannot pass a key to QEMU", &error))?, next));
+                Some(next)
+            }
+            None => None,
+        };
+        let plan = Plan {
+            spec,
+            wanted: self.wanted,
+            run: self.run,
+            accel: self.accel,
+            config_drive: self.config_drive,
+            netdevs,
+            volumes,
+            secrets,
+            key,
+            rescue,
+            awaits_memory: spec.incoming_migration().is_some() || suspend::is_suspended(self.dir),
+        };
+        self.recorded.retain_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id));
+        self.recorded.retain_nics(|port| spec.nics.iter().any(|nic| nic.port == port));
+        let argv = argv::argv(&plan, &mut self.recorded);
+        self.recorded.check()?;
+        // Written before the process starts, so that after a crash the next start finds the same slots.
+        if rescue.is_none() && HardwareRecord::read(self.dir)?.as_ref() != Some(&self.recorded) {
+            self.recorded.write(self.dir)?;
+        }
+        let limits = Limits::of(spec.vcpus, spec.memory_mib, self.accel);
+        let groups = self
+            .cgroups
+            .ensure(spec.id, limits)
+            .map_err(|error| io_error("cannot set up the guest's cgroups", &error))?;
+        let launch = Launch {
+            program: &self.tools.qemu,
+            argv,
+            descriptors,
+            log: log_write,
+            groups,
+            user: self.user,
+            accel: self.accel,
+            background: false,
+        };
+        launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))
+    }
+}
+
+/// An anonymous in-memory file, readable only through its descriptor.
+fn in_memory(text: &str) -> std::io::Result<OwnedFd> {
+    let mut file = File::from(rustix::fs::memfd_create("key", rustix::fs::MemfdFlags::CLOEXEC)?);
+    file.write_all(text.as_bytes())?;
+    Ok(file.into())
+}

@@ -1,0 +1,129 @@
+//! Suspend to disk, and resume.
+//!
+//! The complete file `memory` exists from before the guest's process ends until the next process has read it. It is
+//! renamed to `memory.read` before the guest resumes, because its content is stale as soon as the guest writes to a
+//! disk.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::{DriverError, GuestId, Power};
+use qemu::commands::{
+    Getfd, Migrate, MigrateCancel, MigrateIncoming, MigrationInfo, QueryMemorySizeSummary, QueryMigrate, RunState,
+};
+use qemu::files::{io_error, off_thread, remove_synced, rename_synced};
+use qemu::monitor::{CommandError, qmp_error};
+use qemu::running::Running;
+
+use crate::guest::guests::Guests;
+use crate::layout::GuestDir;
+
+const MEMORY: &str = "memory";
+const READ: &str = "memory.read";
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Whether the guest's next process has to read its memory.
+pub(crate) fn is_suspended(dir: &GuestDir) -> bool {
+    dir.join(MEMORY).exists()
+}
+
+/// Deletes the saved memory of a stopped guest; `including_unread`: even if it could still resume from it.
+pub(crate) fn discard_memory(dir: &GuestDir, including_unread: bool) -> Result<(), DriverError> {
+    remove_synced(&dir.join(READ))?;
+    if including_unread { remove_synced(&dir.join(MEMORY)) } else { Ok(()) }
+}
+
+impl Guests {
+    pub(crate) async fn suspend(self: &Arc<Self>, guest: GuestId) -> Result<(), DriverError> {
+        let dir = self.layout.guest(guest);
+        let Some(running) = self.find_running(guest).await? else {
+            return if is_suspended(&dir) {
+                Ok(())
+            } else {
+                Err(DriverError::Refused("the guest does not run".into()))
+            };
+        };
+        if !is_suspended(&dir) {
+            let size = running.execute(QueryMemorySizeSummary).await;
+            let size = size.map_err(|error| qmp_error("cannot suspend the guest", error))?;
+            let _space = self.storage.reserve("the server's memory", size.base_memory)?;
+            let written = self.write_memory(&dir, &running).await;
+            if written.is_err() {
+                remove_synced(&dir.join(MEMORY).with_extension("new"))?;
+                let _checked_next = running.restore_power(Power::Running).await;
+            }
+            written?;
+        }
+        running.stop(None).await
+    }
+
+    async fn write_memory(&self, dir: &GuestDir, running: &Running) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot suspend the guest", error);
+        let unwritten = |error: std::io::Error| io_error("cannot write the guest's memory", &error);
+        // An earlier agent may have started or even completed the transfer.
+        running.execute(MigrateCancel).await.map_err(cannot)?;
+        migrated(running).await.map_err(cannot)?;
+        running.restore_power(Power::Paused).await.map_err(cannot)?;
+        let fresh = dir.join(MEMORY).with_extension("new");
+        let file = File::create(&fresh).map_err(unwritten)?;
+        let uri = pass_memory(running, file.try_clone().map_err(unwritten)?).await.map_err(cannot)?;
+        running.execute(Migrate { uri }).await.map_err(cannot)?;
+        let info = migrated(running).await.map_err(cannot)?;
+        if !info.is_completed() {
+            let why = info.error_desc.as_deref().unwrap_or("QEMU reports no reason");
+            return Err(DriverError::Refused(format!("cannot write the guest's memory: {why}")));
+        }
+        off_thread("sync a guest's memory", move || {
+            file.sync_all().map_err(|error| io_error("cannot write the guest's memory", &error))
+        })
+        .await?;
+        rename_synced(&fresh, &dir.join(MEMORY)).map_err(unwritten)
+    }
+
+    /// Resumes a guest from its saved memory, if its process was started for that.
+    pub(crate) async fn resume_suspended(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+        let dir = self.layout.guest(guest);
+        let cannot = |error| match error {
+            CommandError::Gone => DriverError::Refused("QEMU cannot read the guest's memory: reboot the server".into()),
+            CommandError::Refused(_) | CommandError::TimedOut | CommandError::BadReply(_) => {
+                qmp_error("cannot resume the guest", error)
+            }
+        };
+        let unread = |error: std::io::Error| io_error("cannot read the guest's memory", &error);
+        if is_suspended(&dir) {
+            if running.execute(QueryMigrate).await.map_err(cannot)?.status.is_none() {
+                let uri = pass_memory(running, File::open(dir.join(MEMORY)).map_err(unread)?).await.map_err(cannot)?;
+                running.execute(MigrateIncoming { uri }).await.map_err(cannot)?;
+            }
+            while running.state().await.map_err(cannot)? == RunState::Inmigrate {
+                self.world.sleep(POLL_INTERVAL).await;
+            }
+            self.confirm_all(guest, running).await?;
+            rename_synced(&dir.join(MEMORY), &dir.join(READ)).map_err(unread)?;
+        }
+        if dir.join(READ).exists() {
+            running.restore_power(Power::Running).await.map_err(cannot)?;
+            remove_synced(&dir.join(READ))?;
+        }
+        Ok(())
+    }
+}
+
+/// Prepares a transfer of the guest's memory to or from `file`, and returns its URI.
+async fn pass_memory(running: &Running, file: File) -> Result<String, CommandError> {
+    running.set_for_migration(&[], "", None).await?;
+    running.pass(Getfd { fdname: MEMORY }, file).await?;
+    Ok(format!("fd:{MEMORY}"))
+}
+
+/// Waits for the last migration to end, and returns QEMU's report on it.
+async fn migrated(running: &Running) -> Result<MigrationInfo, CommandError> {
+    loop {
+        let info = running.execute(QueryMigrate).await?;
+        if !info.is_in_progress() {
+            return Ok(info);
+        }
+        running.world.sleep(POLL_INTERVAL).await;
+    }
+}

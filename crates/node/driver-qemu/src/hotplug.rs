@@ -1,0 +1,40 @@
+//! Attaching and detaching volumes and NICs, also while a guest runs.
+
+mod nics;
+mod ownership;
+mod volumes;
+
+use std::time::Duration;
+
+use driver::DriverError;
+use qemu::running::Running;
+
+use crate::guest::hardware::{BRIDGE, HardwareRecord};
+use crate::layout::GuestDir;
+
+/// How long a guest OS may take to release a failed device before that device is attached again.
+pub(crate) const FAILED_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The hardware record of a running guest, or the refusal to hot-plug `devices` into it.
+pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord, DriverError> {
+    let recorded = HardwareRecord::read(dir)?.filter(|it| !it.is_q35() || it.slots.contains_key(BRIDGE));
+    recorded.ok_or_else(|| {
+        DriverError::Refused(format!(
+            "the server was started by an earlier release and cannot hot-plug {devices} until its next start: \
+             restart it"
+        ))
+    })
+}
+
+/// Waits for the guest OS to release a device, which the error calls `noun`.
+pub(crate) async fn unplug_within(
+    running: &Running,
+    device: &str,
+    noun: &str,
+    grace: Duration,
+) -> Result<(), DriverError> {
+    if running.hot_unplug(device, grace).await? {
+        return Ok(());
+    }
+    Err(DriverError::Refused(format!("the guest OS has not released the {noun} within {} seconds", grace.as_secs())))
+}

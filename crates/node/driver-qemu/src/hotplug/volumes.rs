@@ -1,0 +1,167 @@
+//! Attaching volumes to guests, and detaching them.
+//!
+//! A starting guest gets the volumes in its specification. A running guest gets and loses them through QMP
+//! ([`qemu::block`]). Its hardware record lists the volumes that it should have, each with its slot; a volume that the
+//! guest OS ejects on its own is plugged in again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
+use qemu::block::{AttachOptions, AttachState};
+use qemu::drive::Drive;
+use qemu::running::Running;
+
+use crate::guest::guests::Guests;
+use crate::guest::hardware::HardwareRecord;
+use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, unplug_within};
+
+impl Guests {
+    pub(crate) async fn attach(
+        self: &Arc<Self>,
+        spec: &GuestSpec,
+        volume: &Volume,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        let Some(running) = self.find_running(spec.id).await? else {
+            return self.prepare_attach(volume, images).await;
+        };
+        let _lock = running.plugging.lock().await;
+        let drive = Drive(volume.id);
+        if self.storage.layout.recorded_epoch(volume.id)?.is_some_and(|epoch| epoch < volume.attachment_epoch)
+            && matches!(running.attach_state(drive).await?, AttachState::Attached(_))
+        {
+            // Another guest had it in between, and this guest was not informed: its disk has already failed.
+            running.force_detach(drive).await?;
+        }
+        match running.attach_state(drive).await? {
+            AttachState::Attached(_) => return Ok(()),
+            // The guest OS's cache of the disk may be stale, so the disk must not simply start working again.
+            AttachState::ForceDetached if !running.hot_unplug(&drive.device(), FAILED_DEVICE_TIMEOUT).await? => {
+                return Err(DriverError::Refused(
+                    "the guest OS has not released the volume since it was detached: restart the server".into(),
+                ));
+            }
+            AttachState::ForceDetached | AttachState::Detached => {}
+        }
+        // An agent killed partway through leaves it open.
+        running.close(drive).await?;
+        self.prepare_attach(volume, images).await?;
+        self.plug_in(spec.id, &running, volume.id).await
+    }
+
+    /// Ensures that a volume exists, and that only the guest about to attach it can write to it.
+    async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
+        let backend = self.storage.backend(volume);
+        backend.reclaim(volume).await?;
+        backend.ensure(volume, images).await?;
+        backend.check(volume).await?;
+        match self.storage.at(&volume.location()).acquire(volume).await? {
+            true => Ok(()),
+            false => {
+                Err(DriverError::Refused(format!("the volume {} has since been attached to another server", volume.id)))
+            }
+        }
+    }
+
+    pub(crate) async fn detach(
+        self: &Arc<Self>,
+        guest: GuestId,
+        volume: VolumeId,
+        grace: Option<Duration>,
+    ) -> Result<(), DriverError> {
+        let Some(running) = self.find_running(guest).await? else {
+            self.unregister_client(guest, volume).await;
+            return self.forget_volume(guest, volume);
+        };
+        let _lock = running.plugging.lock().await;
+        let drive = Drive(volume);
+        match (running.attach_state(drive).await?, grace) {
+            (AttachState::Detached, _) => {}
+            (AttachState::Attached(_), Some(grace)) => {
+                unplug_within(&running, &drive.device(), "volume", grace).await?
+            }
+            (AttachState::Attached(_), None) | (AttachState::ForceDetached, _) => {
+                // Do this first: the volume must not be plugged in again when the guest OS releases the failed disk.
+                self.forget_volume(guest, volume)?;
+                return running.force_detach(drive).await;
+            }
+        }
+        running.close(drive).await?;
+        self.unregister_client(guest, volume).await;
+        self.forget_volume(guest, volume)
+    }
+
+    pub(crate) async fn grow(
+        self: &Arc<Self>,
+        guest: Option<GuestId>,
+        data: &VolumeLocation,
+        gib: u64,
+    ) -> Result<(), DriverError> {
+        let running = self.writer(guest).await?;
+        let (backend, drive) = (self.storage.for_growing(data)?, Drive(data.volume));
+        let Some(running) = running else { return backend.grow(data.volume, gib).await };
+        let _lock = running.plugging.lock().await;
+        match running.attach_state(drive).await? {
+            AttachState::Attached(bytes) => backend.grow_attached(&running, drive, bytes, gib).await,
+            AttachState::Detached | AttachState::ForceDetached => backend.grow(data.volume, gib).await,
+        }
+    }
+
+    /// Plugs in again any volume that the guest should have but lacks. QEMU cannot cancel an unplug request: a guest OS
+    /// that did not release a disk in time does so later, at the latest when it restarts. It may also eject a disk on
+    /// its own.
+    pub(crate) async fn restore(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+        for volume in HardwareRecord::volumes_in(&self.layout.guest(guest))? {
+            let drive = Drive(volume);
+            if running.attach_state(drive).await? == AttachState::Detached {
+                tracing::warn!(%guest, %volume, "a guest has ejected an attached volume: it is plugged in again");
+                running.close(drive).await?;
+                self.plug_in(guest, running, volume).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
+        let dir = self.layout.guest(guest);
+        let before = pluggable(&dir, "volumes")?;
+        let mut recorded = before.clone();
+        let address = recorded.volume_address(volume, &running.busy_slots().await?);
+        recorded.check()?;
+        let backend = self.storage.recorded(volume)?;
+        let ceph_key = backend.ceph_key().await?;
+        let data = backend.open(volume, self.user(&dir)?)?;
+        let secret = if self.storage.layout.is_encrypted(volume) { Some(self.storage.keys.get(volume)?) } else { None };
+        // If the agent is killed after this, the next agent plugs it in, and the command is retried or undone.
+        recorded.write(&dir)?;
+        let limits = Drive(volume).limits(&self.storage.layout.volume_limits(volume)?);
+        let plugged = async {
+            let is_read_only = self.storage.layout.is_read_only(volume);
+            running.open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only }).await?;
+            backend.confirm(dir.path(), running, volume).await?;
+            running.insert(Drive(volume), &address).await
+        };
+        let plugged = plugged.await;
+        if plugged.is_err() {
+            let _the_first_error_counts = running.close(Drive(volume)).await;
+        }
+        if matches!(plugged, Err(DriverError::Refused(_))) {
+            before.write(&dir)?;
+        }
+        plugged
+    }
+
+    /// Removes this volume from the guest's records.
+    fn forget_volume(&self, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
+        let dir = self.layout.guest(guest);
+        let Some(mut recorded) = HardwareRecord::read(&dir)? else { return Ok(()) };
+        if !recorded.volumes().contains(&volume) {
+            return Ok(());
+        }
+        recorded.retain_volumes(|other| other != volume);
+        recorded.write(&dir)?;
+        self.storage.keys.forget(volume);
+        self.storage.layout.remove_remote_volume(volume)
+    }
+}

@@ -1,0 +1,214 @@
+//! The destination side of a migration.
+//!
+//! The guest's QEMU starts with the source's hardware, paused and without memory. It exports its empty disks over NBD
+//! and listens for the memory, both over TLS with the migration key as PSK. `arriving.json` exists from when QEMU
+//! listens until the guest is activated; only activation starts its vCPUs.
+//!
+//! A cold migration is received by the same kind of process, which then has only the transferred disks, in their stored
+//! form.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::hardware::Firmware;
+use driver::{DriverError, GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
+use node_storage::exports::{free_port, listen};
+use qemu::commands::{MigrateIncoming, NbdServerStop, RunState};
+use qemu::cpu::Cpu;
+use qemu::drive::Drive;
+use qemu::files::{io_error, remove_synced};
+use qemu::monitor::{CommandError, qmp_error};
+use qemu::running::Running;
+use qemu::{files, tls};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::guest::guests::Guests;
+use crate::guest::hardware;
+use crate::guest::hardware::HardwareRecord;
+
+/// The NBD export names of a guest's local disk and firmware variables, equal to their block node names. A volume's
+/// export name is its id.
+pub(crate) const DISK: &str = "disk";
+pub(crate) const NVRAM: &str = "nvram";
+
+const INCOMING_RECORD: &str = "arriving.json";
+/// The key of the CPU in the hardware description.
+const CPU: &str = "cpu";
+const CPU_WAIT_MAX: Duration = Duration::from_secs(3);
+const CREDENTIALS: &str = "arrival";
+const LISTENER: &str = "arrival";
+/// Memory of a process that only receives disks.
+const DISKS_ONLY_MIB: u64 = 128;
+/// How long loading the last memory may take after the source has sent it.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A guest that is being received.
+#[derive(Serialize, Deserialize)]
+struct IncomingRecord {
+    disks: u16,
+    memory: u16,
+    /// Its hardware after activation, if the receiving process uses different hardware.
+    hardware: Option<HardwareRecord>,
+}
+
+/// The specification that the guest's process runs with.
+pub(crate) fn effective_spec(spec: &GuestSpec) -> Cow<'_, GuestSpec> {
+    let Some(incoming) = spec.incoming_migration().filter(|incoming| incoming.power == Power::Off) else {
+        return Cow::Borrowed(spec);
+    };
+    let transferred = spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
+    let volumes = transferred.map(|volume| Volume { encryption: None, ..volume.clone() }).collect();
+    Cow::Owned(GuestSpec { nics: Vec::new(), memory_mib: DISKS_ONLY_MIB, volumes, ..spec.clone() })
+}
+
+/// The hardware reported by the source; `None` if the source has none on record.
+pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<HardwareRecord>, DriverError> {
+    if incoming.hardware.is_empty() {
+        return Ok(None);
+    }
+    // This comes from another node and ends up on a command line.
+    let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let recorded = serde_json::from_str::<HardwareRecord>(&incoming.hardware).ok();
+    let recorded = recorded.filter(|recorded| is_name(&recorded.machine) && is_name(&recorded.processor));
+    recorded
+        .map(Some)
+        .ok_or_else(|| DriverError::Refused("the source sent an invalid description of the guest's hardware".into()))
+}
+
+impl Guests {
+    /// The guest's hardware, with its present CPU if it runs. Release 0.1.0 ignores the CPU.
+    pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String, DriverError> {
+        let Some(recorded) = HardwareRecord::read(&self.layout.guest(guest))? else { return Ok(String::new()) };
+        let mut described = json!(recorded);
+        // A hung QEMU must not prevent a cold migration. Without the CPU, the destination requires the complete model.
+        if let Some(running) = self.find_running(guest).await?
+            && let Ok(Ok(cpu)) = self.world.timeout(CPU_WAIT_MAX, running.cpu()).await
+        {
+            described[CPU] = json!(cpu);
+        }
+        Ok(described.to_string())
+    }
+
+    fn incoming_record(&self, guest: GuestId) -> Result<Option<IncomingRecord>, DriverError> {
+        files::read(&self.layout.guest(guest).join(INCOMING_RECORD))
+    }
+
+    pub(crate) fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError> {
+        let arriving = self
+            .incoming_record(guest)?
+            .ok_or_else(|| DriverError::Refused("the guest has no incoming migration".into()))?;
+        Ok(MigrationPorts { disks: arriving.disks, memory: arriving.memory })
+    }
+
+    /// The guest's next process must start listening again.
+    pub(crate) fn remove_incoming_record(&self, guest: GuestId) -> Result<(), DriverError> {
+        remove_synced(&self.layout.guest(guest).join(INCOMING_RECORD))
+    }
+
+    /// Makes a newly started process listen for the incoming guest.
+    pub(crate) async fn receive(
+        &self,
+        running: &Running,
+        spec: &GuestSpec,
+        incoming: &IncomingMigration,
+    ) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot receive the guest", error);
+        let dir = self.layout.guest(spec.id);
+        let write_record = |disks, memory| {
+            let hardware = if incoming.power == Power::Off { hardware_of(incoming)? } else { None };
+            files::write(&dir.join(INCOMING_RECORD), &IncomingRecord { disks, memory, hardware })
+                .map_err(|error| io_error("cannot record the incoming migration", &error))
+        };
+        if incoming.key.is_empty() {
+            return write_record(0, 0);
+        }
+        if incoming.power != Power::Off {
+            let described = serde_json::from_str::<Value>(&incoming.hardware).unwrap_or_default();
+            running.check_cpu(Cpu::deserialize(&described[CPU]).ok().as_ref()).await?;
+            for volume in spec.volumes.iter().filter(|volume| !volume.is_read_only) {
+                self.storage.at(&volume.location()).register(dir.path(), volume.id).await?;
+            }
+        }
+        let user = self.user(&dir)?;
+        running
+            .add_key(CREDENTIALS, tls::End::Server, tls::write_key(dir.path(), &incoming.key, user)?)
+            .await
+            .map_err(cannot)?;
+
+        // Until QEMU listens, no other task of this agent may choose the same port.
+        let _lock = self.storage.exports.export_lock.lock().await;
+        let disks = free_port()?;
+        let listener = listen(disks).map_err(|error| io_error("cannot receive the guest", &error))?;
+        let any = listener.local_addr().map_err(|error| io_error("cannot receive the guest", &error))?;
+        running.start_nbd_server(listener, LISTENER, CREDENTIALS).await.map_err(cannot)?;
+        let is_live = incoming.power != Power::Off;
+        let mut served: Vec<(String, String)> = Vec::new();
+        served.extend(spec.has_disk().then(|| (DISK.to_owned(), DISK.to_owned())));
+        // A running guest's firmware variables migrate with its memory.
+        let has_nvram = !is_live && hardware::wanted(spec)?.firmware == Firmware::Uefi;
+        served.extend(has_nvram.then(|| (NVRAM.to_owned(), NVRAM.to_owned())));
+        for volume in spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id)) {
+            let [_, clear, data, _] = Drive(volume.id).data();
+            served.push((volume.id.to_string(), if volume.encryption.is_some() { clear } else { data }));
+        }
+        for (number, (name, node)) in served.into_iter().enumerate() {
+            running.add_nbd_export(&format!("arrival-{number}"), &node, &name).await.map_err(cannot)?;
+        }
+        let memory = if is_live { free_port()? } else { 0 };
+        if is_live {
+            running.set_for_migration(&["late-block-activate"], CREDENTIALS, None).await.map_err(cannot)?;
+            let uri = format!("tcp:{}", std::net::SocketAddr::new(any.ip(), memory));
+            // Another agent on the host may have taken the port.
+            let listening = running.execute(MigrateIncoming { uri }).await;
+            listening.map_err(|error| DriverError::Failed(format!("cannot receive the guest: {error}")))?;
+        }
+        write_record(disks, memory)
+    }
+
+    pub(crate) async fn activate(self: &Arc<Self>, spec: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        let Some(arriving) = self.incoming_record(spec.id)? else { return Ok(()) };
+        let dir = self.layout.guest(spec.id);
+        if let Some(running) = self.find_running(spec.id).await? {
+            let resumed = match power {
+                Power::Off => Ok(()),
+                Power::Running | Power::Paused => resume_incoming(&running, power).await,
+            };
+            if let Err(error) = &resumed {
+                tracing::warn!(guest = %spec.id, %error, "a migrated guest cannot resume, and is stopped");
+            }
+            if power == Power::Off || resumed.is_err() {
+                running.stop(None).await?;
+            }
+        }
+        if power == Power::Off {
+            // Without slots, its first start assigns them for all its NICs and volumes.
+            let without_slots =
+                || Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord { slots: <_>::default(), ..recorded }));
+            let recorded =
+                arriving.hardware.map_or_else(without_slots, |recorded| Ok::<_, DriverError>(Some(recorded)))?;
+            recorded.map_or(Ok(()), |recorded| recorded.write(&dir))?;
+            self.record(&dir, spec).await?;
+            spec.volumes.iter().try_for_each(|volume| self.storage.layout.write_remote_volume(volume))?;
+        }
+        self.remove_incoming_record(spec.id)
+    }
+}
+
+/// Resumes a guest whose memory has arrived.
+async fn resume_incoming(running: &Running, power: Power) -> Result<(), DriverError> {
+    let cannot = |error: CommandError| qmp_error("cannot resume the guest", error);
+    let deadline = running.world.now() + LOAD_TIMEOUT;
+    while running.state().await.map_err(cannot)? == RunState::Inmigrate {
+        if running.world.now() > deadline {
+            return Err(DriverError::Refused("its memory has not arrived".into()));
+        }
+        running.world.sleep(POLL_INTERVAL).await;
+    }
+    let _may_have_stopped_before = running.execute(NbdServerStop).await;
+    running.restore_power(power).await.map_err(cannot)?;
+    running.drop_key(CREDENTIALS).await;
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! The content of new volumes and of exported files, staged on this node's disk for any backend.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use driver::{DriverError, ImageFormat, ImageRef, ImageSource, Volume};
+use qemu::drive::format_name;
+use qemu::files::{io_error, spawn_error};
+use qemu::host::free_bytes;
+
+use crate::convert::convert;
+use crate::images::FREE_BYTES_MIN;
+use crate::qemu_img::bytes_of;
+use crate::storage::NodeStorage;
+
+/// The program that copies files.
+const COPY: &str = "cp";
+
+impl NodeStorage {
+    /// Writes the image's disk to `fresh`.
+    pub(crate) async fn copy_image(
+        &self,
+        image: &ImageRef,
+        images: &dyn ImageSource,
+        fresh: &Path,
+    ) -> Result<(), DriverError> {
+        let cannot = |error: std::io::Error| io_error("cannot copy the image", &error);
+        let base = self.images.ensure(image, images).await?;
+        // The cache may evict the image once it is open, but must not evict it earlier to make space for this copy.
+        let lock = self.images.try_lock(&image.sha256);
+        let open = File::open(&base).map_err(cannot)?;
+        self.check_space_for_volume(open.metadata().map_err(cannot)?.blocks() * 512)?;
+        drop(lock);
+        let from = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        let free = free_bytes(self.layout.root()).map_err(cannot)?.saturating_sub(FREE_BYTES_MIN);
+        let format = format_name(image.format);
+        convert(&self.img.qemu_img, format, image.virtual_size_bytes, &from, fresh, free).await
+    }
+
+    /// Encrypts a new volume's initial content in the qcow2 file `path`, if required.
+    pub(crate) async fn encrypt(&self, volume: &Volume, path: &Path, is_empty: bool) -> Result<(), DriverError> {
+        let Some(encryption) = volume.encryption.filter(|encryption| encryption.encrypts_source) else { return Ok(()) };
+        self.img.encrypt(path, bytes_of(volume.gib)?, (encryption, &self.keys.get(volume.id)?), is_empty).await
+    }
+
+    /// Writes the content that a volume without data would have to the file `into`.
+    pub async fn export_unallocated(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        let bytes = bytes_of(volume.gib)?;
+        let write = async |copy: &Path| {
+            let Some(image) = &volume.image else { return self.img.create_empty(copy, bytes).await };
+            self.copy_image(image, images, copy).await?;
+            self.img.grow_volume(copy, bytes).await
+        };
+        self.export_as(format, into, write).await
+    }
+
+    /// Creates a file of this format at `into`, from the qcow2 file that `write` writes to the path passed to it.
+    pub(crate) async fn export_as(
+        &self,
+        format: ImageFormat,
+        into: &Path,
+        write: impl AsyncFnOnce(&Path) -> Result<(), DriverError>,
+    ) -> Result<(), DriverError> {
+        let Some(arguments) = conversion(format) else { return write(into).await };
+        let copy = into.with_extension("qcow2");
+        let written = async {
+            write(&copy).await?;
+            let arguments = [&["convert", "-q", "-f", "qcow2"], arguments].concat();
+            self.img.image_tool("cannot export the volume", &arguments, &[&copy, into]).await.map(drop)
+        };
+        let written = written.await;
+        let _may_not_exist = std::fs::remove_file(&copy);
+        written
+    }
+
+    /// Copies a file that has no writer. File systems with reflinks share the blocks.
+    pub async fn copy_idle_file(&self, from: &Path, into: &Path) -> Result<(), DriverError> {
+        let mut command = tokio::process::Command::new(COPY);
+        command.args(["--reflink=auto", "--sparse=auto", "--"]).args([from, into]);
+        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+        let output = command.output().await.map_err(|error| spawn_error(Path::new(COPY), &error))?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        if stderr.contains("No space left on device") {
+            return Err(DriverError::Refused("cannot copy the disk: no space left on the node's disk".into()));
+        }
+        Err(DriverError::Failed(format!("cannot copy the disk: {stderr}")))
+    }
+}
+
+/// The `qemu-img convert` options for a format; `None`: volumes are already stored in it.
+pub(crate) fn conversion(format: ImageFormat) -> Option<&'static [&'static str]> {
+    match format {
+        ImageFormat::Qcow2 => None,
+        ImageFormat::Raw | ImageFormat::Iso => Some(&["-O", "raw"]),
+        ImageFormat::Vmdk => Some(&["-O", "vmdk", "-o", "subformat=streamOptimized"]),
+        // Otherwise the size is rounded to a CHS geometry.
+        ImageFormat::Vhd => Some(&["-O", "vpc", "-o", "force_size=on"]),
+        ImageFormat::Vhdx => Some(&["-O", "vhdx"]),
+        ImageFormat::Vdi => Some(&["-O", "vdi"]),
+    }
+}

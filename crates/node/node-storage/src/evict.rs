@@ -1,0 +1,60 @@
+//! Frees space on a full disk by evicting cached images that no guest of the node uses, oldest first.
+//!
+//! A guest is recorded with its image before the image is looked up, and the image is locked meanwhile, so an image that is
+//! about to be used is never removed. An image that was removed too early is fetched again.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use driver::DriverError;
+use qemu::files::io_error;
+use qemu::host::free_bytes;
+
+use crate::storage::NodeStorage;
+
+/// A cached image: when it was added, and its files.
+type CachedImage = (SystemTime, Vec<PathBuf>);
+
+impl NodeStorage {
+    /// Whether this many bytes are free on the node's disk, after evicting unused images if needed.
+    pub fn ensure_free_space(&self, bytes: u64) -> Result<bool, DriverError> {
+        let has_space = || free_bytes(self.layout.root()).map(|free| free >= bytes);
+        let cannot = |error: std::io::Error| io_error("cannot free space on the node's disk", &error);
+        if has_space().map_err(cannot)? {
+            return Ok(true);
+        }
+        let mut unused: Vec<(String, CachedImage)> = self.cached().map_err(cannot)?.into_iter().collect();
+        unused.sort_by_key(|(_, (added, _))| *added);
+        for (image, (_, files)) in unused {
+            let Some(_lock) = self.images.try_lock(&image) else { continue };
+            if (self.images_in_use)()?.contains(&image) {
+                continue;
+            }
+            files.iter().try_for_each(std::fs::remove_file).map_err(cannot)?;
+            tracing::info!(image, "removed an unused image from the node's cache: its disk is full");
+            if has_space().map_err(cannot)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// All images of the cache, by their hash, without those that are being fetched.
+    fn cached(&self) -> std::io::Result<BTreeMap<String, CachedImage>> {
+        let mut found: BTreeMap<String, CachedImage> = BTreeMap::new();
+        for entry in std::fs::read_dir(self.layout.images())? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.ends_with(".part") || name.ends_with(".new") {
+                continue;
+            }
+            let hash = name.split(['.', '-']).next().unwrap_or_default().to_owned();
+            let added = entry.metadata()?.modified()?;
+            let cached = found.entry(hash).or_insert((added, Vec::new()));
+            cached.0 = cached.0.max(added);
+            cached.1.push(entry.path());
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,184 @@
+//! The files of images and volumes in the state directory. File names are fixed for compatibility.
+//!
+//! ```text
+//! images/<sha256>          a verified image; <sha256>.seen has its attributes then; <sha256>.part is being fetched
+//! images/<sha256>-disk     the converted disk of an image that guests cannot boot directly, with the same two files
+//! volumes/<id>/disk.qcow2  the data of a volume, without a backing file; disk.new is being created
+//! volumes/<id>/limits.json its limits at its last attachment, by Cinder's names
+//! volumes/<id>/encrypted   an empty marker of an encrypted volume
+//! volumes/<id>/read-only   an empty marker of a read-only attachment
+//! volumes/<id>/pool.json   the location and attachment epoch of a remote volume
+//! volumes/<id>/loan.json   the record of its NBD export (named for compatibility), beside the exporter's files
+//! volumes/<id>/tls/        the key of the export, on both nodes
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use driver::{DriverError, ImageRef, Volume, VolumeId};
+use qemu::files;
+use qemu::files::{ids_in, io_error, private, remove_if_exists, write_atomic};
+use serde::{Deserialize, Serialize};
+
+use crate::convert::needs_conversion;
+use crate::remote_volume::{RemoteLocation, RemoteVolume};
+
+const LIMITS: &str = "limits.json";
+/// Also for NBD volumes; named for compatibility.
+const REMOTE_RECORD: &str = "pool.json";
+const EXPORT_RECORD: &str = "loan.json"; // Named for compatibility.
+const ENCRYPTED: &str = "encrypted";
+const READ_ONLY: &str = "read-only";
+
+/// The stored details of a volume's export.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExportRecord {
+    /// The attachment epoch.
+    #[serde(rename = "turn")] // For compatibility.
+    pub(crate) attachment_epoch: u64,
+    pub(crate) key: String,
+    /// The guest's node.
+    pub(crate) node: String,
+    pub(crate) port: u16,
+}
+
+/// The state directory.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    root: PathBuf,
+}
+
+impl Layout {
+    /// Creates the directories, readable only by their owner.
+    pub fn create(root: &Path) -> std::io::Result<Layout> {
+        let layout = Layout::at(root)?;
+        std::fs::create_dir_all(layout.images())?;
+
+        std::fs::create_dir_all(layout.volumes())?;
+        private(&layout.root)?;
+        Ok(layout)
+    }
+    /// The layout of a directory that may exist, without creating anything.
+    pub fn at(root: &Path) -> std::io::Result<Layout> {
+        Ok(Layout { root: std::path::absolute(root)? })
+    }
+    /// The absolute path of the state directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+    /// The directory of the image cache.
+    pub fn images(&self) -> PathBuf {
+        self.root.join("images")
+    }
+
+    /// The disk on which guests of this image are based.
+    pub fn base(&self, image: &ImageRef) -> PathBuf {
+        if needs_conversion(image) {
+            self.images().join(format!("{}-disk", image.sha256))
+        } else {
+            self.images().join(&image.sha256)
+        }
+    }
+    /// Makes the creation or removal of a volume's directory durable.
+    pub(crate) fn sync_volumes(&self) -> std::io::Result<()> {
+        File::open(self.volumes())?.sync_all()
+    }
+
+    /// The parent of the volumes' directories.
+    pub fn volumes(&self) -> PathBuf {
+        self.root.join("volumes")
+    }
+    /// One volume's directory.
+    pub fn volume(&self, id: VolumeId) -> PathBuf {
+        self.volumes().join(id.to_string())
+    }
+    /// The data of a volume.
+    pub fn volume_disk(&self, id: VolumeId) -> PathBuf {
+        self.volume(id).join("disk.qcow2")
+    }
+    /// The limits of a volume.
+    pub fn volume_limits(&self, id: VolumeId) -> Result<BTreeMap<String, u64>, DriverError> {
+        Ok(files::read(&self.volume(id).join(LIMITS))?.unwrap_or_default())
+    }
+    /// The export record of a local volume, if it is exported.
+    pub(crate) fn export_record(&self, id: VolumeId) -> Result<Option<ExportRecord>, DriverError> {
+        files::read(&self.volume(id).join(EXPORT_RECORD))
+    }
+    pub(crate) fn write_export_record(&self, id: VolumeId, record: &ExportRecord) -> Result<(), DriverError> {
+        files::write(&self.volume(id).join(EXPORT_RECORD), record)
+            .map_err(|error| io_error("cannot record the export of a volume", &error))
+    }
+    pub(crate) fn remove_export_record(&self, id: VolumeId) -> Result<(), DriverError> {
+        let removed = remove_if_exists(&self.volume(id).join(EXPORT_RECORD));
+        removed.map_err(|error| io_error("cannot remove the export record of a volume", &error))
+    }
+    /// The attachment of a remote volume; `None` if there is none with this id.
+    pub(crate) fn remote_volume(&self, id: VolumeId) -> Result<Option<RemoteVolume>, DriverError> {
+        files::read(&self.volume(id).join(REMOTE_RECORD))
+    }
+    /// The recorded attachment epoch of a remote volume.
+    pub fn recorded_epoch(&self, id: VolumeId) -> Result<Option<u64>, DriverError> {
+        Ok(self.remote_volume(id)?.map(|remote| remote.attachment_epoch))
+    }
+
+    /// Whether a local guest uses this volume through another node's export.
+    pub fn is_on_another_node(&self, id: VolumeId) -> Result<bool, DriverError> {
+        Ok(self.remote_volume(id)?.is_some_and(|remote| matches!(remote.location, RemoteLocation::Export { .. })))
+    }
+
+    /// Records the attachment of a remote volume.
+    pub fn write_remote_volume(&self, volume: &Volume) -> Result<(), DriverError> {
+        let Some(remote) = RemoteVolume::of(volume) else { return Ok(()) };
+        if self.remote_volume(volume.id).is_ok_and(|stored| stored.as_ref() == Some(&remote)) {
+            return Ok(());
+        }
+        let stored = std::fs::create_dir_all(self.volume(volume.id));
+        let stored = stored.and_then(|()| files::write(&self.volume(volume.id).join(REMOTE_RECORD), &remote));
+        stored.map_err(|error| io_error("cannot record the location of a volume", &error))
+    }
+    /// Removes the record of a remote volume that no local guest uses any more. Does not affect a local volume.
+    pub fn remove_remote_volume(&self, id: VolumeId) -> Result<(), DriverError> {
+        if self.remote_volume(id).is_ok_and(|stored| stored.is_none()) {
+            return Ok(());
+        }
+        let gone = match self.volume_disk(id).exists() {
+            // Its data has since migrated to this node.
+            true => std::fs::remove_file(self.volume(id).join(REMOTE_RECORD)),
+            false => std::fs::remove_dir_all(self.volume(id)),
+        };
+        gone.map_err(|error| io_error("cannot remove the record of a volume", &error))
+    }
+    /// Whether a volume is encrypted.
+    pub fn is_encrypted(&self, id: VolumeId) -> bool {
+        self.volume(id).join(ENCRYPTED).exists()
+    }
+    /// Whether a volume is read-only for its guest.
+    pub fn is_read_only(&self, id: VolumeId) -> bool {
+        self.volume(id).join(READ_ONLY).exists()
+    }
+    /// Stores an existing volume's limits, and whether it is encrypted and read-only.
+    pub(crate) fn write_volume_limits(&self, volume: &Volume) -> Result<(), DriverError> {
+        let dir = self.volume(volume.id);
+        for (name, is_so) in [(ENCRYPTED, volume.encryption.is_some()), (READ_ONLY, volume.is_read_only)] {
+            let mark = dir.join(name);
+            let noted = match (is_so, mark.exists()) {
+                (true, false) => write_atomic(&mark, &[]),
+                (false, true) => std::fs::remove_file(&mark),
+                (true, true) | (false, false) => Ok(()),
+            };
+            noted.map_err(|error| io_error(&format!("cannot record whether a volume is {name}"), &error))?;
+        }
+        if self.volume_limits(volume.id).is_ok_and(|stored| stored == volume.limits) {
+            return Ok(());
+        }
+        let stored = files::write(&dir.join(LIMITS), &volume.limits);
+        stored.map_err(|error| io_error("cannot store the limits of a volume", &error))
+    }
+    /// The volumes whose data is here.
+    pub fn all_volumes(&self) -> std::io::Result<Vec<VolumeId>> {
+        let mut found: Vec<VolumeId> = ids_in(&self.volumes())?;
+        found.retain(|id| self.volume_disk(*id).exists());
+        Ok(found)
+    }
+}

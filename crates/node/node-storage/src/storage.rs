@@ -1,0 +1,104 @@
+//! The state that all backends share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use driver::{DriverError, VolumeId};
+use qemu::cgroup::Cgroups;
+use qemu::tools::Tools;
+use world::{Mono, World};
+
+use crate::ceph::Ceph;
+use crate::encryption::Keys;
+use crate::exports::Exports;
+use crate::images::Images;
+use crate::layout::Layout;
+use crate::qemu_img::QemuImg;
+use crate::remote_volume::RemoteLocation;
+
+/// The maximum age of the cached list of full pools.
+const FULL_POOLS_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// Lists the hashes of the images that must not be evicted.
+pub type ImagesInUse = Box<dyn Fn() -> Result<BTreeSet<String>, DriverError> + Send + Sync>;
+
+/// The storage of one node.
+pub struct NodeStorage {
+    pub(crate) world: World,
+    /// Its files.
+    pub layout: Layout,
+    /// The disk image tool.
+    pub img: QemuImg,
+    /// The image cache.
+    pub images: Images,
+    /// The Ceph client, if this node has one.
+    pub ceph: Option<Ceph>,
+    /// The keys of encrypted volumes.
+    pub keys: Keys,
+    /// The NBD exports of local volumes.
+    pub exports: Arc<Exports>,
+    /// Whether the agent may change the host's network settings: only a node with its own networks does.
+    pub(crate) manages_host_network: bool,
+    pub(crate) images_in_use: ImagesInUse,
+    /// The sum of all reservations of disk space.
+    pub(crate) reserved_bytes: AtomicU64,
+    /// The full pools, and the time of the query.
+    full_pools: tokio::sync::Mutex<Option<(Mono, BTreeSet<String>)>>,
+}
+
+impl NodeStorage {
+    /// Opens the storage in `layout`, without Ceph.
+    pub fn open(
+        world: &World,
+        layout: &Layout,
+        tools: &Tools,
+        cgroups: &Cgroups,
+        manages_host_network: bool,
+        images_in_use: ImagesInUse,
+    ) -> std::io::Result<NodeStorage> {
+        let root = rustix::process::geteuid().is_root();
+        Ok(NodeStorage {
+            world: world.clone(),
+            layout: layout.clone(),
+            img: QemuImg::of(tools),
+            images: Images::open(layout, tools)?,
+            ceph: None,
+            keys: Keys::open(root),
+            exports: Arc::new(Exports::new(world, layout, tools, cgroups, root)),
+            manages_host_network,
+            images_in_use,
+            reserved_bytes: 0.into(),
+            full_pools: <_>::default(),
+        })
+    }
+
+    /// The Ceph client, or the error for a node without one.
+    pub fn ceph(&self) -> Result<&Ceph, DriverError> {
+        self.ceph.as_ref().ok_or_else(|| {
+            let text = "volumes in pools need the packages ceph-common and qemu-block-extra, which this node lacks";
+            DriverError::Refused(text.to_owned())
+        })
+    }
+
+    /// The first full pool among those of these attached volumes. The cluster is queried once for all callers.
+    pub async fn full_pool_of(&self, volumes: Vec<VolumeId>) -> Option<String> {
+        let pool = |volume| match self.layout.remote_volume(volume).ok()??.location {
+            RemoteLocation::Pool(pool) => Some(pool),
+            RemoteLocation::Export { .. } => None,
+        };
+        let pools: Vec<String> = volumes.into_iter().filter_map(pool).collect();
+        if pools.is_empty() {
+            return None;
+        }
+        let mut known = self.full_pools.lock().await;
+        if known.as_ref().is_none_or(|(at, _)| self.world.now().since(*at) >= FULL_POOLS_AGE_MAX) {
+            let before = known.take().map(|(_, full)| full).unwrap_or_default();
+            // If the cluster does not answer, keep the previous result.
+            let full = self.ceph().ok()?.full_pools().await.unwrap_or(before);
+            *known = Some((self.world.now(), full));
+        }
+        pools.into_iter().find(|pool| known.as_ref().is_some_and(|(_, full)| full.contains(pool)))
+    }
+}

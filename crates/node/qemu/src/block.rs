@@ -1,0 +1,332 @@
+//! Hot-plug and hot-unplug of volumes through QMP.
+//!
+//! The state is read from QEMU each time and never cached, so a restarted agent continues where the previous one
+//! stopped.
+//!
+//! A disk is removed when the guest OS releases it. QEMU cannot cancel an unplug request: a guest that was too busy to
+//! handle it releases the disk later, at the latest when it restarts. The driver plugs such a volume in again
+//! if it should stay attached.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use driver::{DriverError, Exporter};
+use serde_json::{Value, json};
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::commands::{
+    AddFd, AddFdToSet, BackupPerf, BlockJobCancel, BlockResize, BlockdevAdd, BlockdevBackup, BlockdevDel,
+    BlockdevReopen, DeviceAdd, DeviceDel, HumanMonitorCommand, ObjectAdd, ObjectDel, PciDeviceInfo, QueryBlock,
+    QueryBlockJobs, QueryFdsets, QueryNamedBlockNodes, QueryPci, RemoveFd, Yank,
+};
+use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
+use crate::files::io_error;
+use crate::monitor::{CommandError, qmp_error};
+use crate::qmp::Event;
+use crate::running::Running;
+use crate::tls;
+
+/// A guest that is still booting misses the unplug request, so it is repeated.
+const UNPLUG_RETRY: Duration = Duration::from_secs(3);
+
+/// The state of a volume in a guest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttachState {
+    /// The guest has no such disk.
+    Detached,
+    /// Attached, with this size in bytes.
+    Attached(u64),
+    /// Force-detached from its data, but the guest OS has not released the disk yet.
+    ForceDetached,
+}
+
+/// The data of a volume, for a running QEMU.
+pub enum VolumeData {
+    /// In this file.
+    File(File),
+    /// In a Ceph pool.
+    Pool(RbdImage),
+    /// On another node, exported over NBD; with the key directory.
+    Nbd(Exporter, File),
+}
+
+/// The options of a volume attachment.
+#[derive(Default)]
+pub struct AttachOptions {
+    /// Its key, if it is encrypted.
+    pub secret: Option<String>,
+    /// The Ceph key in base64, if it is in a pool.
+    pub ceph_key: Option<String>,
+    /// Its throttle group, if it has limits.
+    pub limits: Option<Value>,
+    /// Whether the guest may only read it.
+    pub is_read_only: bool,
+}
+
+impl Running {
+    /// The state of a volume in this guest.
+    pub async fn attach_state(&self, drive: Drive) -> Result<AttachState, DriverError> {
+        let cannot = |error| qmp_error("cannot query the guest's disks", error);
+        let disks = self.execute(QueryBlock).await.map_err(cannot)?;
+        let mut inserted = disks.into_iter().filter_map(|disk| disk.inserted);
+        let Some(disk) = inserted.find(|node| node.node_name == drive.top()) else { return Ok(AttachState::Detached) };
+        if self.nodes().await.map_err(cannot)?.contains(&drive.broken()) {
+            return Ok(AttachState::ForceDetached);
+        }
+        Ok(AttachState::Attached(disk.image.virtual_size))
+    }
+
+    /// The PCI slots that are in use.
+    pub async fn busy_slots(&self) -> Result<BTreeSet<u8>, DriverError> {
+        fn collect(devices: &[PciDeviceInfo], busy: &mut BTreeSet<u8>) {
+            for device in devices {
+                busy.insert(device.slot);
+                device.bridge.iter().flat_map(|bridge| &bridge.devices).for_each(|behind| collect(behind, busy));
+            }
+        }
+        let found = self.execute(QueryPci).await;
+        let found = found.map_err(|error| qmp_error("cannot query the guest's PCI slots", error))?;
+        let mut busy = BTreeSet::new();
+        found.iter().for_each(|bus| collect(&bus.devices, &mut busy));
+        Ok(busy)
+    }
+
+    /// Opens the data of an unattached volume in QEMU. The guest does not see it yet.
+    pub async fn open(&self, drive: Drive, data: VolumeData, options: AttachOptions) -> Result<(), DriverError> {
+        let AttachOptions { secret, ceph_key, limits, is_read_only } = options;
+        let filters = Filters { is_encrypted: secret.is_some(), is_limited: limits.is_some(), is_read_only };
+        let opened = async {
+            if let Some(key) = ceph_key {
+                let secret = json!({"qom-type": "secret", "id": KEY, "format": "base64", "data": key});
+                match self.execute(ObjectAdd(secret)).await {
+                    // Another volume has already added it.
+                    Err(CommandError::Refused(text)) if text.contains("duplicate") => {}
+                    added => added.map(drop)?,
+                }
+            }
+            let opaque = &drive.device();
+            let source = match data {
+                VolumeData::File(file) => Source::Set(self.pass(AddFd { opaque }, file).await?.fdset_id),
+                VolumeData::Pool(image) => Source::Pool(image),
+                VolumeData::Nbd(exporter, keys) => {
+                    let at = self.pass(AddFd { opaque }, keys).await?.fd;
+                    self.execute(ObjectAdd(tls::credentials(&drive.credentials(), tls::End::Client, at))).await?;
+                    Source::Nbd(exporter)
+                }
+            };
+            if let Some(secret) = secret {
+                let secret = json!({"qom-type": "secret", "id": drive.secret(), "data": secret});
+                self.execute(ObjectAdd(secret)).await?;
+            }
+            if let Some(limits) = limits {
+                self.execute(ObjectAdd(limits)).await?;
+            }
+            for layer in drive.layers(&source, filters) {
+                self.execute(BlockdevAdd(layer)).await?;
+            }
+            Ok(())
+        };
+        opened.await.map_err(|error| qmp_error("cannot open the volume", error))
+    }
+
+    /// Plugs in a volume that QEMU has opened.
+    pub async fn insert(&self, drive: Drive, address: &str) -> Result<(), DriverError> {
+        let done = self.execute(DeviceAdd(drive.disk_arguments(address))).await;
+        done.map(drop).map_err(|error| qmp_error("cannot plug in the volume", error))
+    }
+
+    /// The name and size of the top block node of an open volume.
+    pub async fn size(&self, drive: Drive) -> Result<(String, u64), DriverError> {
+        self.size_of(|_| drive.top()).await
+    }
+
+    /// The name and size of the block node from which an open volume is copied. An encrypted volume is copied as
+    /// ciphertext.
+    pub async fn stored(&self, drive: Drive) -> Result<(String, u64), DriverError> {
+        let [_, clear, data, _] = drive.data();
+        self.size_of(|names| if names.contains(&clear) { data } else { drive.top() }).await
+    }
+
+    async fn size_of(&self, which: impl FnOnce(&BTreeSet<String>) -> String) -> Result<(String, u64), DriverError> {
+        let cannot = |error| qmp_error("cannot query the volume", error);
+        let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await.map_err(cannot)?;
+        let name = which(&nodes.iter().map(|node| node.node_name.clone()).collect());
+        let bytes = nodes.iter().find(|node| node.node_name == name).map(|node| node.image.virtual_size);
+        let bytes =
+            bytes.ok_or_else(|| DriverError::Failed("the guest's QEMU does not have the volume open".into()))?;
+        Ok((name, bytes))
+    }
+
+    /// Requests the guest OS to release a device, and waits. Returns whether it did.
+    pub async fn hot_unplug(&self, device: &str, grace: Duration) -> Result<bool, DriverError> {
+        let mut events = self.monitor.events();
+        let deadline = self.world.now() + grace;
+        loop {
+            match self.execute(DeviceDel { id: device }).await {
+                Err(CommandError::Refused(text)) if text.contains("not found") => return Ok(true),
+                // No guest can do that, so retrying is pointless.
+                Err(CommandError::Refused(text)) if text.contains("does not support hotplugging") => return Ok(false),
+                // An unplug is already pending.
+                Ok(_) | Err(CommandError::Refused(_)) => {}
+                // A guest that has ended has released everything.
+                Err(CommandError::Gone) if self.ended(UNPLUG_RETRY).await.is_some() => return Ok(true),
+                Err(error @ (CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_))) => {
+                    return Err(qmp_error("cannot hot-unplug the device", error));
+                }
+            }
+            let left = deadline.since(self.world.now());
+            if left.is_zero() {
+                return Ok(false);
+            }
+            let gone = async {
+                loop {
+                    match events.recv().await {
+                        Ok(Event::Unplugged(name)) if device.ends_with(&name) => return,
+                        Ok(Event::Shutdown(_)) | Err(RecvError::Lagged(_) | RecvError::Closed) => return,
+                        Ok(Event::Unplugged(_) | Event::JobEnded(..) | Event::Changed | Event::Other(_)) => {}
+                    }
+                }
+            };
+            // The next iteration checks the result.
+            let _retried = self.world.timeout(left.min(UNPLUG_RETRY), gone).await;
+        }
+    }
+
+    /// Closes the data of a volume whose disk the guest no longer has.
+    pub async fn close(&self, drive: Drive) -> Result<(), DriverError> {
+        self.remove(drive, &drive.nodes()).await
+    }
+
+    /// Replaces the volume with a failing disk immediately, without the guest's cooperation, and closes the data.
+    /// In-flight writes complete first.
+    pub async fn force_detach(&self, drive: Drive) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot force-detach the volume", error);
+        for layer in drive.broken_layers() {
+            match self.execute(BlockdevAdd(layer)).await {
+                // It may already exist. If not, the next command fails.
+                Ok(_) | Err(CommandError::Refused(_)) => {}
+                Err(error @ (CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_))) => {
+                    return Err(cannot(error));
+                }
+            }
+        }
+        // For an NBD volume, drop the connection without waiting, because the exporter may be unreachable. The disk
+        // then stays in place and fails.
+        if self.execute(Yank::block_node(&drive.file())).await.is_ok() {
+            let _may_be_ignored = self.execute(DeviceDel { id: &drive.device() }).await;
+            return Ok(());
+        }
+        self.execute(BlockdevReopen { options: [drive.top_over(&drive.broken())] }).await.map_err(cannot)?;
+        self.remove(drive, &drive.data()).await?;
+        // The guest OS may release it at any later time.
+        let _may_be_ignored = self.execute(DeviceDel { id: &drive.device() }).await;
+        Ok(())
+    }
+
+    /// Makes QEMU detect the current size of an NBD volume, by reading from it.
+    pub async fn refresh_size(&self, drive: Drive) -> Result<(), DriverError> {
+        let command_line = format!("qemu-io {} \"read 0 512\"", drive.top());
+        let read = self.execute(HumanMonitorCommand { command_line }).await;
+        read.map(drop).map_err(|error| qmp_error("cannot query the volume", error))
+    }
+
+    /// Resizes the guest's disk, less the LUKS header if it is encrypted.
+    pub async fn resize(&self, drive: Drive, bytes: u64) -> Result<(), DriverError> {
+        let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await;
+        let nodes = nodes.map_err(|error| qmp_error("cannot extend the volume", error))?;
+        let clear = nodes.into_iter().find(|node| node.node_name == drive.clear());
+        let header = clear.and_then(|clear| clear.image.format_specific?.data.payload_offset);
+        let done = self.execute(BlockResize { node_name: &drive.top(), size: bytes - header.unwrap_or(0) }).await;
+        done.map(drop).map_err(|error| qmp_error("cannot extend the volume", error))
+    }
+
+    /// Removes those of these block nodes that exist, and the data's descriptor.
+    async fn remove(&self, drive: Drive, nodes: &[String]) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot close the volume", error);
+        for node in nodes {
+            let _may_not_be_there = self.execute(BlockdevDel { node_name: node }).await;
+        }
+        for object in [drive.group(), drive.credentials(), drive.secret()] {
+            let _may_not_be_there = self.execute(ObjectDel { id: &object }).await;
+        }
+        let sets = self.execute(QueryFdsets).await.map_err(cannot)?;
+        for set in sets {
+            if set.fds.iter().any(|fd| fd.opaque == Some(drive.device())) {
+                self.execute(RemoveFd { fdset_id: set.fdset_id }).await.map_err(cannot)?;
+            }
+        }
+        if self.nodes().await.map_err(cannot)?.contains(&drive.file()) {
+            return Err(DriverError::Failed("the guest's QEMU still has the volume open".into()));
+        }
+        Ok(())
+    }
+
+    /// The names of all block nodes.
+    pub async fn nodes(&self) -> Result<BTreeSet<String>, CommandError> {
+        let all = self.execute(QueryNamedBlockNodes { flat: true }).await?;
+        Ok(all.into_iter().map(|node| node.node_name).collect())
+    }
+
+    /// Writes a point-in-time copy of the guest's disk with this block node or name to the qcow2 file `into`, which
+    /// must exist and be large enough.
+    ///
+    /// Uses a backup job: QEMU copies blocks before the guest overwrites them, so the guest keeps running. If the agent
+    /// dies meanwhile, guest and job keep running, and the next export cancels the job.
+    pub async fn export(&self, disk: &str, into: &Path) -> Result<(), DriverError> {
+        let failed_to = |error: CommandError| DriverError::Failed(format!("cannot export the guest's disk: {error}"));
+        for job in self.execute(QueryBlockJobs).await.map_err(failed_to)? {
+            let _it_may_end_by_itself = self.execute(BlockJobCancel { device: &job.device, force: true }).await;
+        }
+        let set = u64::from(u32::from_le_bytes(self.world.random()) >> 1);
+        let (file_node, node) = (format!("export-file-{set:x}"), format!("export-{set:x}"));
+        let file = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open(into)
+            .map_err(|error| io_error("cannot open the export", &error))?;
+        let copy = file.try_clone().map_err(|error| io_error("cannot open the export", &error))?;
+        let mut events = self.monitor.events();
+        self.pass(AddFdToSet { fdset_id: set }, copy).await.map_err(failed_to)?;
+        let result = async {
+            let path = format!("/dev/fdset/{set}");
+            for layer in [
+                json!({"driver": "file", "node-name": file_node, "filename": path, "discard": "unmap"}),
+                json!({
+                    "driver": "qcow2", "node-name": node, "file": file_node, "discard": "unmap",
+                    "detect-zeroes": "unmap",
+                }),
+            ] {
+                self.execute(BlockdevAdd(layer)).await?;
+            }
+            // Small chunks, few at a time: a guest write waits for those in flight.
+            let x_perf = BackupPerf { max_workers: 4, max_chunk: 1 << 20 };
+            self.execute(BlockdevBackup { job_id: &node, device: disk, target: &node, sync: "full", x_perf }).await?;
+            loop {
+                match events.recv().await {
+                    Ok(Event::JobEnded(id, end)) if id == node => {
+                        return end.map_err(CommandError::Refused);
+                    }
+                    Ok(_) | Err(RecvError::Lagged(_)) => {}
+                    Err(RecvError::Closed) => return Err(CommandError::Gone),
+                }
+            }
+        };
+        let result = tokio::select! {
+            result = result => result,
+            _ = self.ended(Duration::MAX) => Err(CommandError::Gone),
+        };
+        for name in [&node, &file_node] {
+            let _it_may_not_be_there = self.execute(BlockdevDel { node_name: name }).await;
+        }
+        let _it_may_not_be_there = self.execute(RemoveFd { fdset_id: set }).await;
+        match result {
+            Ok(()) => file.sync_all().map_err(|error| io_error("cannot export the guest's disk", &error)),
+            Err(CommandError::Refused(text)) if text.contains("No space left on device") => {
+                Err(DriverError::Refused("cannot export the guest's disk: no space left on the node's disk".into()))
+            }
+            Err(error) => Err(failed_to(error)),
+        }
+    }
+}

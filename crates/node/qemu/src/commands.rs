@@ -1,0 +1,244 @@
+//! The QMP commands in use, each with the type of its reply.
+//!
+//! A reply type lists only the members that are read, and a member is optional only if QEMU's schema says so. The
+//! option dictionaries of block nodes, objects and devices stay JSON values, because the command line shares them.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A QMP command; it serializes to its arguments.
+pub trait Command: Serialize {
+    /// Its name on the wire.
+    const NAME: &'static str;
+    /// The value that QEMU returns.
+    type Reply: DeserializeOwned;
+}
+
+/// Declares a struct whose members have QEMU's names. `()`: a command without arguments.
+macro_rules! record {
+    ($(#[$meta:meta])* $name:ident ()) => { $(#[$meta])* pub struct $name; };
+    ($(#[$meta:meta])* $name:ident ($inner:ty)) => { $(#[$meta])* pub struct $name(pub $inner); };
+    ($(#[$meta:meta])* $name:ident $(<$life:lifetime>)? { $($(#[$option:meta])* $field:ident: $type:ty),* }) => {
+        $(#[$meta])*
+        #[serde(rename_all = "kebab-case")]
+        pub struct $name $(<$life>)? { $(#[doc = stringify!($field)] $(#[$option])* pub $field: $type),* }
+    };
+}
+
+macro_rules! commands {
+    ($($wire:literal $name:ident $(<$life:lifetime>)? { $($arguments:tt)* } -> $reply:ty;)*) => {$(
+        record!(#[doc = $wire] #[derive(Serialize)] $name $(<$life>)? { $($arguments)* });
+        impl $(<$life>)? Command for $name $(<$life>)? { const NAME: &'static str = $wire; type Reply = $reply; }
+    )*};
+    ($($wire:literal $name:ident ($($inner:ty)?) -> $reply:ty;)*) => {$(
+        record!(#[doc = $wire] #[derive(Serialize)] $name ($($inner)?));
+        impl Command for $name { const NAME: &'static str = $wire; type Reply = $reply; }
+    )*};
+}
+
+macro_rules! replies {
+    ($($name:ident $members:tt)*) => {$(
+        record!(#[doc = concat!("QEMU's `", stringify!($name), "`.")] #[derive(Deserialize)] $name $members);
+    )*};
+}
+
+commands! {
+    "qmp_capabilities" QmpCapabilities() -> Empty;
+    "quit" Quit() -> Empty;
+    "stop" Stop() -> Empty;
+    "cont" Cont() -> Empty;
+    "system_powerdown" SystemPowerdown() -> Empty;
+    "migrate_cancel" MigrateCancel() -> Empty;
+    "nbd-server-stop" NbdServerStop() -> Empty;
+    "query-status" QueryStatus() -> StatusInfo;
+    "query-chardev" QueryChardev() -> Vec<ChardevInfo>;
+    "query-cpus-fast" QueryCpusFast() -> Vec<CpuInfoFast>;
+    "query-memory-size-summary" QueryMemorySizeSummary() -> MemoryInfo;
+    "query-pci" QueryPci() -> Vec<PciInfo>;
+    "query-fdsets" QueryFdsets() -> Vec<FdsetInfo>;
+    "query-block" QueryBlock() -> Vec<BlockInfo>;
+    "query-block-jobs" QueryBlockJobs() -> Vec<BlockJobInfo>;
+    "query-jobs" QueryJobs() -> Vec<JobInfo>;
+    "query-migrate" QueryMigrate() -> MigrationInfo;
+    "blockdev-add" BlockdevAdd(Value) -> Empty;
+    "object-add" ObjectAdd(Value) -> Empty;
+    "device_add" DeviceAdd(Value) -> Empty;
+    "netdev_add" NetdevAdd(Value) -> Empty;
+}
+
+commands! {
+    "getfd" Getfd<'a> { fdname: &'a str } -> Empty;
+    "closefd" Closefd<'a> { fdname: &'a str } -> Empty;
+    "add-fd" AddFd<'a> { opaque: &'a str } -> AddfdInfo;
+    "add-fd" AddFdToSet { fdset_id: u64 } -> AddfdInfo;
+    "remove-fd" RemoveFd { fdset_id: u64 } -> Empty;
+    "object-del" ObjectDel<'a> { id: &'a str } -> Empty;
+    "device_del" DeviceDel<'a> { id: &'a str } -> Empty;
+    "netdev_del" NetdevDel<'a> { id: &'a str } -> Empty;
+    "qom-list" QomList<'a> { path: &'a str } -> Vec<ObjectPropertyInfo>;
+    "qom-get" QomGetString<'a> { path: &'a str, property: &'a str } -> String;
+    "qom-get" QomGetStrings<'a> { path: &'a str, property: &'a str } -> Vec<String>;
+    "qom-get" QomGetFeatureWords<'a> { path: &'a str, property: &'a str } -> Vec<FeatureWord>;
+    "query-cpu-model-expansion" QueryCpuModelExpansion<'a> { r#type: &'a str, model: CpuModel<'a> } -> CpuExpansion;
+    "human-monitor-command" HumanMonitorCommand { command_line: String } -> String;
+    "add_client" AddClient<'a> { protocol: &'a str, fdname: &'a str, skipauth: bool } -> Empty;
+    "chardev-add" ChardevAdd<'a> { id: &'a str, backend: ChardevBackend<'a> } -> Empty;
+    "chardev-change" ChardevChange<'a> { id: &'a str, backend: ChardevBackend<'a> } -> Empty;
+    "chardev-remove" ChardevRemove<'a> { id: &'a str } -> Empty;
+    "ringbuf-read" RingbufRead<'a> { device: &'a str, size: usize, format: &'a str } -> String;
+    "query-named-block-nodes" QueryNamedBlockNodes { flat: bool } -> Vec<BlockDeviceInfo>;
+    "blockdev-del" BlockdevDel<'a> { node_name: &'a str } -> Empty;
+    "blockdev-reopen" BlockdevReopen { options: [Value; 1] } -> Empty;
+    "block_resize" BlockResize<'a> { node_name: &'a str, size: u64 } -> Empty;
+    "yank" Yank<'a> { instances: [YankInstance<'a>; 1] } -> Empty;
+    "blockdev-backup" BlockdevBackup<'a> {
+        job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, x_perf: BackupPerf
+    } -> Empty;
+    "blockdev-mirror" BlockdevMirror<'a> {
+        job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, copy_mode: &'a str, auto_dismiss: bool
+    } -> Empty;
+    "block-job-cancel" BlockJobCancel<'a> {
+        device: &'a str, #[serde(skip_serializing_if = "std::ops::Not::not")] force: bool
+    } -> Empty;
+    "job-cancel" JobCancel<'a> { id: &'a str } -> Empty;
+    "job-dismiss" JobDismiss<'a> { id: &'a str } -> Empty;
+    "nbd-server-start" NbdServerStart<'a> { addr: SocketAddress<'a>, tls_creds: &'a str } -> Empty;
+    "block-export-add" BlockExportAdd<'a> {
+        r#type: &'a str, id: &'a str, node_name: &'a str, name: &'a str, writable: bool
+    } -> Empty;
+    "block-export-del" BlockExportDel<'a> { id: &'a str, mode: &'a str } -> Empty;
+    "query-block-exports" QueryBlockExports {} -> Vec<Empty>;
+    "migrate-set-capabilities" MigrateSetCapabilities<'a> { capabilities: &'a [Capability<'a>] } -> Empty;
+    "migrate-set-parameters" MigrateSetParameters<'a> {
+        tls_creds: &'a str, max_bandwidth: u64,
+        #[serde(skip_serializing_if = "Option::is_none")] downtime_limit: Option<u64>
+    } -> Empty;
+    "migrate" Migrate { uri: String } -> Empty;
+    "migrate-incoming" MigrateIncoming { uri: String } -> Empty;
+    "migrate-continue" MigrateContinue<'a> { state: &'a str } -> Empty;
+    "guest-set-user-password" GuestSetUserPassword<'a> { username: &'a str, password: &'a str, crypted: bool } -> Empty;
+}
+
+record! { #[doc = "A CPU model."] #[derive(Serialize)] CpuModel<'a> { name: &'a str } }
+record! { #[doc = "A migration capability."] #[derive(Serialize)] Capability<'a> { capability: &'a str, state: bool } }
+record! { #[doc = "The tuning of a backup job."] #[derive(Serialize)] BackupPerf { max_workers: u32, max_chunk: u64 } }
+record! { #[doc = "A connection."] #[derive(Serialize)] YankInstance<'a> { r#type: &'a str, node_name: &'a str } }
+
+replies! {
+    Empty {}
+    StatusInfo { running: bool, status: RunState }
+    ChardevInfo { label: String }
+    CpuInfoFast { qom_path: String }
+    CpuExpansion { model: CpuModelInfo }
+    CpuModelInfo { props: Value }
+    MemoryInfo { base_memory: u64 }
+    ObjectPropertyInfo { name: String }
+    PciInfo { devices: Vec<PciDeviceInfo> }
+    PciDeviceInfo { slot: u8, #[serde(rename = "pci_bridge")] bridge: Option<PciBridgeInfo> }
+    PciBridgeInfo { devices: Option<Vec<PciDeviceInfo>> }
+    AddfdInfo { fdset_id: u64, fd: i64 }
+    FdsetInfo { fdset_id: u64, fds: Vec<FdsetFdInfo> }
+    FdsetFdInfo { opaque: Option<String> }
+    BlockInfo { io_status: Option<String>, inserted: Option<BlockDeviceInfo> }
+    BlockDeviceInfo { node_name: String, image: ImageInfo }
+    ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
+    ImageInfoSpecific { data: ImageInfoSpecificData }
+    ImageInfoSpecificData { payload_offset: Option<u64> }
+    BlockJobInfo { device: String }
+    JobInfo { id: String, status: String, current_progress: u64, total_progress: u64, error: Option<String> }
+    MigrationInfo {
+        status: Option<String>, ram: Option<MigrationStats>, expected_downtime: Option<i64>, error_desc: Option<String>
+    }
+    MigrationStats { total: u64, transferred: u64, remaining: u64, dirty_sync_count: u64 }
+}
+
+/// The state of a guest's vCPUs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RunState {
+    /// Started paused.
+    Prelaunch,
+    /// Paused by command.
+    Paused,
+    /// Out of disk space.
+    IoError,
+    /// Its memory has not fully arrived.
+    Inmigrate,
+    /// Its memory was sent.
+    Postmigrate,
+    /// Powered off by the guest OS.
+    Shutdown,
+    /// Running, or a state that needs no reaction.
+    #[serde(other)]
+    Other,
+}
+
+/// The host side of a character device.
+#[derive(Serialize)]
+#[serde(tag = "type", content = "data", rename_all = "lowercase")]
+pub enum ChardevBackend<'a> {
+    /// Discards all output.
+    Null {},
+    /// Retains the newest output.
+    Ringbuf {
+        /// In bytes.
+        size: u32,
+    },
+    /// A stream socket.
+    Socket {
+        /// Its address.
+        addr: SocketAddress<'a>,
+        /// Whether QEMU listens on it.
+        server: bool,
+    },
+}
+
+/// The address of a socket.
+#[derive(Serialize)]
+#[serde(tag = "type", content = "data", rename_all = "lowercase")]
+pub enum SocketAddress<'a> {
+    /// A descriptor that was passed with [`Getfd`].
+    Fd {
+        /// Its name.
+        str: &'a str,
+    },
+}
+
+/// One CPUID register, as in QEMU's `feature-words` property.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureWord {
+    #[serde(rename = "cpuid-input-eax")]
+    pub(crate) leaf: u64,
+    #[serde(rename = "cpuid-input-ecx", default)]
+    pub(crate) subleaf: u64,
+    #[serde(rename = "cpuid-register")]
+    pub(crate) register: String,
+    pub(crate) features: u64,
+}
+
+impl<'a> ChardevChange<'a> {
+    /// Connects a character device to the socket that was passed as `fdname`.
+    pub fn to_socket(id: &'a str, fdname: &'a str) -> Self {
+        ChardevChange { id, backend: ChardevBackend::Socket { addr: SocketAddress::Fd { str: fdname }, server: false } }
+    }
+}
+
+impl<'a> Yank<'a> {
+    /// Drops the network connection of a block node.
+    pub fn block_node(node_name: &'a str) -> Self {
+        Yank { instances: [YankInstance { r#type: "block-node", node_name }] }
+    }
+}
+
+impl MigrationInfo {
+    /// Whether the migration has started and not ended.
+    pub fn is_in_progress(&self) -> bool {
+        !matches!(self.status.as_deref(), None | Some("none" | "completed" | "failed" | "cancelled"))
+    }
+
+    /// Whether the migration has succeeded.
+    pub fn is_completed(&self) -> bool {
+        self.status.as_deref() == Some("completed")
+    }
+}

@@ -1,0 +1,198 @@
+//! A guest's process: how it is found, watched and ended.
+//!
+//! There is no pid file. A process belongs to a guest if its command line carries the guest's marker ([`marker`])
+//! and its user is the guest's own or the agent's. From then on it is held by a pidfd, so a process id that the kernel uses
+//! again is never mistaken for it. While any process of a guest runs, the guest's lock is held: an agent that gets the lock
+//! knows that there is none, not even one that is just being started.
+
+use std::fs::File;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::{DriverError, GuestId, Run};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use world::World;
+
+use crate::files::io_error;
+
+/// How long it may take to identify a process that holds a guest's lock: it may be between two of its first execs.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The value of `-name`: unique to this run of this guest.
+pub fn marker(guest: GuestId, run: Run) -> String {
+    format!("guest={guest}-run-{}", run.0)
+}
+
+/// Parses guest and run from one of our `-name` values.
+pub fn parse_marker(name: &str) -> Option<(GuestId, Run)> {
+    let (guest, run) = name.strip_prefix("guest=")?.split_once("-run-")?;
+    Some((guest.parse().ok()?, Run(run.parse().ok()?)))
+}
+
+/// A process, referenced by pidfd.
+#[derive(Clone, Debug)]
+pub struct Process {
+    pidfd: Arc<OwnedFd>,
+}
+
+/// How a process ended, as far as can be known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// With this exit code.
+    Code(i32),
+    /// By this signal.
+    Signal(i32),
+    /// Its exit status is unknown, because it was not a child of this agent.
+    Unknown,
+}
+
+impl Process {
+    pub(crate) fn open(pid: u32) -> std::io::Result<Process> {
+        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
+        Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(pid, PidfdFlags::empty())?) })
+    }
+
+    /// Sends SIGKILL, unless it has ended.
+    pub fn kill(&self) -> std::io::Result<()> {
+        match rustix::process::pidfd_send_signal(self.pidfd.as_fd(), Signal::KILL) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    #[expect(
+        deprecated,
+        reason = "the safe constructor; its unchecked requirement holds: the `AsyncFd` owns the descriptor"
+    )]
+    /// Waits until the process has ended. It stays a zombie until [`Process::reap`] or its parent reaps it.
+    pub async fn ended(&self) -> std::io::Result<()> {
+        let watched = AsyncFd::with_interest(Arc::clone(&self.pidfd), Interest::READABLE)?;
+        let _ready = watched.readable().await?;
+        Ok(())
+    }
+
+    /// Reaps an exited child and returns its status.
+    pub fn reap(&self) -> Exit {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
+        match rustix::process::waitid(WaitId::PidFd(self.pidfd.as_fd()), options) {
+            Ok(Some(status)) => match (status.exit_status(), status.terminating_signal()) {
+                (Some(code), _) => Exit::Code(code),
+                (None, Some(signal)) => Exit::Signal(signal),
+                (None, None) => Exit::Unknown,
+            },
+            Ok(None) | Err(_) => Exit::Unknown,
+        }
+    }
+}
+
+/// A process that carries one of our markers, with its pid and uid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MarkedProcess {
+    /// The guest in its marker.
+    pub guest: GuestId,
+    /// The run in its marker.
+    pub run: Run,
+    pub(crate) pid: u32,
+    /// Its user.
+    pub uid: u32,
+}
+
+/// All marked processes of the host.
+pub fn scan() -> std::io::Result<Vec<MarkedProcess>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir("/proc")? {
+        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        found.extend(marked(pid));
+    }
+    Ok(found)
+}
+
+fn marked(pid: u32) -> Option<MarkedProcess> {
+    let uid = std::fs::metadata(format!("/proc/{pid}")).ok()?.uid();
+    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+    let name = words.windows(2).find(|pair| pair[0] == b"-name").map(|pair| pair[1])?;
+    let (guest, run) = parse_marker(std::str::from_utf8(name).ok()?)?;
+    Some(MarkedProcess { guest, run, pid, uid })
+}
+
+/// The process of `guest` that holds `lock`; `None` if the lock is free. `uid` is the guest's user. `seen` is searched
+/// first.
+pub async fn find_lock_holder(
+    world: &World,
+    seen: &[MarkedProcess],
+    (guest, uid): (GuestId, u32),
+    lock_file: &Path,
+) -> Result<Option<(Process, Run)>, DriverError> {
+    let deadline = world.now() + IDENTIFY_TIMEOUT;
+    loop {
+        if let Some(free) = lock(lock_file).map_err(scan_error)? {
+            drop(free);
+            return Ok(None);
+        }
+        if let Some(found) = find(seen, (guest, uid), lock_file).map_err(scan_error)? {
+            return Ok(Some(found));
+        }
+        if world.now() >= deadline {
+            return Err(DriverError::Failed(
+                "a process holds the guest's lock, but is not recognized as the guest's QEMU".into(),
+            ));
+        }
+        world.sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The error of a failed search for processes.
+pub fn scan_error(error: std::io::Error) -> DriverError {
+    io_error("cannot look for the guest's process", &error)
+}
+
+fn find(seen: &[MarkedProcess], (guest, uid): (GuestId, u32), lock: &Path) -> std::io::Result<Option<(Process, Run)>> {
+    let among = |all: &[MarkedProcess]| {
+        let own: Vec<MarkedProcess> =
+            all.iter().filter(|one| one.guest == guest && !lacks(one.pid, lock)).copied().collect();
+        find_in(&own, guest, uid)
+    };
+    among(seen)?.map_or_else(|| among(&scan()?), |found| Ok(Some(found)))
+}
+
+/// Whether a process is known not to have `lock` open. A guest that migrates between two nodes on one host has two
+/// processes there.
+fn lacks(pid: u32, lock: &Path) -> bool {
+    let (Ok(lock), Ok(open)) = (std::fs::metadata(lock), std::fs::read_dir(format!("/proc/{pid}/fd"))) else {
+        return false;
+    };
+    open.filter_map(Result::ok).all(|entry| match std::fs::metadata(entry.path()) {
+        Ok(file) => (file.dev(), file.ino()) != (lock.dev(), lock.ino()),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    })
+}
+
+/// The process of `guest` among `all`, pinned by a pidfd. It runs as `uid` or as the agent's user.
+pub fn find_in(all: &[MarkedProcess], guest: GuestId, uid: u32) -> std::io::Result<Option<(Process, Run)>> {
+    let agent = rustix::process::geteuid().as_raw();
+    for candidate in all.iter().filter(|one| one.guest == guest && (one.uid == uid || one.uid == agent)) {
+        let Ok(process) = Process::open(candidate.pid) else { continue };
+        // The pid may have been reused between reading and opening; with the pidfd open, this check is reliable.
+        if marked(candidate.pid).is_some_and(|now| (now.guest, now.run) == (guest, candidate.run)) {
+            return Ok(Some((process, candidate.run)));
+        }
+    }
+    Ok(None)
+}
+
+/// The guest's lock, if no process of it lives.
+pub fn lock(path: &Path) -> std::io::Result<Option<File>> {
+    let file = File::options().create(true).truncate(false).write(true).open(path)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(std::fs::TryLockError::WouldBlock) => Ok(None),
+        Err(std::fs::TryLockError::Error(error)) => Err(error),
+    }
+}
