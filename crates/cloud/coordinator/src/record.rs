@@ -1,7 +1,8 @@
 //! Operations and their journals as they are stored, and the transaction fragments that begin, abort, hand over and end them.
 //!
-//! `w/work/ID` (named for compatibility) is the operation and `w/journal/ID/N` its journal; `w/busy/SUBJECT` is the operation that runs on a subject
-//! and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a coordinator needs only one watch.
+//! `w/work/ID` (named for compatibility) is the operation and `w/journal/ID/N` its journal; `w/busy/SUBJECT` is the
+//! operation that runs on a subject and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a
+//! coordinator needs only one watch.
 
 use bytes::Bytes;
 use proto::work::state::v1 as stored;

@@ -102,6 +102,8 @@ impl Command {
         match client.perform(request).await.map_err(rpc::Error::from) {
             Ok(response) => Ok(CommandOutcome::Done(response.into_inner())),
             Err(error) => match error.verdict {
+                // Steps store the reason, and an empty one would read as success.
+                Verdict::No if error.reason.is_empty() => Ok(CommandOutcome::Refused("the node gave no reason".into())),
                 Verdict::No => Ok(CommandOutcome::Refused(error.reason)),
                 Verdict::NotNow | Verdict::Unknown => Err(error.into()),
             },

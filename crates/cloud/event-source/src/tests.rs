@@ -3,7 +3,7 @@
 use bus::Draft;
 use networks::network::NewNetwork;
 use networks::{Networks, Requester};
-use servers::accept::ServerAction;
+use servers::ServerAction;
 use store::{Record, Txn, View};
 
 use super::of;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::key::Typed;
+use config::key::FromValue;
 use config::{ConfigLocation, Scope, Settings, Weights, keys};
 use pki::Role;
 use scheduler_core::{Filter, Policy, Weigher};

@@ -119,16 +119,16 @@ impl Program {
         }
         match self.next_call(cx.world().now())? {
             CallMode::Ask(call) => {
-                let answer = call.ask(cx, ask(subject, request, offer)).await;
+                let answer = call.send(cx, choose_request(subject, request, offer)).await;
                 let chosen = answer.and_then(|answer| validate_choices(answer, offer, request.limit));
                 self.note(cx, &call, chosen.as_ref().err());
                 Some((chosen.ok()?, call.address))
             }
             CallMode::Probe(call) => {
-                let (program, cx, message) = (Arc::clone(self), cx.clone(), ask(subject, request, offer));
+                let (program, cx, message) = (Arc::clone(self), cx.clone(), choose_request(subject, request, offer));
                 let (offer, limit) = (offer.clone(), request.limit);
                 cx.world().clone().spawn("policy program", async move {
-                    let answer = call.ask(&cx, message).await;
+                    let answer = call.send(&cx, message).await;
                     program.note(
                         &cx,
                         &call,
@@ -208,7 +208,7 @@ impl Program {
 }
 
 impl Call {
-    async fn ask(&self, cx: &Cx, request: wire::ChooseRequest) -> Result<wire::ChooseResponse, Failure> {
+    async fn send(&self, cx: &Cx, request: wire::ChooseRequest) -> Result<wire::ChooseResponse, Failure> {
         let world = cx.world();
         let until = cx.until(world.now() + self.wait);
         let mut client = PolicyServiceClient::new(Channel::new(Arc::clone(&self.wire), &until));
@@ -216,14 +216,14 @@ impl Call {
         let late = |_| Failure { kind: "late", reason: format!("no answer within {} ms", self.wait.as_millis()) };
         let answer = world.timeout_at(until.deadline(), client.choose(request)).await.map_err(late)?;
         if until.left().is_zero() {
-            return Err(late(world::Elapsed));
+            return Err(late(world::TimeoutError));
         }
         let unreachable = |status| Failure { kind: "away", reason: rpc::Error::from(status).reason };
         Ok(answer.map_err(unreachable)?.into_inner())
     }
 }
 
-fn ask(subject: &Bytes, request: &Request, offer: &Offer) -> wire::ChooseRequest {
+fn choose_request(subject: &Bytes, request: &Request, offer: &Offer) -> wire::ChooseRequest {
     let column = |(class, rooms): &(String, Vec<(u64, u64)>)| wire::Column {
         resource: class.clone(),
         free: rooms.iter().map(|(free, _)| *free).collect(),

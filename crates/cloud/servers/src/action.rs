@@ -57,7 +57,7 @@ pub struct Action {
 
 impl Action {
     /// The action that the request in `cx` starts on `server`, with no user set.
-    pub(crate) fn begun(cx: &Cx, server: &Server, action: &str) -> Action {
+    pub fn begun(cx: &Cx, server: &Server, action: &str) -> Action {
         Action {
             server: server.id,
             request_id: cx.request().map(|request| request.to_string()).unwrap_or_default(),

@@ -11,19 +11,19 @@ use coordinator::Operation;
 use futures_util::{Stream, StreamExt};
 use images::{BlobError, ImageError, ImageId, Images, IngestError, Sha256, Viewer};
 use prost::Message;
-use proto::compute::state::v1::ServerOperation;
+use proto::compute::state::v1::{self as stored, ServerOperation};
 use proto::image::v1 as wire;
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, View};
 use tonic::{Request, Response, Status, Streaming};
 use volumes::attachment::BY_SERVER;
-use volumes::{Attachment, Volume};
+use volumes::operation::{VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
+use volumes::{Attachment, VolumeRecord};
 
 use crate::location::{self, BY_NODE};
-use crate::operation::{BOOT, CHANGE, MIGRATE, SHELVE, SNAPSHOT, VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
+use crate::operation::{BOOT, CHANGE, MIGRATE, SHELVE, SNAPSHOT};
 use crate::server::Server;
-use proto::compute::state::v1 as stored;
 
 struct Service {
     images: Arc<Images>,
@@ -106,9 +106,9 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     // Scan the operations, which are few; there may be many unplaced servers and volumes.
     let operations = reader.all::<Operation>().filter_map(Result::ok);
     operations.into_iter().any(|(operation, _)| {
-        let starts = |volume: &Volume| volume.image.as_ref().is_some_and(|image| image.sha256 == sha256);
-        let starts_here = |volume: &Volume| volume.node.as_deref() == Some(node) && starts(volume);
-        let volume = |id: &str| reader.get::<Volume>(&id).ok().flatten().map(|(volume, _)| volume);
+        let starts = |volume: &VolumeRecord| volume.image.as_ref().is_some_and(|image| image.sha256 == sha256);
+        let starts_here = |volume: &VolumeRecord| volume.node.as_deref() == Some(node) && starts(volume);
+        let volume = |id: &str| reader.get::<VolumeRecord>(&id).ok().flatten().map(|(volume, _)| volume);
         if operation.kind == VOLUME_ATTACH {
             return volume(&operation.subject).is_some_and(|volume| starts_here(&volume));
         }
@@ -156,7 +156,7 @@ fn state<S: Message + Default>(reader: &Reader<'_>, operation: &Operation) -> Op
 fn root_disk_node(reader: &Reader<'_>, server: &str) -> Option<String> {
     let mut attached = reader.by::<Attachment>(BY_SERVER, server).filter_map(Result::ok);
     match attached.find(|(attachment, _)| attachment.is_root) {
-        Some((root, _)) => reader.get::<Volume>(&root.volume).ok()??.0.node,
+        Some((root, _)) => reader.get::<VolumeRecord>(&root.volume).ok()??.0.node,
         None => reader.get::<Server>(&server).ok()??.0.node,
     }
 }
@@ -164,7 +164,7 @@ fn root_disk_node(reader: &Reader<'_>, server: &str) -> Option<String> {
 /// Whether `image` waits for the disk of a server on `node`, or for a volume there. The node may upload nothing else.
 fn may_upload(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
     let operations = reader.all::<Operation>().filter_map(Result::ok);
-    let data_of = |volume: &str| reader.get::<Volume>(&volume).ok().flatten().and_then(|(volume, _)| volume.node);
+    let data_of = |volume: &str| reader.get::<VolumeRecord>(&volume).ok().flatten().and_then(|(volume, _)| volume.node);
     operations.into_iter().any(|(operation, _)| {
         let input = || VolumeOperation::decode(operation.input.clone());
         let (awaiting, data_node) = match operation.kind.as_str() {
@@ -236,7 +236,7 @@ mod tests {
 
     use super::*;
     use crate::ServerId;
-    use crate::operation::VERSION;
+    use dispatch::VERSION;
 
     #[test]
     fn nodes_and_image_services_have_the_same_size_limit() {
@@ -266,8 +266,8 @@ mod tests {
             let built = server(ServerId::random(&world), "bb");
             let provider = ProviderId::random(&world);
             let takes = placement::Allocations::from([(provider, BTreeMap::new())]);
-            let taker = placement::HolderId::random(&world);
-            let claim = Claim::of_operation(built.id.consumer(), taker, takes, "p".into(), "u".into());
+            let holder_id = placement::HolderId::random(&world);
+            let claim = Claim::of_operation(built.id.consumer(), holder_id, takes, "p".into(), "u".into());
             let (node_provider, node) = (Provider::new(provider, "n2"), Node::new("n2", provider));
             let mut txn = Txn::new();
             txn.create(placed.key(), placed.encode()).create(built.key(), built.encode());

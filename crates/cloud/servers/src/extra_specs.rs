@@ -6,7 +6,8 @@
 
 use node_spec::Hardware;
 use node_spec::hardware::Properties;
-use placement::catalog::{CUSTOM, CatalogKind};
+use placement::catalog::CatalogKind;
+use placement::provider::CUSTOM;
 
 /// The namespaces that are Nova's own.
 const NAMESPACES: [&str; 13] = [

@@ -3,7 +3,6 @@
 //!
 //! Liveness says nothing about guests, and a timeout is not a fence. A fence ends when the node's agent reconnects.
 
-use async_trait::async_trait;
 use placement::Node;
 use proto::compute::state::v1 as stored;
 use store::{About, DecodeError, Reader, Record, Revision, WrittenBy};
@@ -28,13 +27,6 @@ impl Fence {
         let incarnation = reader.get::<Node>(&node)?.map(|(node, _)| node.incarnation);
         Ok(reader.get::<Fence>(&node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
     }
-}
-
-/// Cuts the power of nodes.
-#[async_trait]
-pub trait Fencer: Send + Sync {
-    /// On success, the node is off. Idempotent.
-    async fn power_off(&self, node: &str) -> Result<(), String>;
 }
 
 impl Record for Fence {

@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use world::ids::uuid::Uuid;
 
-pub(crate) fn bytes(uuid: &Uuid) -> Bytes {
+/// The stored form of an id.
+pub fn bytes(uuid: &Uuid) -> Bytes {
     Bytes::copy_from_slice(uuid.as_bytes())
 }
 
-pub(crate) fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
+/// The id in a stored field.
+pub fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
     Uuid::from_slice(bytes).map_err(|error| error.to_string())
 }
 

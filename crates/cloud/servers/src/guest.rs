@@ -1,18 +1,16 @@
 //! Translates a server's records into the command sent to its node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use images::DiskFormat;
 use networks::node::Describer;
 use networks::{NetworkId, Port};
-use node_spec::{Documents, GuestSpec, ImageFormat, ImageRef, MigrationState, Nic};
+use node_spec::{Documents, GuestSpec, ImageRef, MigrationState, Nic};
 use nodes::description;
-use planted::Bug;
 use proto::agent::v1 as wire;
 use store::{Reader, Record};
 use volumes::attachment::BY_SERVER;
-use volumes::{Attachment, Volume, VolumeId, qos};
+use volumes::{Attachment, VolumeRecord, qos};
 
 use crate::metadata::{self, GuestMetadata, GuestNetworks};
 use crate::server::{Content, Server, ServerId};
@@ -42,7 +40,7 @@ pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<
 }
 
 /// The same for a server record that is not committed yet.
-pub(crate) fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
+pub fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
     let ports = ports_of(reader, server.id)?;
     let user_data = user_data_of(reader, &server)?;
     let surroundings = GuestNetworks::of(reader, &ports)?;
@@ -92,24 +90,6 @@ fn user_data_of(reader: &Reader<'_>, server: &Server) -> Result<UserData, GuestE
     Ok(found.unwrap_or_else(|| UserData { server: server.id, content: Bytes::new(), files: Vec::new() }))
 }
 
-/// The node's name for a disk format.
-fn format(format: DiskFormat) -> ImageFormat {
-    match format {
-        DiskFormat::Raw => ImageFormat::Raw,
-        DiskFormat::Qcow2 => ImageFormat::Qcow2,
-        DiskFormat::Vmdk => ImageFormat::Vmdk,
-        DiskFormat::Vhd => ImageFormat::Vhd,
-        DiskFormat::Vhdx => ImageFormat::Vhdx,
-        DiskFormat::Vdi => ImageFormat::Vdi,
-        DiskFormat::Iso => ImageFormat::Iso,
-    }
-}
-
-/// The wire representation of a disk format.
-pub(crate) fn format_on_node(of: DiskFormat) -> wire::ImageFormat {
-    format(of).into()
-}
-
 fn spec(
     reader: &Reader<'_>,
     server: &Server,
@@ -144,7 +124,7 @@ fn spec(
 pub(crate) fn image(content: &Content) -> ImageRef {
     ImageRef {
         sha256: content.sha256.clone(),
-        format: format(content.format),
+        format: volumes::node::image_format(content.format),
         size_bytes: content.size_bytes,
         virtual_size_bytes: content.virtual_bytes,
         packed: content.packed,
@@ -182,57 +162,17 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
     attached.sort_by_key(|attachment| (!attachment.is_root, attachment.device.clone()));
     let mut disks = Vec::with_capacity(attached.len());
     for attachment in attached {
-        let found = reader.get::<Volume>(&attachment.volume)?;
+        let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         if let Some((volume, _)) = found {
             let limits = qos::limits_of(reader, &volume)?;
-            let attachment_epoch = attachment_epoch(reader, volume.id);
-            disks.push(disk(&volume, limits, attachment.is_fresh, (attachment.is_root, attachment_epoch)));
+            let attachment_epoch = volumes::attachment::epoch(reader, volume.id);
+            disks.push(volumes::node::disk(
+                &volume,
+                limits,
+                attachment.is_fresh,
+                (attachment.is_root, attachment_epoch),
+            ));
         }
     }
     Ok(disks)
-}
-
-/// A volume's attachment epoch, which increases with each attachment: the revision at which the attachment record was
-/// created, or at which its server was last evacuated.
-pub(crate) fn attachment_epoch(reader: &Reader<'_>, volume: VolumeId) -> u64 {
-    if planted::is(Bug::ReusesAttachmentEpoch) {
-        return 1;
-    }
-    let raised = |entry| Attachment::decode_entry(entry).map_or(0, |(attachment, _)| attachment.attachment_epoch);
-    reader.entry(&Attachment::key_of(&volume)).map_or(0, |entry| entry.created.as_u64().max(raised(entry)))
-}
-
-/// A volume as sent to its node, with its type's I/O limits. `fresh` means that it has no data yet.
-pub(crate) fn disk(
-    volume: &Volume,
-    limits: BTreeMap<String, u64>,
-    fresh: bool,
-    (is_root, attachment_epoch): (bool, u64),
-) -> node_spec::Volume {
-    let image = volume.image.as_ref().map(|image| ImageRef {
-        sha256: image.sha256.clone(),
-        format: format(image.format),
-        size_bytes: image.size_bytes,
-        virtual_size_bytes: image.virtual_bytes,
-        packed: image.packed,
-    });
-    let pool = volume.pool.clone();
-    let copy_of = volume.pending_snapshot.filter(|_| fresh);
-    let encryption = volume.encryption.as_ref();
-    let encryption = encryption
-        .map(|settings| node_spec::Encryption { bits: settings.bits, encrypts_source: fresh && settings.is_new });
-    node_spec::Volume {
-        id: volume.id,
-        gib: volume.gib,
-        image,
-        fresh,
-        is_root,
-        limits,
-        pool,
-        attachment_epoch,
-        copy_of,
-        exporter: None,
-        encryption,
-        is_read_only: volume.is_read_only == Some(true),
-    }
 }

@@ -2,74 +2,86 @@
 //!
 //! The layers, in order; a module uses only those before it:
 //!
-//! 1. Records, each with its stored form: [`flavor`], [`server`], `user_data`, [`action`], [`keypair`], [`group`],
-//!    [`reservation`], [`migration`], [`fence`].
+//! 1. Records, each with its stored form: [`flavor`], [`server`], `user_data`, [`action`], [`group`], [`reservation`],
+//!    [`migration`], [`fence`].
 //! 2. Rules over them. [`location`]: where servers are; [`bounds`]: where one may be placed. [`hardware`], [`needs`]: a
 //!    server's host requirements; [`extra_specs`]: validation of flavor extra specs. [`list`]: sorted listings.
 //!    [`deleted`]: tombstones. [`metadata`]: the documents that a guest reads about itself. [`guest`]: a server's
 //!    specification for its node. [`operation`]: names, versions and time budgets of operations.
-//! 3. [`accept`]: a tenant's request becomes a record, a quota charge and an operation, in one commit. [`node_plan`]:
-//!    the same for all servers of a node; [`drain`]: for its volumes. [`content`]: whether data still exists.
-//! 4. [`workflow`]: boot, delete, power, snapshot, changes and migrations: lists of steps for the coordinator.
+//! 3. [`accept`]: a tenant's request becomes a record, a quota charge and an operation, in one commit. [`step`]: the
+//!    code that workflows share.
+//! 4. Features, each with its requests and its workflows: `volume` and `port` (attach, detach), `boot`, `power` (and
+//!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`. [`workflow`] lists them for the coordinator.
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
-//!    guest consoles; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
+//!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits.
 //!
-//! Out of scope: HTTP and its error formats; node membership (`nodes`); running guests.
+//! Out of scope: HTTP and its error formats; migrating servers (`migration`); node membership (`nodes`);
+//! running guests.
 
 pub mod accept;
 pub mod action;
 pub mod blobs;
+mod boot;
 pub mod bounds;
+mod change;
 pub mod console;
-pub mod content;
+mod delete;
 pub mod deleted;
-pub mod drain;
 pub mod extra_specs;
 pub mod fence;
-mod fields;
+pub mod fields;
 pub mod flavor;
 pub mod group;
 pub mod guest;
 pub mod hardware;
-pub mod keypair;
 mod ledger;
 pub mod list;
 pub mod location;
+mod lookup;
 pub mod metadata;
 pub mod migration;
 pub mod needs;
-pub mod node_plan;
 pub mod operation;
 pub mod password;
-pub mod reach;
+mod port;
+mod power;
 pub mod reconcile;
 pub mod reports;
 pub mod reservation;
 pub mod server;
+pub mod step;
 mod ticket;
 mod user_data;
-mod volume_claim;
-mod volume_status;
+mod volume;
 pub mod workflow;
 
+pub use accept::Servers;
+pub use accept::access::visible;
+pub use accept::charge::GROUP_MEMBERS;
+pub use accept::error::AcceptError;
 pub use accept::flavors::bootstrap;
-pub use accept::{AcceptError, NewReservation, NewServer, Owners, Servers};
+pub use accept::reservations::{NewReservation, Scheduler, spawn_expiry};
 pub use action::{Action, ActionStep, BY_REQUEST};
+pub use boot::nics::NICS_MAX;
+pub use boot::request::{DiskRequest, NewServer, NicRequest, VolumeRequest, VolumeSource};
+pub use change::accept::{Rebuild, ServerChange};
 pub use deleted::DeletedServer;
 pub use fence::Fence;
 pub use flavor::Flavor;
 pub use group::{ServerGroup, ServerGroupId};
-pub use keypair::{KeyKind, KeyPair};
 pub use ledger::ComputeQuotas;
 pub use location::{BY_GROUP, BY_NODE};
+pub use lookup::ServerRecords;
 pub use migration::Migration;
 pub use needs::Needs;
+pub use port::accept::{NewNic, is_attaching};
+pub use power::accept::ServerAction;
 pub use reservation::{Reservation, ReservationId};
 pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};
 pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
-pub use volume_status::VolumeStatus;
+pub use volume::accept::{NewAttachment, attached_to};
 
 use bytes::Bytes;
 use store::{Index, Key, Record};
@@ -111,7 +123,6 @@ pub fn indexes() -> Vec<Index> {
         Index::new(list::BY_STATUS, Server::TABLE, list::status_terms),
         Index::new(BY_NODE, Server::TABLE, node),
         nodes::BY_ID,
-        content::index(),
         Index::new(BY_GROUP, Server::TABLE, group),
         Index::new(group::BY_PROJECT, ServerGroup::TABLE, project).numbered(),
         Index::new(BY_REQUEST, Action::TABLE, request),
@@ -122,6 +133,6 @@ pub fn indexes() -> Vec<Index> {
 store::tables! {
     /// All tables of this crate.
     pub TABLES:
-        action::Action, reservation::Reservation, flavor::Flavor, group::ServerGroup, keypair::KeyPair, user_data::UserData,
+        action::Action, reservation::Reservation, flavor::Flavor, group::ServerGroup, user_data::UserData,
         server::Server, deleted::DeletedServer, ticket::ConsoleTicket, migration::Migration, fence::Fence
 }

@@ -19,7 +19,7 @@ pub fn has_servers(reader: &Reader<'_>, node: &str) -> bool {
 }
 
 /// The node that a server is on or has claimed.
-pub(crate) fn node_of(reader: &Reader<'_>, server: &Server) -> Option<String> {
+pub fn node_of(reader: &Reader<'_>, server: &Server) -> Option<String> {
     if let Some(node) = &server.node {
         return Some(node.clone());
     }
@@ -62,7 +62,7 @@ impl GroupPlacement {
     }
 
     /// The other members of the group of `server`.
-    pub(crate) fn of_server(reader: &Reader<'_>, server: &Server) -> GroupPlacement {
+    pub fn of_server(reader: &Reader<'_>, server: &Server) -> GroupPlacement {
         server.group.as_ref().map(|group| GroupPlacement::of(reader, group, Some(server.id))).unwrap_or_default()
     }
 

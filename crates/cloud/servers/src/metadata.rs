@@ -6,16 +6,16 @@ mod network;
 
 use std::borrow::Cow;
 
+use keypairs::KeyType;
 use networks::Port;
 use node_spec::hardware::Bus;
 use node_spec::{Documents, Hardware, content_path};
 use serde_json::{Value, json};
 
-pub use network::{GuestNetworks, network_data};
-
-use crate::keypair::KeyKind;
 use crate::server::Server;
 use crate::user_data::{File, UserData};
+
+pub use network::{GuestNetworks, network_data};
 
 /// The document `vendor_data.json`, which is empty.
 const VENDOR_DATA: &str = "{}";
@@ -104,7 +104,7 @@ pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> Value {
     }
     if let Some((name, key)) = &server.key {
         out["public_keys"] = json!({ name.as_str(): key });
-        out["keys"] = json!([{ "name": name, "type": KeyKind::of(key).as_str(), "data": key }]);
+        out["keys"] = json!([{ "name": name, "type": KeyType::of(key).as_str(), "data": key }]);
     }
     out
 }

@@ -214,7 +214,7 @@ pub struct Migration {
 }
 
 /// Cores and memory by which `other` is larger than `own`.
-pub(crate) fn quota_increase(own: &Flavor, other: &Flavor) -> (u64, u64) {
+pub fn quota_increase(own: &Flavor, other: &Flavor) -> (u64, u64) {
     (other.vcpus.saturating_sub(own.vcpus).into(), other.ram_mib.saturating_sub(own.ram_mib))
 }
 
@@ -253,29 +253,29 @@ impl Migration {
     }
 
     /// The consumer that holds the server's claim on that node.
-    pub(crate) fn consumer(&self) -> ConsumerId {
+    pub fn consumer(&self) -> ConsumerId {
         ConsumerId::from_uuid(*self.id.as_uuid())
     }
 
     /// The same for a volume that migrates with it.
-    pub(crate) fn consumer_for(&self, volume: VolumeId) -> ConsumerId {
+    pub fn consumer_for(&self, volume: VolumeId) -> ConsumerId {
         ConsumerId::from_uuid(world::ids::uuid::Uuid::from_u128(
             self.id.as_uuid().as_u128() ^ volume.as_uuid().as_u128(),
         ))
     }
 
     /// Its quota charges: (resource, amount).
-    pub(crate) fn charges(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+    pub fn charges(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         [("cores", self.extra.0), ("ram", self.extra.1)].into_iter().filter(|(_, amount)| *amount > 0)
     }
 
     /// Adds the release of its claims to `txn`.
-    pub(crate) fn release(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
+    pub fn release(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         self.claims.drain(..).try_for_each(|claim| placement::claim::release_guarded(reader, claim, txn))
     }
 
     /// Adds to `txn` the release of the quota and claims that it no longer needs.
-    pub(crate) fn settle(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
+    pub fn settle(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         if !self.stage.is_over() {
             return Ok(());
         }
@@ -285,7 +285,7 @@ impl Migration {
     }
 
     /// The same, and writes the record.
-    pub(crate) fn write(
+    pub fn write(
         mut self,
         reader: &Reader<'_>,
         (revision, now): (Revision, Wall),

@@ -12,7 +12,7 @@ use placement::{Node, Provider};
 use proto::scheduler::v1::SelectRequest;
 use store::{DecodeError, Reader, Record};
 use volumes::attachment::BY_SERVER;
-use volumes::{Attachment, Volume};
+use volumes::{Attachment, VolumeRecord};
 
 use crate::flavor::Flavor;
 use crate::hardware;
@@ -145,7 +145,7 @@ impl Server {
 fn volumes_to_place(reader: &Reader<'_>, server: &Server) -> u64 {
     let id = server.id.to_string();
     let attached = reader.by::<Attachment>(BY_SERVER, &id).filter_map(Result::ok);
-    let volumes = attached.filter_map(|(attachment, _)| reader.get::<Volume>(&attachment.volume).ok().flatten());
+    let volumes = attached.filter_map(|(attachment, _)| reader.get::<VolumeRecord>(&attachment.volume).ok().flatten());
     volumes.filter(|(volume, _)| volume.node.is_none() && volume.pool.is_none()).map(|(volume, _)| volume.gib).sum()
 }
 

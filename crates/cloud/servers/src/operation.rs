@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dispatch::VERSION;
 use store::{DecodeError, Reader};
 use world::Wall;
 
@@ -27,48 +28,11 @@ pub const MIGRATE: &str = "server.move";
 /// Deletes the stale copy of a server that a migration has left behind.
 pub const CLEAR: &str = "server.clear";
 
-/// Migrates the servers of a node to other nodes, or back.
-pub const NODE_DRAIN: &str = "node.drain";
-/// Ensures that a node is off, and evacuates its servers.
-pub const NODE_FENCE: &str = "node.fence";
-
-/// The subject of an operation of this kind on a node: one of each kind can run at a time.
-pub fn on_node(kind: &str, node: &str) -> String {
-    format!("{kind}:{node}")
-}
-
-/// Attaches a volume to a server.
-pub const VOLUME_ATTACH: &str = "volume.attach";
-/// Detaches a volume from a server.
-pub const VOLUME_DETACH: &str = "volume.detach";
-/// Extends a volume.
-pub const VOLUME_EXTEND: &str = "volume.extend";
-/// Creates a volume or a snapshot as a copy of another.
-pub const VOLUME_COPY: &str = "volume.copy";
-/// Uploads a volume as an image.
-pub const VOLUME_UPLOAD: &str = "volume.upload";
-/// Creates a backup of a volume or a snapshot.
-pub const VOLUME_BACKUP: &str = "volume.backup";
-/// Overwrites a volume with the data of a backup.
-pub const VOLUME_RESTORE: &str = "volume.restore";
-/// Reverts a volume to one of its snapshots.
-pub const VOLUME_REVERT: &str = "volume.revert";
-/// Migrates a volume to the backend of its new type.
-pub const VOLUME_RETYPE: &str = "volume.move";
-/// Migrates a detached volume or a snapshot from the disk of one node to that of another.
-pub const VOLUME_MIGRATE: &str = "volume.migrate";
-/// Notifies nodes that an attachment has ended.
-pub const VOLUME_FORGET: &str = "volume.forget";
-/// Deletes a volume or a snapshot with its data.
-pub const VOLUME_DELETE: &str = "volume.delete";
-
 /// Attaches a NIC to a server.
 pub const PORT_ATTACH: &str = "port.attach";
 /// Detaches a NIC from a server.
 pub const PORT_DETACH: &str = "port.detach";
 
-/// The default version of all operations; raised when the meaning of a step or of the state changes.
-pub const VERSION: u32 = 1;
 /// The version of boots that claim in several commits. Coordinators of a release that knows only [`VERSION`] would
 /// restart a partial claim, so they must skip these.
 pub(crate) const BOOT_IN_PARTS: u32 = 2;
@@ -77,31 +41,27 @@ pub(crate) const BOOT_IN_PARTS: u32 = 2;
 pub(crate) const BOOT_WITH_HINTS: u32 = 3;
 /// The version of boots of servers with volumes.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
-/// The version of restores that verify the backup before they erase the volume.
-pub(crate) const RESTORE_VERIFIED: u32 = 2;
 /// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.
 const NICS_PER_TXN: usize = 2;
 
-/// The budget of an operation that never times out.
-pub(crate) const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 /// The base timeout of a boot. Time proportional to the image's size is added, because the node may have to fetch and
 /// convert it first.
 const BOOT_BUDGET: Duration = Duration::from_secs(600);
 const IMAGE_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// The version of the operation `kind` on `server`, which is in `group`.
-pub(crate) fn version(kind: &str, server: &Server, group: Option<&ServerGroup>) -> u32 {
+/// The version of the boot of a server without volumes.
+pub(crate) fn boot_version(reader: &Reader<'_>, server: &Server) -> Result<u32, DecodeError> {
+    let group = server.group.as_ref().map(|group| reader.get::<ServerGroup>(group)).transpose()?.flatten();
     let has_tags = server.disk_tag.is_some() || server.nics.iter().any(|nic| nic.tag.is_some());
-    let has_rules = group.is_some_and(|group| group.max_per_host.is_some());
-    match kind {
-        BOOT if has_tags || has_rules || server.has_files || server.hints != Hints::default() => BOOT_WITH_HINTS,
-        BOOT if server.nics.len() > NICS_PER_TXN => BOOT_IN_PARTS,
-        _ => VERSION,
+    let has_rules = group.is_some_and(|(group, _)| group.max_per_host.is_some());
+    if has_tags || has_rules || server.has_files || server.hints != Hints::default() {
+        return Ok(BOOT_WITH_HINTS);
     }
+    Ok(if server.nics.len() > NICS_PER_TXN { BOOT_IN_PARTS } else { VERSION })
 }
 
 /// How long a node may take to build the server.
-pub(crate) fn own_boot_budget(server: &Server) -> Duration {
+pub fn own_boot_budget(server: &Server) -> Duration {
     let Content { size_bytes, virtual_bytes, packed, .. } = server.content;
     let unpacked = if packed { virtual_bytes } else { 0 };
     BOOT_BUDGET + Duration::from_secs(size_bytes.saturating_add(unpacked) / IMAGE_BYTES_PER_SECOND)

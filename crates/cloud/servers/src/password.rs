@@ -9,7 +9,8 @@ use nodes::PasswordOutcome;
 use store::{Reader, Record, Txn, View};
 use telemetry::Cx;
 
-use crate::accept::{self, AcceptError, Servers};
+use crate::accept::error::AcceptError;
+use crate::accept::{self, Servers};
 use crate::location;
 use crate::server::{Server, ServerId};
 
@@ -58,7 +59,7 @@ impl Servers {
     /// another one.
     pub async fn clear_password(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
-            let (mut server, revision) = accept::changeable(reader, caller, id)?;
+            let (mut server, revision) = accept::access::changeable(reader, caller, id)?;
             if !server.password.is_empty() {
                 server.password.clear();
                 txn.replace(server.key(), revision, server.encode());

@@ -21,11 +21,10 @@ use proto::agent::v1::{InventoryGuest, TakeStockRequest};
 use rpc::Peers;
 use store::{Generation, Reader, Record, Revision, Txn, View};
 use telemetry::{Cx, Ring};
+use volumes::content::NOT_ON_HOST;
 use volumes::volume::BY_HOST;
-use volumes::{Attachment, Volume};
+use volumes::{Attachment, VolumeRecord};
 use world::ids::uuid::Uuid;
-
-use crate::content::NOT_ON_HOST;
 
 /// The backoff before an unfinished comparison is retried. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(2);
@@ -102,7 +101,7 @@ impl Reconciler {
             return Ok(());
         }
         let hosted = self.view.read_skipping_unreadable(|reader| {
-            let volumes = reader.by::<Volume>(BY_HOST, node).flatten();
+            let volumes = reader.by::<VolumeRecord>(BY_HOST, node).flatten();
             volumes.map(|found| (is_busy(reader, &found.0), found)).collect::<Vec<_>>()
         });
         let hosted = hosted.await?;
@@ -113,7 +112,7 @@ impl Reconciler {
             if is_missing == (volume.fault.as_deref() == Some(NOT_ON_HOST)) {
                 continue;
             }
-            let marked = Volume { fault: is_missing.then(|| NOT_ON_HOST.to_owned()), ..volume };
+            let marked = VolumeRecord { fault: is_missing.then(|| NOT_ON_HOST.to_owned()), ..volume };
             let commit = self.commit(|reader, txn| {
                 require_idle(reader, (&marked, revision), txn)?;
                 txn.replace(marked.key(), revision, marked.encode());
@@ -144,19 +143,19 @@ impl Reconciler {
 }
 
 /// The subjects of the operations that can create, migrate or erase the data of `volume`.
-fn subjects(reader: &Reader<'_>, volume: &Volume) -> Vec<String> {
+fn subjects(reader: &Reader<'_>, volume: &VolumeRecord) -> Vec<String> {
     let server = reader.get::<Attachment>(&volume.id).ok().flatten().map(|(it, _)| it.server.to_string());
     [volume.id.to_string()].into_iter().chain(server).collect()
 }
 
-fn is_busy(reader: &Reader<'_>, volume: &Volume) -> bool {
+fn is_busy(reader: &Reader<'_>, volume: &VolumeRecord) -> bool {
     subjects(reader, volume).iter().any(|subject| reader.entry(&busy_key(subject)).is_some())
 }
 
 /// Fails if `volume` has changed since `revision` or is busy, and makes the same a precondition of `txn`.
 fn require_idle(
     reader: &Reader<'_>,
-    (volume, revision): (&Volume, Revision),
+    (volume, revision): (&VolumeRecord, Revision),
     txn: &mut Txn,
 ) -> Result<(), DeferReason> {
     let is_unchanged = reader.entry(&volume.key()).is_some_and(|entry| entry.modified == revision);

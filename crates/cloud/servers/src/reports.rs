@@ -103,7 +103,7 @@ async fn record_one(
     report: &GuestReport,
 ) -> Result<bool, String> {
     let recorded = view.decide(|reader, txn| {
-        let Ok((server, has_claim)) = known(reader, id) else {
+        let Ok((server, has_claim)) = server_and_claim(reader, id) else {
             // The node's other guests do not depend on this record. The node reports again when it reconnects.
             reader.skip_unreadable();
             return Ok(true);
@@ -149,7 +149,7 @@ type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
 
 /// The server with the node that it is placed on (by its claim while it is being built), and whether anything is still
 /// claimed for it (a server that its tenant no longer sees is still known).
-fn known(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::DecodeError> {
+fn server_and_claim(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::DecodeError> {
     // A running operation is responsible for its server.
     let is_busy = reader.entry(&busy_key(&id.to_string())).is_some();
     let has_left_a_copy =
@@ -304,12 +304,12 @@ mod tests {
         active.set_state(stored::VmState::Active);
         let active = Server::from_stored(active).unwrap();
         assert_eq!(changed(&active, &report(2, ""), Wall::default()), None);
-        let stalled_server = changed(&active, &report(2, "no room"), Wall::default()).unwrap();
+        let stalled_server = changed(&active, &report(2, "disk full"), Wall::default()).unwrap();
         assert_eq!(
             (stalled_server.status(), stalled_server.power_state(), stalled_server.stall()),
-            ("ACTIVE", 3, Some("no room"))
+            ("ACTIVE", 3, Some("disk full"))
         );
-        assert_eq!(changed(&stalled_server, &report(2, "no room"), Wall::default()), None);
+        assert_eq!(changed(&stalled_server, &report(2, "disk full"), Wall::default()), None);
         let on = changed(&stalled_server, &report(2, ""), Wall::default()).unwrap();
         assert_eq!((on.power_state(), on.stall()), (1, None));
         let again = Server { run: 3, ..stalled_server };

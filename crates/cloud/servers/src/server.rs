@@ -257,7 +257,7 @@ impl Content {
     }
 
     /// The content for rebuilding the disk; `None` if the image was deleted.
-    pub(crate) fn for_rebuild(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
+    pub fn for_rebuild(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
         Ok(reader.get::<Image>(&self.image)?.and_then(|(image, _)| self.with_data_of(&image)))
     }
 
@@ -424,7 +424,7 @@ impl Server {
     }
 
     /// The same server with another flavor.
-    pub(crate) fn with_flavor(&self, flavor: &Flavor) -> Server {
+    pub fn with_flavor(&self, flavor: &Flavor) -> Server {
         // The flavor's extra specs were validated when the request was accepted.
         let hardware = crate::hardware::of(&self.content.hardware, &flavor.extra_specs);
         let content =

@@ -1,9 +1,12 @@
-//! Authorisation for servers. A server that the caller may not see is reported as not found.
+//! Preconditions of requests on a server: authorisation and state. A server that the caller may not see is not found.
 
 use auth::{Caller, ProjectId};
-use store::{Reader, Revision};
+use coordinator::record::busy_key;
+use store::{DecodeError, Reader, Revision, Txn};
+use volumes::{Attachment, attachment};
 
-use super::{AcceptError, Servers};
+use super::Servers;
+use super::error::AcceptError;
 use crate::server::{Server, ServerId, VmState};
 
 impl Servers {
@@ -22,7 +25,7 @@ pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server
 }
 
 /// A server that the caller may change.
-pub(crate) fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server, Revision), AcceptError> {
+pub fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server, Revision), AcceptError> {
     let (server, revision) = visible(reader, caller, id)?;
     permit(caller, &server)?;
     check_lock(caller, &server)?;
@@ -30,7 +33,7 @@ pub(crate) fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Resu
 }
 
 /// Rejects `action` while the server has a task in progress, or is in none of these states.
-pub(super) fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
+pub fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
     let (attribute, state) = match server.task {
         Some(task) => ("task_state", task.as_str()),
         None if allowed.contains(&server.state) => return Ok(()),
@@ -40,16 +43,16 @@ pub(super) fn in_state(action: &'static str, server: &Server, allowed: &[VmState
 }
 
 /// Rejects changes to a locked server, except by an administrator.
-pub(super) fn check_lock(caller: &Caller, server: &Server) -> Result<(), AcceptError> {
+pub(crate) fn check_lock(caller: &Caller, server: &Server) -> Result<(), AcceptError> {
     if server.locked.is_some() && !caller.is_admin() { Err(AcceptError::Locked(server.id)) } else { Ok(()) }
 }
 
-pub(super) fn permit(caller: &Caller, server: &Server) -> Result<(), AcceptError> {
+pub(crate) fn permit(caller: &Caller, server: &Server) -> Result<(), AcceptError> {
     permit_in(caller, &server.project)
 }
 
 /// Rejects a caller without write access to `project`.
-pub(super) fn permit_in(caller: &Caller, project: &ProjectId) -> Result<(), AcceptError> {
+pub(crate) fn permit_in(caller: &Caller, project: &ProjectId) -> Result<(), AcceptError> {
     if caller.may_change(project) {
         Ok(())
     } else {
@@ -58,6 +61,32 @@ pub(super) fn permit_in(caller: &Caller, project: &ProjectId) -> Result<(), Acce
 }
 
 /// The project that a request is scoped to.
-pub(super) fn project_of(caller: &Caller) -> Result<ProjectId, AcceptError> {
+pub(crate) fn project_of(caller: &Caller) -> Result<ProjectId, AcceptError> {
     caller.project().cloned().map_err(|error| AcceptError::Forbidden(error.to_string()))
+}
+
+/// The subjects of operations that would change a server's devices: its volumes and ports.
+pub fn attached_subjects(reader: &Reader<'_>, server: &Server) -> Result<Vec<String>, DecodeError> {
+    let id = server.id.to_string();
+    let volumes = reader.by::<Attachment>(attachment::BY_SERVER, &id);
+    let mut attached_subjects =
+        volumes.map(|found| Ok(found?.0.volume.to_string())).collect::<Result<Vec<_>, DecodeError>>()?;
+    let ports = networks::ports_of(reader, server.id.guest()).unwrap_or_default();
+    attached_subjects.extend(ports.iter().map(|(port, _)| port.id.to_string()));
+    Ok(attached_subjects)
+}
+
+/// Makes `txn` conditional on no operation running on a server's volumes and ports; fails if one is running.
+pub fn require_attachments_idle(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
+    for part in attached_subjects(reader, server)? {
+        if reader.entry(&busy_key(&part)).is_some() {
+            let text = format!(
+                "An operation is in progress on the volume or port {part} of the server; try again when it has \
+                 finished"
+            );
+            return Err(AcceptError::Conflict(text));
+        }
+        txn.absent(busy_key(&part));
+    }
+    Ok(())
 }

@@ -3,14 +3,14 @@
 use placement::quota;
 use store::{Reader, Txn};
 
-use super::AcceptError;
+use super::error::AcceptError;
 use crate::server::Server;
 
 /// The quota on the number of members of each server group.
 pub const GROUP_MEMBERS: &str = "server_group_members";
 
 /// Charges the quota of `server` and its ports in `txn`.
-pub(super) fn charge(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
+pub(crate) fn charge(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
     let quota = quota::effective_limits(reader, server.project.as_str())?;
     for (resource, amount) in server.charges() {
         quota.charge(resource, amount, txn);

@@ -7,7 +7,9 @@ use store::Record;
 use telemetry::Cx;
 use world::Wall;
 
-use super::{AcceptError, Servers, access, visible};
+use super::Servers;
+use super::access::{self, visible};
+use super::error::AcceptError;
 use crate::ticket::{ConsoleTicket, ConsoleType, digest};
 
 /// How long a ticket is valid.

@@ -69,7 +69,7 @@ impl From<VolumeError> for AcceptError {
         match error {
             VolumeError::NotFound(id) => AcceptError::NotFound { kind: "Volume", id },
             VolumeError::Missing { resource: what, id } => AcceptError::NotFound { kind: what, id },
-            VolumeError::Taken(text) => AcceptError::Conflict(text),
+            VolumeError::Conflict(text) => AcceptError::Conflict(text),
             VolumeError::Invalid(text) => AcceptError::Invalid(text),
             VolumeError::Forbidden(text) => AcceptError::Forbidden(text),
             VolumeError::Changed => AcceptError::Conflict(error.to_string()),
@@ -105,6 +105,12 @@ impl From<DecideError> for AcceptError {
                 AcceptError::Busy(store::UNDECIDED.into())
             }
         }
+    }
+}
+
+impl From<dispatch::NoCoordinator> for AcceptError {
+    fn from(error: dispatch::NoCoordinator) -> AcceptError {
+        AcceptError::Busy(error.to_string())
     }
 }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use store::{Key, Reader, Record, Revision, Txn, View};
 use telemetry::Cx;
 
-use super::{AcceptError, Servers};
+use super::Servers;
+use super::error::AcceptError;
 use crate::flavor::Flavor;
 
 /// The default flavors of a new cell: id, name, vCPUs, MiB, GiB.

@@ -5,8 +5,9 @@ use placement::quota;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
 
+use super::Servers;
 use super::access::{permit_in, project_of};
-use super::{AcceptError, Servers};
+use super::error::AcceptError;
 use crate::group::{POLICIES, SERVER_GROUPS, ServerGroup, ServerGroupId};
 
 /// A server group that the caller may see.

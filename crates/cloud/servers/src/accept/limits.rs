@@ -6,7 +6,8 @@ use placement::quota::{self, EffectiveLimits};
 use store::Reader;
 use telemetry::Cx;
 
-use super::{AcceptError, Servers};
+use super::Servers;
+use super::error::AcceptError;
 
 /// The amount of `resource` that `project` uses.
 pub fn used(reader: &Reader<'_>, project: &str, resource: &str) -> u64 {

@@ -17,19 +17,18 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Caller, ProjectId};
+use auth::ProjectId;
 use placement::{Allocations, Claim, ConsumerId, HolderId, Node};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use rpc::{Peers, Target};
+use slots::{FillOrder, SlotsError};
 use store::{DecodeError, Reader, Record, Revision, Txn, TxnError};
 use telemetry::Cx;
 use world::Wall;
 
-pub use expiry::spawn_expiry;
-use slots::{FillOrder, SlotsError};
-
-use super::{AcceptError, Servers, flavors};
+use super::error::AcceptError;
+use super::{Servers, flavors};
 use crate::bounds::Bounds;
 use crate::fields::bytes;
 use crate::location::GroupPlacement;
@@ -37,10 +36,11 @@ use crate::needs::Needs;
 use crate::reservation::{Reservation, ReservationId};
 use crate::server::Server;
 
+pub use expiry::spawn_expiry;
 /// Maximum total duration of a reservation: a year.
-pub const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
+const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// Maximum slots per reservation, even if a transaction could fit more.
-pub const SLOTS_MAX: u32 = 100;
+const SLOTS_MAX: u32 = 100;
 /// Candidate nodes per scheduler call.
 const CANDIDATES: u32 = 16;
 /// Maximum number of scheduler calls for more candidates.
@@ -193,16 +193,6 @@ impl Servers {
             eligible.map(|node| node.name).collect()
         });
         Ok(SelectResponse { hosts: hosts.await?, ..SelectResponse::default() })
-    }
-
-    /// The reservations that `caller` may see, by id.
-    pub async fn reservations(&self, caller: &Caller) -> Result<Vec<Reservation>, AcceptError> {
-        let all = self.view().read(|reader| reader.all::<Reservation>().collect::<Result<Vec<_>, _>>()).await??;
-        let visible = all
-            .into_iter()
-            .map(|(reservation, _)| reservation)
-            .filter(|reservation| caller.may_see(&reservation.project));
-        Ok(visible.collect())
     }
 
     /// The number of unused slots in a reservation.

@@ -8,9 +8,10 @@ use store::port::LIMITS;
 use store::{Reader, Record};
 use telemetry::Cx;
 
+use super::Servers;
 use super::access::{check_lock, permit, visible};
+use super::error::AcceptError;
 use super::limits::check_metadata;
-use super::{AcceptError, Servers};
 use crate::server::Server;
 
 /// Maximum size of a server's record as set by its owner. It leaves space for later additions (ports, node, fault).
@@ -76,7 +77,7 @@ impl Servers {
 }
 
 /// Rejects a change that grows a server's record past the limit.
-pub(super) fn check_size(server: &Server, before: usize) -> Result<(), AcceptError> {
+pub(crate) fn check_size(server: &Server, before: usize) -> Result<(), AcceptError> {
     let bytes = server.encode().len();
     if bytes <= RECORD_BYTES_MAX.max(before) {
         return Ok(());

@@ -9,14 +9,13 @@ use coordinator::record::busy_key;
 use placement::{Claim, Node};
 use proto::agent::v1::{GuestState, InventoryGuest};
 use store::{Reader, Record, Revision, Txn};
-use volumes::{Attachment, Volume, VolumeExport, attachment};
+use volumes::content::NOT_ON_HOST;
+use volumes::{Attachment, VolumeExport, VolumeRecord, attachment};
 use world::ids::uuid::Uuid;
 
 use super::{DeferReason, Reconciler, require_idle};
-use crate::content::NOT_ON_HOST;
 use crate::migration::{BY_STALE_COPY, Migration};
 use crate::server::{Server, VmState};
-use crate::volume_claim;
 
 /// The transaction operations of a commit besides those for ports.
 const OVERHEAD_OPS: usize = 4;
@@ -25,7 +24,7 @@ const OVERHEAD_OPS: usize = 4;
 #[derive(Default)]
 struct MisplacedResources {
     servers: Vec<(Server, Revision)>,
-    volumes: Vec<(Volume, Revision)>,
+    volumes: Vec<(VolumeRecord, Revision)>,
 }
 
 impl Reconciler {
@@ -54,10 +53,10 @@ impl Reconciler {
         let mut result = Ok(());
         for (volume, revision) in misplaced.volumes {
             if here.volumes.contains(volume.id.as_uuid()) && !there.volumes.contains(volume.id.as_uuid()) {
-                let found = Volume { fault: volume.fault.clone().filter(|fault| fault != NOT_ON_HOST), ..volume };
+                let found = VolumeRecord { fault: volume.fault.clone().filter(|fault| fault != NOT_ON_HOST), ..volume };
                 let commit = self.commit(|reader, txn| {
                     require_idle(reader, (&found, revision), txn)?;
-                    Ok(volume_claim::relocate(reader, (found.clone(), revision), &record_of(reader, node)?, txn)?)
+                    Ok(volumes::claim::relocate(reader, (found.clone(), revision), &record_of(reader, node)?, txn)?)
                 });
                 result = result.and(commit.await);
             }
@@ -95,7 +94,7 @@ impl Reconciler {
                 txn.merge(part).absent(busy.clone());
                 if is_last {
                     relocate_claim(reader, server, &node, txn)?;
-                    let found = Server { node: Some(node.name), updated: now, ..as_found(server, guest) };
+                    let found = Server { node: Some(node.name), updated: now, ..with_reported_state(server, guest) };
                     txn.replace(server.key(), revision, found.encode());
                 } else {
                     txn.unchanged(server.key(), revision);
@@ -128,7 +127,7 @@ fn misplaced(
             is_pending = true;
         }
     }
-    for (volume, revision) in volumes.iter().filter_map(|id| reader.get::<Volume>(id).ok().flatten()) {
+    for (volume, revision) in volumes.iter().filter_map(|id| reader.get::<VolumeRecord>(id).ok().flatten()) {
         let Some(recorded) = volume.host().filter(|recorded| *recorded != node).map(str::to_owned) else { continue };
         if known.iter().filter_map(|it| it.stale_copy.as_ref()).any(|it| it.volumes.contains(&volume.id)) {
             is_pending = true;
@@ -147,10 +146,14 @@ fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, DeferReason> {
 fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
     for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
         let (attachment, revision) = found?;
-        let Some((volume, volume_revision)) = reader.get::<Volume>(&attachment.volume)? else { continue };
+        let Some((volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
         let is_here = volume.node.as_ref() == Some(&node.name);
         if volume.pool.is_some() && !is_here {
-            txn.replace(volume.key(), volume_revision, Volume { node: Some(node.name.clone()), ..volume }.encode());
+            txn.replace(
+                volume.key(),
+                volume_revision,
+                VolumeRecord { node: Some(node.name.clone()), ..volume }.encode(),
+            );
             break;
         }
         let export =
@@ -171,7 +174,7 @@ fn relocate_claim(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut T
 }
 
 /// The server with the power state of its guest. Run numbers are per node.
-fn as_found(server: &Server, guest: &InventoryGuest) -> Server {
+fn with_reported_state(server: &Server, guest: &InventoryGuest) -> Server {
     let state = match guest.state() {
         GuestState::Running => VmState::Active,
         GuestState::Paused => VmState::Paused,

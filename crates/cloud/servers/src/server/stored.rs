@@ -186,7 +186,8 @@ impl Record for Server {
 }
 
 impl Content {
-    pub(crate) fn to_stored(&self) -> stored::Content {
+    /// Its stored form.
+    pub fn to_stored(&self) -> stored::Content {
         stored::Content {
             image: self.image.clone(),
             sha256: self.sha256.clone(),
@@ -201,7 +202,8 @@ impl Content {
         }
     }
 
-    pub(crate) fn from_stored(stored: stored::Content) -> Content {
+    /// Decodes the stored form.
+    pub fn from_stored(stored: stored::Content) -> Content {
         Content {
             format: format_from_stored(&stored),
             image: stored.image,

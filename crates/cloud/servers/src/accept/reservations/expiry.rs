@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{OperationId, rendezvous};
+use dispatch::Owners;
 use futures_util::future::{Either, select};
 use store::{DecideError, DecideOutcome, DecodeError, Reader, Record, Revision, View, WatchError};
 use world::{Wall, World};
 
 use super::release_txn;
-use crate::accept::Owners;
 use crate::reservation::Reservation;
 
 /// The additional delay per coordinator rank.
@@ -99,7 +99,7 @@ impl ExpiryReconciler {
         match ended.await {
             Ok(DecideOutcome { revision: Some(revision), .. }) => {
                 tracing::info!(reservation = %reservation.id, places = reservation.slots.len(), "a reservation has expired");
-                let _shown_later_else = self.view.reach(revision).await;
+                let _best_effort = self.view.reach(revision).await;
             }
             Ok(DecideOutcome { revision: None, .. }) => {}
             Err(ExpireError::Damaged(error)) => return Err(error),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dispatch::Owners;
 use placement::provider::{VCPU, used_key};
 use placement::{Claim, HolderId, Inventory, Node, Provider, ProviderId};
 use store::{Reader, Record, Txn, View};
@@ -12,7 +13,6 @@ use world::World;
 
 use super::*;
 use crate::Flavor;
-use crate::accept::Owners;
 
 const ENOUGH: Duration = Duration::from_secs(10);
 

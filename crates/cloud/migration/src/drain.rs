@@ -1,0 +1,222 @@
+//! Empties a node, for a drain or after a fence. Each server migrates in its own operation; these workflows only start
+//! them, a few at a time.
+//!
+//! `PowerOff` (call) and `RecordFence` (store), for a fence: power the node off, and record that. `MigrateAll` (store):
+//! starts the next migration whenever the concurrency limit allows, and ends when no server or volume is left that can
+//! migrate. An abort undoes nothing: running migrations complete.
+
+pub(crate) mod accept;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use coordinator::record::{Operation, busy_key};
+use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
+use dispatch::VERSION;
+use placement::Node;
+use prost::Message;
+use proto::agent::v1::ListGuestsRequest;
+use proto::agent::v1::agent_service_client::AgentServiceClient;
+use proto::compute::state::v1::{NodeOperation, NodeOperationState};
+use servers::action::Action;
+use servers::fence::Fence;
+use servers::fields::{bytes, uuid};
+use servers::step::Context;
+use store::{Reader, Record, Txn};
+use telemetry::Cx;
+use volumes::workflow::migrate;
+
+use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
+use crate::migrate::accept::{MigrationRequest, NewMigration, begin as begin_migration};
+use crate::node_plan::{Reason, ServerPlan, plan};
+use crate::volume_plan::{self, VolumePlan};
+
+/// How long to probe the agent of a node that an operator has declared off.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Cuts the power of nodes.
+#[async_trait]
+pub trait Fencer: Send + Sync {
+    /// On success, the node is off. Idempotent.
+    async fn power_off(&self, node: &str) -> Result<(), String>;
+}
+
+pub(crate) fn workflows(context: &Context, fencer: &Arc<dyn Fencer>) -> [Workflow; 2] {
+    let migrate_all = |is_fenced| MigrateAll { context: context.clone(), is_fenced };
+    let drain = Workflow::builder(NODE_DRAIN, VERSION).step(migrate_all(false));
+    let fence = Workflow::builder(NODE_FENCE, VERSION)
+        .step(PowerOff(context.clone(), Arc::clone(fencer)))
+        .step(RecordFence)
+        .step(migrate_all(true));
+    [drain.build(NoConclusion), fence.build(NoConclusion)]
+}
+
+fn input(cx: &StepCx) -> Result<NodeOperation, StepError> {
+    NodeOperation::decode(cx.input.clone()).map_err(StepError::refused)
+}
+
+/// The node, unless a new agent incarnation has connected since the fence was requested.
+fn unchanged(reader: &Reader<'_>, input: &NodeOperation) -> Result<(Node, store::Revision), StepError> {
+    let node = reader.get::<Node>(&input.node)?.filter(|(node, _)| node.incarnation == input.incarnation);
+    node.ok_or_else(|| StepError::refused(format!("{} is back", input.node)))
+}
+
+/// Nothing to undo: an operator powers it on again.
+struct PowerOff(Context, Arc<dyn Fencer>);
+
+impl PowerOff {
+    /// The operator's confirmation may be so old that the host is running again.
+    async fn answers(&self, cx: &StepCx, node: &str) -> bool {
+        let Some(target) = self.0.sessions.target(node) else { return false };
+        let call = cx.cx.with_timeout(PROBE_TIMEOUT);
+        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
+        client.list_guests(ListGuestsRequest::default()).await.is_ok()
+    }
+}
+
+#[async_trait]
+impl Step<NodeOperationState> for PowerOff {
+    const NAME: &'static str = "power off node";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut NodeOperationState) -> Result<Advance, StepError> {
+        let input = input(cx)?;
+        cx.view.read(|reader| unchanged(reader, &input)).await??;
+        let is_fenced = cx.view.read(|reader| Fence::of(reader, &input.node)).await??.is_some();
+        if !input.by.is_empty() && self.answers(cx, &input.node).await {
+            return Err(StepError::refused(format!("{} is not off: its agent answers", input.node)));
+        }
+        if input.by.is_empty() && !is_fenced {
+            let off = self.1.power_off(&input.node).await;
+            off.map_err(|reason| StepError::Retry { reason, unknown: false })?;
+        }
+        Ok(Advance::nothing())
+    }
+}
+
+/// Nothing to undo: the node is off regardless.
+struct RecordFence;
+
+#[async_trait]
+impl Step<NodeOperationState> for RecordFence {
+    const NAME: &'static str = "record fence";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut NodeOperationState) -> Result<Advance, StepError> {
+        let input = input(cx)?;
+        let (node, revision) = cx.view.read(|reader| unchanged(reader, &input)).await??;
+        let by = if input.by.is_empty() { "its fence program".to_owned() } else { input.by };
+        let mut txn = Txn::new();
+        txn.unchanged(node.key(), revision);
+        let fence = Fence { node: node.name, incarnation: node.incarnation, by, at: cx.cx.world().wall() };
+        txn.put(fence.key(), fence.encode());
+        Ok(Advance::Done(txn))
+    }
+}
+
+struct MigrateAll {
+    context: Context,
+    is_fenced: bool,
+}
+
+impl MigrateAll {
+    /// The next transition; `None` means waiting for the store to change.
+    fn next(
+        &self,
+        cx: &StepCx,
+        reader: &Reader<'_>,
+        input: &NodeOperation,
+        state: &NodeOperationState,
+    ) -> Result<Option<(Advance, NodeOperationState)>, StepError> {
+        let is_migrating =
+            |server: &Bytes| uuid(server).is_ok_and(|id| reader.entry(&busy_key(&id.to_string())).is_some());
+        let mut migrating = state.migrating.clone();
+        migrating.retain(|server| is_migrating(server));
+        if migrating.len() >= input.concurrency.max(1) as usize {
+            return Ok(None);
+        }
+        let done = Some((Advance::nothing(), NodeOperationState::default()));
+        let reason = match (self.is_fenced, input.migrate_back) {
+            (true, _) if Fence::of(reader, &input.node)?.is_none() => return Ok(done),
+            (true, _) => Reason::Fence { rebuild: input.rebuild },
+            (false, false) => Reason::Drain,
+            (false, true) => Reason::Return,
+        };
+        let mut waits = !migrating.is_empty();
+        for (server, revision, server_plan) in plan(reader, &input.node, reason, input.since)? {
+            let migration_type = match server_plan {
+                ServerPlan::Migrates(migration_type) => migration_type,
+                ServerPlan::Busy(_) => {
+                    waits = true;
+                    continue;
+                }
+                ServerPlan::Stays(_) => continue,
+            };
+            let (mut txn, world) = (Txn::new(), cx.cx.world());
+            let request = format!("req-{}", world::ids::random_uuid(world));
+            let own = Cx::root(cx.cx.ring(), Some(request.as_str().into()), cx.cx.deadline());
+            let action = Action::begun(&own, &server, migration_type.action());
+            txn.put(action.key(), action.encode());
+            migrating.push(bytes(server.id.as_uuid()));
+            let new = NewMigration {
+                host: input.migrate_back.then(|| input.node.clone()),
+                ..NewMigration::of_type(migration_type)
+            };
+            let input = MigrationRequest { new: &new, flavor: None, user: String::new() };
+            let begun = begin_migration(&own, reader, &mut txn, (server, revision), input);
+            let operation = begun.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: false })?;
+            operation.follow_up(cx, reader)?.begin(&own, &mut txn);
+            return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+        }
+        // A server that is being built there is not yet listed on the node.
+        waits |= has_incoming_server(reader, &input.node, self.is_fenced || input.migrate_back);
+        if reason == Reason::Drain {
+            let volumes = volume_plan::plan(reader, &input.node, input.since)?;
+            let is_busy = volumes.iter().any(|(.., plan)| matches!(plan, VolumePlan::Busy(_)));
+            for (volume, revision, _) in volumes.into_iter().filter(|(.., plan)| *plan == VolumePlan::Migrates) {
+                let is_connected = |node: &str| self.context.sessions.target(node).is_some();
+                let Some(destination) = volume_plan::destination(reader, &volume, is_connected)? else {
+                    waits = true;
+                    continue;
+                };
+                let mut txn = Txn::new();
+                migrating.push(bytes(volume.id.as_uuid()));
+                migrate::begin(&self.context.volumes(), cx, reader, ((volume, revision), destination), &mut txn)?;
+                return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+            }
+            waits |= is_busy || volume_plan::in_flight(reader).iter().any(|(_, to)| *to == input.node);
+        }
+        Ok(if waits { None } else { done })
+    }
+}
+
+/// Whether a server is being built on or migrated to `node`; always false if `is_unconcerned`.
+fn has_incoming_server(reader: &Reader<'_>, node: &str, is_unconcerned: bool) -> bool {
+    let is_incoming = |operation: Operation| {
+        let Some((server, _)) = reader.get::<servers::Server>(&operation.subject).ok().flatten() else { return false };
+        let migrating = servers::Migration::open(reader, server.id).ok().flatten();
+        let claimed = servers::location::node_of(reader, &server).filter(|_| server.node.is_none());
+        claimed.as_deref() == Some(node) || migrating.is_some_and(|(it, _)| it.other_node() == Some(node))
+    };
+    !is_unconcerned && reader.all::<Operation>().filter_map(Result::ok).any(|(operation, _)| is_incoming(operation))
+}
+
+#[async_trait]
+impl Step<NodeOperationState> for MigrateAll {
+    const NAME: &'static str = "migrate servers";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut NodeOperationState) -> Result<Advance, StepError> {
+        let input = input(cx)?;
+        loop {
+            let (seen, next) = cx.view.read(|reader| (reader.revision(), self.next(cx, reader, &input, state))).await?;
+            if let Some((advance, next)) = next? {
+                *state = next;
+                return Ok(advance);
+            }
+            cx.view.advanced(seen).await;
+        }
+    }
+}

@@ -1,0 +1,460 @@
+//! Chooses a migration's destination and claims capacity there: first for the server, with its placement epoch, then
+//! for each volume.
+//!
+//! A resize stays on its node if that has capacity for the difference. A revert returns to the source, where the
+//! capacity was retained.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Effect, STEP_OPS_MAX, StepCx, StepError, UndoableStep};
+use images::DiskFormat;
+use node_spec::Power;
+use node_spec::commands::Level;
+use placement::claim::Manifest;
+use placement::provider::DISK_GB;
+use placement::{Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, Holder, Node};
+use planted::Bug;
+use proto::agent::v1 as wire;
+use proto::compute::state::v1::MigrateOperationState;
+use proto::scheduler::v1::SelectRequest;
+use servers::fence::Fence;
+use servers::fields::bytes;
+use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
+use servers::server::{Content, Server, VmState};
+use servers::step::scheduling::{
+    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
+};
+use servers::step::{self, Context, disks};
+use store::{Reader, Record, Txn};
+use volumes::allocation::{self, AllocationError, KeySource};
+use volumes::{Attachment, VolumeRecord, reach};
+
+use super::{MigrationRecords, migrated_volumes, precheck};
+
+/// Transaction operations that one more volume may need.
+const VOLUME_OPERATIONS: usize = 12;
+/// The size of the key that authenticates a transfer between two nodes.
+const KEY_BYTES: usize = 32;
+
+pub(super) struct Claim(pub(super) Context);
+
+fn retry(reason: String) -> StepError {
+    StepError::Retry { reason, unknown: false }
+}
+
+fn claim_error(error: ClaimError) -> PlacementError {
+    match error {
+        error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
+        ClaimError::Damaged(error) => PlacementError::Final(error.into()),
+    }
+}
+
+fn damaged(error: store::DecodeError) -> PlacementError {
+    PlacementError::Final(error.into())
+}
+
+fn allocation_error(error: AllocationError) -> PlacementError {
+    match error {
+        AllocationError::NoCapacity(error) => claim_error(error),
+        AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
+    }
+}
+
+/// The volumes of a server.
+fn volumes_of(reader: &Reader<'_>, server: &Server) -> Result<Vec<VolumeRecord>, store::DecodeError> {
+    let attached = step::attached(reader, server.id)?.into_iter();
+    attached
+        .filter_map(|(it, _)| reader.get::<VolumeRecord>(&it.volume).transpose())
+        .map(|found| Ok(found?.0))
+        .collect()
+}
+
+#[async_trait]
+impl UndoableStep<MigrateOperationState> for Claim {
+    const NAME: &'static str = "claim capacity";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
+        let records = MigrationRecords::read(cx).await?;
+        if cx.restored {
+            return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+        }
+        if !state.to.is_empty() {
+            return cx.view.read(|reader| self.for_volumes(cx, reader, state)).await?;
+        }
+        if records.migration.options.abort {
+            return Err(StepError::refused("the migration was aborted"));
+        }
+        let tries = if records.is_revert() || records.migration.requested_host.is_some() { 1 } else { NODES_TRIED_MAX };
+        if state.excluded.len() >= tries {
+            return Err(StepError::refused(&state.last_error));
+        }
+        precheck::permit(&self.0, cx, &records).await?;
+        let (txn, next) = self.choose(cx, &records, state).await?;
+        *state = next;
+        let has_volumes = !cx.view.read(|reader| step::attached(reader, records.server.id)).await??.is_empty();
+        Ok(if has_volumes { Advance::Again(txn) } else { Advance::Done(txn) })
+    }
+
+    async fn undo(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
+        let undone = cx.view.read(|reader| {
+            let mut records = MigrationRecords::of(cx, reader)?;
+            if let Some(txn) = restore_volumes(&self.0, cx, reader, &records)? {
+                return Ok::<_, StepError>(Advance::Again(txn));
+            }
+            let (mut txn, is_revert) = (Txn::new(), records.is_revert());
+            let migration = &mut records.migration;
+            migration.stale_copy.take_if(|stale_copy| !is_revert && stale_copy.node == state.from);
+            if !is_revert && migration.stale_copy.is_none() {
+                migration.release(reader, &mut txn)?;
+                migration.destination = None;
+            }
+            records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn)?;
+            Ok(Advance::Done(txn))
+        });
+        let undone = undone.await??;
+        if matches!(undone, Advance::Done(_)) {
+            let excluded = state.excluded.drain(..).chain([std::mem::take(&mut state.to)]).collect();
+            *state = MigrateOperationState {
+                excluded,
+                last_error: cx.failure.clone().unwrap_or_default(),
+                ..MigrateOperationState::default()
+            };
+        }
+        Ok(undone)
+    }
+}
+
+impl Claim {
+    async fn choose(
+        &self,
+        cx: &StepCx,
+        records: &MigrationRecords,
+        state: &MigrateOperationState,
+    ) -> Result<(Txn, MigrateOperationState), StepError> {
+        let take = async |host: &str| cx.view.read(|reader| self.for_server(cx, reader, host, state)).await;
+        if let Some(host) = records.migration.source.as_ref().filter(|_| records.is_revert()) {
+            return take(host).await?.map_err(|shortage| match shortage {
+                PlacementError::Capacity(error) => StepError::refused(error),
+                PlacementError::Group => StepError::refused("its server group no longer allows its previous host"),
+                PlacementError::Unsuitable(reason) => StepError::refused(reason),
+                PlacementError::Final(error) => error,
+            });
+        }
+        let (same_host, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
+        let mut last_error = state.last_error.clone();
+        if let Some(request) = same_host {
+            let host = request.host.clone();
+            if !select(&self.0, cx, request).await?.hosts.is_empty()
+                && let Ok(taken) = take(&host).await?
+            {
+                return Ok(taken);
+            }
+        }
+        let mut request = elsewhere;
+        loop {
+            let decision = select(&self.0, cx, request.clone()).await?;
+            let (mut lost_race, excluded) = (None, request.excluded.len());
+            for host in &decision.hosts {
+                match take(host).await? {
+                    Ok(taken) => return Ok(taken),
+                    Err(PlacementError::Capacity(error)) => lost_race = Some(error.to_string()),
+                    Err(PlacementError::Group) => {
+                        lost_race = Some("another member of its server group was placed first".to_owned())
+                    }
+                    Err(PlacementError::Unsuitable(reason)) => {
+                        request.excluded.push(host.clone());
+                        last_error = reason;
+                    }
+                    Err(PlacementError::Final(error)) => return Err(error),
+                }
+            }
+            if let Some(reason) = lost_race {
+                return Err(retry(reason));
+            }
+            if !(excluded + 1..UNSUITABLE_MAX).contains(&request.excluded.len()) {
+                let reason = no_valid_host(&decision, &last_error);
+                return Err(if decision.doubted > 0 { retry(reason) } else { StepError::refused(reason) });
+            }
+        }
+    }
+
+    /// Assigns the placement epoch on `host`, and claims capacity there for the server itself.
+    fn for_server(
+        &self,
+        cx: &StepCx,
+        reader: &Reader<'_>,
+        host: &str,
+        state: &MigrateOperationState,
+    ) -> Result<(Txn, MigrateOperationState), PlacementError> {
+        let mut records = MigrationRecords::of(cx, reader).map_err(PlacementError::Final)?;
+        let gone = || PlacementError::Unsuitable(format!("the node {host} no longer exists"));
+        let (node, _) =
+            reader.get::<Node>(&host).map_err(damaged)?.filter(|(it, _)| !it.is_retired()).ok_or_else(gone)?;
+        let (from, migration_type) =
+            (records.server.node.clone().unwrap_or_default(), records.migration.migration_type);
+        let volumes = volumes_of(reader, &records.server).map_err(damaged)?;
+        self.check(reader, &records, &node, &volumes)?;
+
+        let (excluded, last_error) = (state.excluded.clone(), state.last_error.clone());
+        let mut state = MigrateOperationState {
+            excluded,
+            last_error,
+            from,
+            to: host.to_owned(),
+            ..MigrateOperationState::default()
+        };
+        let is_off = super::input(cx).map_err(PlacementError::Final)?.stays_off || records.server.is_off;
+        let is_off = is_off || matches!(records.server.state, VmState::Stopped | VmState::Suspended);
+        let is_paused = records.server.state == VmState::Paused && migration_type == MigrationType::Live;
+        let power = match (is_off, is_paused) {
+            (true, _) => Power::Off,
+            (false, true) => Power::Paused,
+            (false, false) => Power::Running,
+        };
+        state.power = wire::Power::from(power).into();
+        state.content = Some(disk_at_destination(reader, &records, &state)?.to_stored());
+        if records.sends(&state) {
+            state.key = hex::encode(cx.cx.world().random::<KEY_BYTES>());
+            let here = volumes.iter().filter(|volume| volume.host() == Some(&state.from));
+            state.migrated_volumes = here.map(|volume| bytes(volume.id.as_uuid())).collect();
+        }
+
+        let (mut txn, next) = (Txn::new(), records.next(&state));
+        // Written, so that a concurrent placement that depends on this server sees its destination.
+        txn.replace(records.server.key(), records.server_revision, records.server.encode());
+        if !records.is_revert() {
+            if state.from != state.to {
+                bind(reader, &next, &node, &mut txn)?;
+            }
+            let needed =
+                if state.from == state.to { extra_resources(&records.server, &next) } else { next.resources() };
+            let mut manifest = Manifest::new(reader);
+            let takes = manifest.divide(node.provider, &needed).map_err(claim_error)?;
+            claim_for_migration(&mut manifest, &mut records.migration, None, takes).map_err(claim_error)?;
+            txn.merge(manifest.finish());
+            records.migration.destination = Some(node.name);
+        }
+        let migration = &mut records.migration;
+        (migration.placement_epoch, migration.ended_run) = (reader.revision().as_u64(), 0);
+        if migration_type == MigrationType::Evacuation {
+            if let Some((fence, revision)) = Fence::of(reader, &state.from).map_err(damaged)? {
+                txn.unchanged(fence.key(), revision);
+            } else if !planted::is(Bug::EvacuatesUnfenced) {
+                return Err(PlacementError::Final(retry(format!("{} is back", state.from))));
+            }
+            // From here on, the source does not start the server if it comes back.
+            migration.stale_copy =
+                Some(StaleCopy { node: state.from.clone(), below: migration.placement_epoch, volumes: Vec::new() });
+        }
+        records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn).map_err(damaged)?;
+        Ok((txn, state))
+    }
+
+    /// Rejects a node to which the server cannot migrate.
+    fn check(
+        &self,
+        reader: &Reader<'_>,
+        records: &MigrationRecords,
+        node: &Node,
+        volumes: &[VolumeRecord],
+    ) -> Result<(), PlacementError> {
+        let (name, unsuitable) = (&node.name, |why: String| Err(PlacementError::Unsuitable(why)));
+        reach::require_level(reader, name, Level::Migrations).map_err(PlacementError::Unsuitable)?;
+        volumes.iter().try_for_each(|volume| allocation::check_node(reader, node, volume)).map_err(allocation_error)?;
+        let earlier = Migration::of(reader, records.server.id).map_err(damaged)?;
+        if earlier.iter().any(|(it, _)| it.stale_copy.as_ref().is_some_and(|stale_copy| stale_copy.node == *name)) {
+            let why = format!("an earlier copy of the server is still on {name}");
+            return if self.0.sessions.target(name).is_some() {
+                Err(PlacementError::Final(retry(why)))
+            } else {
+                unsuitable(why)
+            };
+        }
+        if records.migration.migration_type != MigrationType::Live {
+            return Ok(());
+        }
+        if let Some(volume) = volumes.iter().find(|volume| volume.host() == Some(name)) {
+            return unsuitable(format!(
+                "{name} exports the volume {} to the server: only a cold migration to that host is possible",
+                volume.id
+            ));
+        }
+        let source = reader.get::<Node>(&records.server.node.as_deref().unwrap_or_default()).map_err(damaged)?;
+        let facts = source.map(|(source, _)| source.facts).unwrap_or_default();
+        // A guest with host CPU passthrough needs the same CPU model.
+        let has_own = facts.get("processor").is_some_and(|processor| processor == "host");
+        let alike = ["acceleration"].into_iter().chain(has_own.then_some("cpu_model"));
+        match alike.into_iter().find(|fact| facts.get(*fact) != node.facts.get(*fact)) {
+            Some(fact) => unsuitable(format!("{name} has a different {fact} than the server's host")),
+            None => Ok(()),
+        }
+    }
+
+    /// Claims capacity for the volumes that migrate with the server. Without a source node, it allocates them instead
+    /// and assigns new attachment epochs.
+    fn for_volumes(
+        &self,
+        cx: &StepCx,
+        reader: &Reader<'_>,
+        state: &MigrateOperationState,
+    ) -> Result<Advance, StepError> {
+        let mut records = MigrationRecords::of(cx, reader)?;
+        let again = |error: &dyn std::fmt::Display| StepError::Failed {
+            reason: error.to_string(),
+            clean: false,
+            resume: Some(0),
+        };
+        let (node, _) = reader.get::<Node>(&state.to)?.ok_or_else(|| again(&"the node no longer exists"))?;
+        let mut txn = Txn::new();
+        if !records.migration.migration_type.has_source() {
+            let placement_epoch = records.migration.placement_epoch;
+            let is_complete = bump_epochs(
+                &self.0,
+                cx,
+                reader,
+                (&records.server, &node),
+                (|attachment_epoch| attachment_epoch < placement_epoch, placement_epoch),
+                &mut txn,
+            );
+            return Ok(if is_complete.map_err(|error| again(&error))? {
+                Advance::Done(txn)
+            } else {
+                Advance::Again(txn)
+            });
+        }
+        let mut manifest = Manifest::new(reader);
+        for id in migrated_volumes(state) {
+            let (volume, _) =
+                reader.get::<VolumeRecord>(&id)?.ok_or_else(|| StepError::fatal("a volume no longer exists"))?;
+            if !records.migration.claims.contains(&records.migration.consumer_for(id)) {
+                let takes = manifest.divide(node.provider, &[(DISK_GB.to_owned(), volume.gib)].into());
+                let consumer = Some(records.migration.consumer_for(id));
+                takes
+                    .and_then(|takes| claim_for_migration(&mut manifest, &mut records.migration, consumer, takes))
+                    .map_err(|error| again(&error))?;
+            }
+        }
+        txn.merge(manifest.finish());
+        records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn)?;
+        Ok(Advance::Done(txn))
+    }
+}
+
+/// The scheduler requests: one for a resize on the same node, and one for other nodes.
+fn requests(
+    reader: &Reader<'_>,
+    records: &MigrationRecords,
+    state: &MigrateOperationState,
+) -> Result<(Option<SelectRequest>, SelectRequest), StepError> {
+    let (server, migration) = (&records.server, &records.migration);
+    let next = records.next(state);
+    let mut request = SelectRequest { limit: CANDIDATES, excluded: state.excluded.clone(), ..next.request(reader) };
+    let own = server.node.clone();
+    let stays = migration.migration_type == MigrationType::Resize && migration.requested_host.is_none();
+    let same_host = own.clone().filter(|own| stays && !state.excluded.contains(own));
+    let same_host =
+        same_host.map(|host| SelectRequest { host, resources: extra_resources(server, &next), ..request.clone() });
+    let volumes = volumes_of(reader, server)?;
+    let here = volumes.iter().filter(|volume| migration.migration_type.has_source() && volume.host() == own.as_deref());
+    let gib: u64 = here.map(|volume| volume.gib).sum();
+    if gib > 0 {
+        *request.resources.entry(DISK_GB.to_owned()).or_default() += gib;
+    }
+    request.excluded.extend(own);
+    Ok((same_host, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))
+}
+
+/// The resources that `next` needs in addition to those of `server`.
+fn extra_resources(server: &Server, next: &Server) -> std::collections::BTreeMap<String, u64> {
+    let (has, mut needs) = (server.resources(), next.resources());
+    needs.iter_mut().for_each(|(class, amount)| *amount = amount.saturating_sub(has.get(class).copied().unwrap_or(0)));
+    needs.retain(|_, amount| *amount > 0);
+    needs
+}
+
+/// The backing content of the server's disk on the destination.
+fn disk_at_destination(
+    reader: &Reader<'_>,
+    records: &MigrationRecords,
+    state: &MigrateOperationState,
+) -> Result<Content, PlacementError> {
+    let content = records.server.content.clone();
+    if records.server.boots_from_volume()
+        || records.migration.migration_type == MigrationType::Unshelve
+        || state.from == state.to
+    {
+        return Ok(content);
+    }
+    let gone = || PlacementError::Final(StepError::refused(format!("its image {} no longer exists", content.image)));
+    match content.for_rebuild(reader).map_err(damaged)? {
+        image if records.migration.migration_type == MigrationType::Evacuation => image.ok_or_else(gone),
+        Some(image) if image.sha256 == content.sha256 => Ok(content),
+        Some(_) | None if content.format == DiskFormat::Iso => Err(gone()),
+        Some(_) | None => Ok(Content { is_flat: true, ..content }),
+    }
+}
+
+/// Claims `takes` for the migration: for the server, or for this consumer.
+fn claim_for_migration(
+    manifest: &mut Manifest<'_>,
+    migration: &mut Migration,
+    consumer: Option<ConsumerId>,
+    takes: Allocations,
+) -> Result<(), ClaimError> {
+    let consumer = consumer.unwrap_or(migration.consumer());
+    let (project, user, kind) = (migration.project.to_string(), migration.user.clone(), CONSUMER.to_owned());
+    migration.claims.push(consumer);
+    manifest.take(&CapacityClaim {
+        consumer,
+        holder: Holder::Consumer,
+        allocations: takes,
+        project,
+        user,
+        consumer_type: kind,
+        changes: 0,
+        client_updated: None,
+    })
+}
+
+/// Adds to `txn` that the next batch of a server's volumes whose epoch `is_due` is attached on `node` with
+/// `attachment_epoch`, which fences earlier writers. Returns whether this was the last batch.
+fn bump_epochs(
+    context: &Context,
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    (server, node): (&Server, &Node),
+    (is_due, attachment_epoch): (impl Fn(u64) -> bool, u64),
+    txn: &mut Txn,
+) -> Result<bool, AllocationError> {
+    let (keys, mut manifest) = (KeySource { world: cx.cx.world(), vault: &context.vault }, Manifest::new(reader));
+    let mut due =
+        step::attached(reader, server.id)?.into_iter().filter(|(attachment, _)| is_due(attachment.attachment_epoch));
+    for (attachment, revision) in due.by_ref().take(STEP_OPS_MAX / VOLUME_OPERATIONS) {
+        let next = Attachment { attachment_epoch, ..attachment };
+        if !allocation::allocate((&keys, reader), (next.clone(), revision), node, &mut manifest, txn)? {
+            txn.replace(next.key(), revision, next.encode());
+        }
+    }
+    txn.merge(manifest.finish());
+    Ok(due.next().is_none())
+}
+
+/// The next transaction that restores the volumes after a failed evacuation or unshelve; `None` if they are restored.
+pub(super) fn restore_volumes(
+    context: &Context,
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    records: &MigrationRecords,
+) -> Result<Option<Txn>, StepError> {
+    if records.migration.migration_type.has_source() {
+        return Ok(None);
+    }
+    let node = records.server.node.as_ref().map(|node| reader.get::<Node>(node)).transpose()?.flatten();
+    let Some((node, _)) = node else { return Ok(disks::deallocate(reader, records.server.id)?) };
+    let (mut txn, placement_epoch) = (Txn::new(), records.migration.placement_epoch);
+    let due =
+        (|attachment_epoch| attachment_epoch == placement_epoch && placement_epoch > 0, reader.revision().as_u64());
+    // If its node can no longer use them, the next start reports that.
+    let is_possible = bump_epochs(context, cx, reader, (&records.server, &node), due, &mut txn).is_ok();
+    Ok((is_possible && txn.operations() > 0).then_some(txn))
+}

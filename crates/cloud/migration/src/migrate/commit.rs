@@ -1,0 +1,198 @@
+//! Updates the records after the guest has migrated: first the server with its claim and its first ports, because other
+//! nodes send traffic to those; then the other ports, and its volumes. The migration holds the claims on the source
+//! until the stale copy is deleted.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime};
+use dispatch::OperationRequest;
+use placement::{Claim, Holder, Node};
+use proto::compute::state::v1::MigrateOperationState;
+use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
+use servers::operation::CLEAR;
+use servers::server::{Server, Task, VmState};
+use servers::step::{self, Context};
+use store::{Reader, Record, Txn};
+use volumes::{Attachment, VolumeExport, VolumeRecord};
+use world::Wall;
+
+use super::claim::restore_volumes;
+use super::outcome::{MigrationOutcome, StoredOutcome};
+use super::{MigrationRecords, migrated_volumes};
+
+/// Transaction operations besides those for ports.
+const OVERHEAD_OPS: usize = 16;
+/// Transaction operations for one volume.
+const VOLUME_OPERATIONS: usize = 8;
+
+pub(super) struct Commit(pub(super) Context);
+
+#[async_trait]
+impl Step<MigrateOperationState> for Commit {
+    const NAME: &'static str = "commit migration";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
+        let now = cx.cx.world().wall();
+        let part = cx.view.read(|reader| {
+            let records = MigrationRecords::of(cx, reader)?;
+            if state.is_aborted() {
+                return restore_volumes(&self.0, cx, reader, &records);
+            }
+            let zone = reader.get::<Node>(&state.to)?.map(|(node, _)| node.zone).unwrap_or_default();
+            let ports = networks::bind_ports(
+                reader,
+                records.server.id.guest(),
+                (Some(&state.to), &zone),
+                (STEP_OPS_MAX - OVERHEAD_OPS, now),
+            );
+            let mut txn = ports.map_err(StepError::fatal)?;
+            if !state.is_committed {
+                commit_server(reader, records, state, now, &mut txn)?;
+            } else if txn.operations() == 0 {
+                commit_volumes(reader, &records, state, &mut txn)?;
+            }
+            Ok((txn.operations() > 0).then_some(txn))
+        });
+        let part = part.await??;
+        state.is_committed = !state.is_aborted();
+        // The conclusion clears the server's task.
+        Ok(part.map_or_else(Advance::nothing, Advance::Again))
+    }
+}
+
+/// Adds to `txn` the server's new node and flavor.
+fn commit_server(
+    reader: &Reader<'_>,
+    records: MigrationRecords,
+    state: &MigrateOperationState,
+    now: Wall,
+    txn: &mut Txn,
+) -> Result<(), StepError> {
+    let (mut next, is_revert) = (records.next(state), records.is_revert());
+    let MigrationRecords { server, server_revision, mut migration, revision } = records;
+    let claims = (server.id.consumer(), migration.consumer());
+    if migration.migration_type == MigrationType::Unshelve {
+        let (project, user) = (server.project.to_string(), server.user.to_string());
+        let own = Claim::of_operation(
+            claims.0,
+            placement::HolderId::from_uuid(*migration.id.as_uuid()),
+            <_>::default(),
+            project,
+            user,
+        );
+        placement::claim::transfer(reader, claims.1, &Claim { holder: Holder::Consumer, ..own }, txn)?;
+        migration.claims.clear();
+    } else {
+        placement::claim::exchange(reader, claims, (state.from == state.to).then(|| next.resources()).as_ref(), txn)?;
+    }
+    migration.extra = quota_increase(&next.flavor, &server.flavor);
+    if state.from != state.to {
+        // Run numbers are per node.
+        let has_ended = migration.ended_run >= state.run;
+        (next.run, next.is_off) = (if has_ended { state.run } else { 0 }, has_ended);
+        (next.state, next.stalled) = (VmState::Active, None);
+        migration.stale_copy = server.node.map(|node| StaleCopy {
+            node,
+            below: migration.placement_epoch,
+            volumes: migrated_volumes(state),
+        });
+    }
+    step::apply_guest_state(&mut next, state.guest_state, state.run);
+    // No run is reported for a guest that stays off. A late report about the run that received it must not count as a
+    // start.
+    next.run = next.run.max(state.received_run);
+    if migration.awaits_confirmation && !is_revert {
+        step::enter_state(&mut next, VmState::Resized);
+    }
+    (next.node, next.shelved_image, next.updated) = (Some(state.to.clone()), None, now);
+    txn.replace(next.key(), server_revision, next.encode());
+    Ok(migration.write(reader, (revision, now), txn)?)
+}
+
+/// Adds to `txn` the update of the next batch of volumes for the server's new node.
+fn commit_volumes(
+    reader: &Reader<'_>,
+    records: &MigrationRecords,
+    state: &MigrateOperationState,
+    txn: &mut Txn,
+) -> Result<(), StepError> {
+    let (migrated, to) = (migrated_volumes(state), Some(state.to.clone()));
+    for (attachment, revision) in step::attached(reader, records.server.id)? {
+        if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
+            break;
+        }
+        let Some((mut volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
+        if volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id)) {
+            let claims = (volume.consumer(), records.migration.consumer_for(volume.id));
+            placement::claim::exchange(reader, claims, None, txn)?;
+            volume.zone = Some(volumes::zone::of(reader, &volume)?);
+            volume.node.clone_from(&to);
+            txn.replace(volume.key(), volume_revision, volume.encode());
+        }
+        let export = attachment
+            .export
+            .clone()
+            .filter(|_| volume.node != to)
+            .map(|export| VolumeExport { importer: state.to.clone(), ..export });
+        let next = Attachment { export, is_fresh: false, ..attachment.clone() };
+        if next != attachment {
+            txn.replace(next.key(), revision, next.encode());
+        }
+    }
+    Ok(())
+}
+
+pub(super) struct MigrateConclusion;
+
+#[async_trait]
+impl Conclusion<MigrateOperationState> for MigrateConclusion {
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        state: &MigrateOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        let abort_reason = match (outcome, state.outcome()) {
+            (Outcome::Failed(reason), _) => Some(reason.clone()),
+            (Outcome::Succeeded, MigrationOutcome::Aborted(reason)) => Some(reason),
+            (Outcome::Succeeded, MigrationOutcome::Migrated) => None,
+        };
+        let start_failure = state.start_failure().map(|why| format!("it has migrated, but does not start: {why}"));
+        let failure = abort_reason.clone().or(start_failure);
+        let mut txn = step::finish_action(cx, &failure.map_or(Outcome::Succeeded, Outcome::Failed), times).await?;
+        let now = cx.cx.world().wall();
+        let ended = cx.view.read(|reader| {
+            let (mut txn, records) = (Txn::new(), MigrationRecords::of(cx, reader)?);
+            let is_revert = records.is_revert();
+            let MigrationRecords { mut server, server_revision, migration, revision } = records;
+            if abort_reason.is_some() && migration.migration_type.has_source() {
+                step::apply_guest_state(&mut server, state.guest_state, state.run);
+                if is_revert {
+                    step::enter_state(&mut server, VmState::Resized);
+                }
+            }
+            let server = Server { task: server.task.filter(|task| *task == Task::Deleting), updated: now, ..server };
+            txn.replace(server.key(), server_revision, server.encode());
+            let stage = match (abort_reason.is_some(), is_revert) {
+                (true, true) => MigrationStage::Finished,
+                (true, false) if migration.options.abort => MigrationStage::Cancelled,
+                (true, false) => MigrationStage::Failed,
+                (false, true) => MigrationStage::Reverted,
+                (false, false) if migration.awaits_confirmation => MigrationStage::Finished,
+                (false, false) => MigrationStage::Completed,
+            };
+            let subject = migration.id.to_string();
+            // The resize's cleanup may still be waiting for its node.
+            if migration.stale_copy.is_some() && coordinator::record::running(reader, &subject).is_none() {
+                OperationRequest::new(CLEAR, subject, &super::input(cx)?)
+                    .follow_up(cx, reader)?
+                    .begin(&cx.cx, &mut txn);
+            }
+            Migration { stage, reason: abort_reason.clone(), ..migration }.write(reader, (revision, now), &mut txn)?;
+            Ok::<_, StepError>(txn)
+        });
+        txn.merge(ended.await??);
+        Ok(txn)
+    }
+}

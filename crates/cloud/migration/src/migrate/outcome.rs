@@ -1,0 +1,68 @@
+//! A migration's outcome, and its form in the stored state of the operation.
+
+use proto::compute::state::v1::MigrateOperationState;
+
+/// Where a server ends up, as far as the steps have decided.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum MigrationOutcome {
+    /// On the destination, with its new flavor.
+    Migrated,
+    /// On the source, for this reason.
+    Aborted(String),
+}
+
+/// The only access to the stored failure fields, in which an empty string means success.
+pub(super) trait StoredOutcome {
+    fn outcome(&self) -> MigrationOutcome;
+    fn set_outcome(&mut self, outcome: MigrationOutcome);
+
+    /// Why the guest does not start after the migration or its rollback.
+    fn start_failure(&self) -> Option<&str>;
+    fn set_start_failure(&mut self, reason: String);
+
+    fn is_aborted(&self) -> bool {
+        self.outcome() != MigrationOutcome::Migrated
+    }
+}
+
+impl StoredOutcome for MigrateOperationState {
+    fn outcome(&self) -> MigrationOutcome {
+        match self.abort_reason.as_str() {
+            "" => MigrationOutcome::Migrated,
+            reason => MigrationOutcome::Aborted(reason.to_owned()),
+        }
+    }
+
+    fn set_outcome(&mut self, outcome: MigrationOutcome) {
+        self.abort_reason = match outcome {
+            MigrationOutcome::Migrated => String::new(),
+            MigrationOutcome::Aborted(reason) => never_empty(reason),
+        };
+    }
+
+    fn start_failure(&self) -> Option<&str> {
+        Some(self.start_error.as_str()).filter(|reason| !reason.is_empty())
+    }
+
+    fn set_start_failure(&mut self, reason: String) {
+        self.start_error = never_empty(reason);
+    }
+}
+
+fn never_empty(reason: String) -> String {
+    if reason.is_empty() { "the node gave no reason".to_owned() } else { reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_without_a_reason_is_not_success() {
+        let mut state = MigrateOperationState::default();
+        assert!(!state.is_aborted() && state.start_failure().is_none());
+        state.set_outcome(MigrationOutcome::Aborted(String::new()));
+        state.set_start_failure(String::new());
+        assert!(state.is_aborted() && state.start_failure().is_some());
+    }
+}

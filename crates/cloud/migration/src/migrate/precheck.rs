@@ -1,0 +1,71 @@
+//! Checks that a server may get another node: its current node is connected and can send it, or is fenced; and it has
+//! no unrecorded guest elsewhere.
+
+use coordinator::{StepCx, StepError};
+use planted::Bug;
+use servers::fence::Fence;
+use servers::migration::{Migration, MigrationType};
+use servers::step::{self, Context};
+
+use super::MigrationRecords;
+
+/// Waits until the server may leave its node.
+pub(super) async fn permit(context: &Context, cx: &StepCx, records: &MigrationRecords) -> Result<(), StepError> {
+    if let Some(node) = &records.server.node {
+        check_source(context, cx, records.migration.migration_type, node).await?;
+    }
+    if records.migration.migration_type.has_source() {
+        Ok(())
+    } else {
+        check_no_unrecorded_guest(context, cx, records).await
+    }
+}
+
+async fn check_source(
+    context: &Context,
+    cx: &StepCx,
+    migration_type: MigrationType,
+    node: &str,
+) -> Result<(), StepError> {
+    if migration_type != MigrationType::Evacuation {
+        let agent = dispatch::agent(&context.sessions, cx, node).await;
+        return agent.map(drop).ok_or_else(|| StepError::refused(format!("the node {node} is unreachable")));
+    }
+    let retry = |reason: String| Err(StepError::Retry { reason, unknown: false });
+    let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();
+    match (context.sessions.target(node), is_fenced) {
+        (None, _) if planted::is(Bug::EvacuatesUnfenced) => Ok(()),
+        (None, true) => Ok(()),
+        // Its connection has not ended yet.
+        (Some(_), true) => retry(format!("{node} is fenced, but still seems to be connected")),
+        (Some(_), false) => Err(StepError::refused(format!("{node} is connected: its servers can migrate"))),
+        (None, false) => retry(format!(
+            "{node} is unreachable and not fenced, so the server may still run there: `mainstay node fence {node}`"
+        )),
+    }
+}
+
+/// An evacuation or unshelve contacts no source, so no other check would notice that the server migrated after the
+/// backup from which the cell was restored.
+async fn check_no_unrecorded_guest(
+    context: &Context,
+    cx: &StepCx,
+    records: &MigrationRecords,
+) -> Result<(), StepError> {
+    let id = records.server.id;
+    let mut nodes = context.sessions.nodes_reporting(id.guest());
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    let migrations = cx.view.read(|reader| Migration::of(reader, id)).await??;
+    let left = migrations.iter().filter_map(|(it, _)| Some(&it.stale_copy.as_ref()?.node));
+    let on_record: Vec<&String> = left.chain(&records.server.node).collect();
+    nodes.retain(|node| !on_record.contains(&node));
+    for node in nodes {
+        if step::has_guest(context, cx, &node).await? {
+            let reason = format!("{node} has the server, and the cell has no record of that: it would run twice");
+            return Err(StepError::refused(reason));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Plans each server of a node that is drained or fenced. Pure: the same plan is shown to the operator and executed.
+
+use servers::location::{BY_NODE, GroupPlacement};
+use servers::migration::{BY_SOURCE, Migration, MigrationStage, MigrationType};
+use servers::server::{Server, VmState};
+use store::{DecodeError, Reader, Revision};
+
+use crate::migrate::accept::migration_blocker;
+
+/// The metadata key with which an owner requests priority evacuation, even if the server's disk is lost. Masakari uses
+/// the same key.
+pub const HA_KEY: &str = "HA_Enabled";
+
+/// Why servers are migrated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The node is being drained.
+    Drain,
+    /// Drained servers are migrated back.
+    Return,
+    /// The node is powered off.
+    Fence {
+        /// Whether servers that lose their disk with the node are also evacuated, by rebuilding them from their images.
+        rebuild: bool,
+    },
+}
+
+/// The plan for one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerPlan {
+    /// It undergoes this type of migration.
+    Migrates(MigrationType),
+    /// Another operation has to end first.
+    Busy(String),
+    /// It stays, for this reason.
+    Stays(String),
+}
+
+/// The servers that `reason` affects, in migration order. A migration that failed after the revision `since` is not
+/// retried.
+pub fn plan(
+    reader: &Reader<'_>,
+    node: &str,
+    reason: Reason,
+    since: u64,
+) -> Result<Vec<(Server, Revision, ServerPlan)>, DecodeError> {
+    let mut servers = match reason {
+        Reason::Drain | Reason::Fence { .. } => reader.by::<Server>(BY_NODE, node).collect::<Result<Vec<_>, _>>()?,
+        Reason::Return => drained(reader, node, since)?,
+    };
+    servers.sort_by_key(|(server, _)| (!is_ha_enabled(server), server.created));
+    let planned = servers.into_iter().map(|(server, revision)| {
+        let server_plan = server_plan(reader, &server, reason, since)?;
+        Ok((server, revision, server_plan))
+    });
+    planned.collect()
+}
+
+/// The servers that a drain migrated off `node`, and that have not migrated since.
+fn drained(reader: &Reader<'_>, node: &str, since: u64) -> Result<Vec<(Server, Revision)>, DecodeError> {
+    let mut found = Vec::new();
+    for migration in reader.by::<Migration>(BY_SOURCE, node) {
+        let (migration, _) = migration?;
+        let later = Migration::of(reader, migration.server)?.into_iter().map(|(later, _)| later);
+        let mut later = later.filter(|later| (migration.number + 1..since).contains(&later.number));
+        let is_drained = migration.user.is_empty()
+            && migration.migration_type.has_source()
+            && migration.stage == MigrationStage::Completed;
+        if is_drained && later.all(|later| matches!(later.stage, MigrationStage::Failed | MigrationStage::Cancelled)) {
+            found.extend(reader.get::<Server>(&migration.server)?.filter(|(it, _)| it.node.as_deref() != Some(node)));
+        }
+    }
+    Ok(found)
+}
+
+fn is_ha_enabled(server: &Server) -> bool {
+    let is_yes = |value: &str| ["true", "yes", "1"].iter().any(|yes| value.trim().eq_ignore_ascii_case(yes));
+    server.metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(HA_KEY) && is_yes(value))
+}
+
+fn server_plan(reader: &Reader<'_>, server: &Server, reason: Reason, since: u64) -> Result<ServerPlan, DecodeError> {
+    if let Some(task) = server.task {
+        return Ok(ServerPlan::Busy(task.as_str().to_owned()));
+    }
+    let last = Migration::of(reader, server.id)?.pop().map(|(last, _)| last);
+    let is_own = |last: &Migration| {
+        last.number >= since
+            && (last.migration_type == MigrationType::Evacuation) == matches!(reason, Reason::Fence { .. })
+    };
+    if let Some(why) = last.filter(is_own).and_then(|last| last.reason) {
+        return Ok(ServerPlan::Stays(why));
+    }
+    let stays = |why: &str| Ok(ServerPlan::Stays(why.to_owned()));
+    let migration_type = match (reason, server.state) {
+        (Reason::Fence { rebuild }, _) if rebuild || server.boots_from_volume() || is_ha_enabled(server) => {
+            MigrationType::Evacuation
+        }
+        (Reason::Fence { .. }, _) => {
+            return stays("its disk is on this host; with --rebuild it is rebuilt from its image");
+        }
+        (_, VmState::Active | VmState::Paused) => MigrationType::Live,
+        (_, VmState::Stopped) => MigrationType::Cold,
+        (_, VmState::Resized) => return stays("its owner has to confirm or revert a resize"),
+        (_, VmState::Rescued) => return stays("it is being rescued: unrescue it"),
+        (_, VmState::Suspended) => return stays("it is suspended: resume it"),
+        (_, VmState::Building | VmState::Error | VmState::Shelved) => {
+            return stays("it is in error: reboot or rebuild it");
+        }
+    };
+    let neighbours = GroupPlacement::of_server(reader, server);
+    if migration_type != MigrationType::Evacuation && neighbours.policy == "affinity" && !neighbours.members.is_empty()
+    {
+        return stays("it must be on one host with the others of its group");
+    }
+    Ok(migration_blocker(reader, server, migration_type)?.unwrap_or(ServerPlan::Migrates(migration_type)))
+}

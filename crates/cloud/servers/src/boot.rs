@@ -1,0 +1,462 @@
+//! Boots a server. The step order is the contract: claim everything, then build, then activate.
+//!
+//! `Claim` (store): capacity on one node, addresses and ports, in one manifest. A server with many NICs needs several:
+//! first the capacity, then its ports in NIC order. `Build` (call): everything on that node. `Activate` (store):
+//! ACTIVE, control passes to the user. If a node rejects the command, or it could not be sent, the next node is tried;
+//! after an unknown outcome the boot waits until the node has answered.
+//!
+//! A boot restored from a backup adopts the guest on its node, but starts nothing: it may have continued after the
+//! backup, on that node or another, and a server must not be built on two. So it makes no new claim, and sends no
+//! command to a node without the guest; the server goes into error, and its owner deletes it.
+//!
+//! Undo needs no log: `Build` is undone by the command that destroys the guest, however much of it exists; `Claim` by
+//! releasing everything that the server's claims name.
+
+mod accept;
+mod disk_requests;
+pub(crate) mod files;
+pub(crate) mod nics;
+pub(crate) mod request;
+pub(crate) mod resolve;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coordinator::record::Operation;
+use coordinator::{
+    Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
+};
+use dispatch::{CommandOutcome, VERSION};
+use placement::{Claim as CapacityClaim, ClaimError, Holder, Node};
+use planted::Bug;
+use proto::agent::v1::Build as BuildCommand;
+use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::ServerOperationState;
+use proto::scheduler::v1::{SelectRequest, SelectResponse};
+use store::{Reader, Record, Txn};
+use volumes::allocation::{AllocationError, KeySource};
+
+use crate::accept::charge::{refund, refund_ports};
+use crate::deleted::record_deletion;
+use crate::guest;
+use crate::operation::{BOOT, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
+use crate::server::{Fault, Server, ServerId, Task, VmState};
+use crate::step::scheduling::{
+    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
+};
+use crate::step::{self, Context, disks};
+
+/// How long a server waits in a cell that has no host at all.
+const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The workflow in each of its versions.
+pub(crate) fn workflows(context: &Context) -> [Workflow; 4] {
+    let versions = [
+        (VERSION, usize::MAX),
+        (BOOT_IN_PARTS, STEP_OPS_MAX),
+        (BOOT_WITH_HINTS, STEP_OPS_MAX),
+        (BOOT_WITH_VOLUMES, STEP_OPS_MAX),
+    ];
+    versions.map(|(version, ops_max)| {
+        let claim = Claim { context: context.clone(), ops_max };
+        Workflow::builder(BOOT, version)
+            .undoable(claim)
+            .undoable(Build(context.clone()))
+            .step(Activate)
+            .build(BootConclusion)
+    })
+}
+
+/// Why a boot that was restored from a backup fails.
+const RESTORED: &str = "the cell was restored from a backup that was taken while this server was being built: delete it, and create \
+ it again";
+
+struct Claim {
+    context: Context,
+    /// Maximum operations per transaction; the rest is claimed in further transactions.
+    ops_max: usize,
+}
+
+#[async_trait]
+impl UndoableStep<ServerOperationState> for Claim {
+    const NAME: &'static str = "claim manifest";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((server, _)) = step::server(cx).await? else {
+            return Err(StepError::refused("the server no longer exists"));
+        };
+        if cx.restored {
+            return Err(StepError::refused(RESTORED));
+        }
+        if state.excluded.len() >= NODES_TRIED_MAX {
+            return Err(StepError::refused(&state.last_error));
+        }
+        if let Some(other) = cx.view.read(|reader| server.hints.pending_server(reader)).await?? {
+            let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
+            return Err(StepError::Retry { reason, unknown: false });
+        }
+        if let Some(advance) = self.continue_claim(cx, &server, state).await? {
+            return Ok(advance);
+        }
+        // Unsuitable hosts, which the scheduler would otherwise propose again.
+        let mut unsuitable = Vec::new();
+        loop {
+            let decision = self.select(cx, &server, state, &unsuitable).await?;
+            let (mut short, unsuitable_before) = (None, unsuitable.len());
+            for host in &decision.hosts {
+                let planned = cx.view.read(|reader| self.manifest(cx, reader, &server, host)).await?;
+                match planned {
+                    Ok(manifest) => return Ok(manifest.apply(cx, state)),
+                    Err(PlacementError::Capacity(error)) => short = Some(error.to_string()),
+                    Err(PlacementError::Group) => {
+                        short = Some("another member of its server group was placed first".to_owned())
+                    }
+                    Err(PlacementError::Unsuitable(reason)) => {
+                        unsuitable.push(host.clone());
+                        state.last_error = reason;
+                    }
+                    Err(PlacementError::Final(error)) => return Err(error),
+                }
+            }
+            if let Some(reason) = short {
+                // The scheduler's view was stale: schedule again.
+                return Err(StepError::Retry { reason, unknown: false });
+            }
+            if (unsuitable_before + 1..UNSUITABLE_MAX).contains(&unsuitable.len()) {
+                continue;
+            }
+            let reason = no_valid_host(&decision, &state.last_error);
+            if decision.refusals.is_empty() && is_recent(cx).await? {
+                // The first hosts of a new cell may be about to register.
+                return Err(StepError::Retry { reason, unknown: false });
+            }
+            if decision.doubted > 0 {
+                // A scheduler that suspects hosts are down may be partitioned itself; the operation can wait.
+                return Err(StepError::Retry { reason, unknown: false });
+            }
+            return Err(StepError::refused(reason));
+        }
+    }
+
+    async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        let released = cx.view.read(|reader| release(reader, id)).await??;
+        if !state.node.is_empty() {
+            state.excluded.push(std::mem::take(&mut state.node));
+        }
+        (state.last_error, state.exported) = (cx.failure.clone().unwrap_or_default(), 0);
+        Ok(released)
+    }
+}
+
+impl Claim {
+    /// The next step for a server whose capacity was claimed on acceptance, or by an earlier part of its manifest;
+    /// `None` if it has no claim yet.
+    async fn continue_claim(
+        &self,
+        cx: &StepCx,
+        server: &Server,
+        state: &mut ServerOperationState,
+    ) -> Result<Option<Advance>, StepError> {
+        let planned = cx.view.read(|reader| {
+            let Some((claim, _)) = reader.get::<CapacityClaim>(&server.id.consumer())? else { return Ok(None) };
+            let Some(node) = claim.node(reader)? else { return Ok(None) };
+            Ok::<_, StepError>(Some(self.manifest(cx, reader, server, &node.name)))
+        });
+        match planned.await?? {
+            None => Ok(None),
+            Some(Ok(manifest)) => Ok(Some(manifest.apply(cx, state))),
+            // Release the existing claim, then schedule it like any other server.
+            Some(Err(PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_))) => {
+                let (Advance::Done(txn) | Advance::Again(txn)) =
+                    cx.view.read(|reader| release(reader, server.id)).await??;
+                Ok(Some(Advance::Again(txn)))
+            }
+            Some(Err(PlacementError::Final(error))) => Err(error),
+        }
+    }
+
+    async fn select(
+        &self,
+        cx: &StepCx,
+        server: &Server,
+        state: &ServerOperationState,
+        unsuitable: &[String],
+    ) -> Result<SelectResponse, StepError> {
+        let inputs = cx
+            .view
+            .read(|reader| Ok::<_, StepError>((server.request(reader), disks::preferred_host(reader, server.id)?)));
+        let (request, near) = inputs.await??;
+        let excluded = [&state.excluded, unsuitable].concat();
+        let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
+        let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
+        let near = near.map(|host| SelectRequest { host, ..request.clone() });
+        let select = async |request| select(&self.context, cx, request).await;
+        if let Some(near) = near {
+            let chosen = select(near).await?;
+            if !chosen.hosts.is_empty() {
+                return Ok(chosen);
+            }
+        }
+        select(request).await
+    }
+}
+
+/// The claims of a server on a node, or the next part of them.
+struct Manifest {
+    txn: Txn,
+    /// The node's name.
+    node: String,
+    picked: networks::RequestPicks,
+    /// Whether this is the last part.
+    is_complete: bool,
+}
+
+impl Manifest {
+    fn apply(self, cx: &StepCx, state: &mut ServerOperationState) -> Advance {
+        cx.hold(self.picked);
+        state.node = self.node;
+        if self.is_complete { Advance::Done(self.txn) } else { Advance::Again(self.txn) }
+    }
+}
+
+impl Claim {
+    /// The server's remaining claims on `host`, as many as fit in one transaction.
+    fn manifest(
+        &self,
+        cx: &StepCx,
+        reader: &Reader<'_>,
+        server: &Server,
+        host: &str,
+    ) -> Result<Manifest, PlacementError> {
+        let fatal = |error: &dyn std::fmt::Display| PlacementError::Final(StepError::refused(error));
+        let found = reader.get::<Node>(&host).map_err(|error| fatal(&error))?;
+        let (node, _) = found.ok_or_else(|| {
+            PlacementError::Final(StepError::Retry {
+                reason: format!("the node {host} no longer exists"),
+                unknown: false,
+            })
+        })?;
+        let mut txn = Txn::new();
+        let short = |error| match error {
+            error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
+            ClaimError::Damaged(error) => fatal(&error),
+        };
+        let mut capacity = placement::claim::Manifest::new(reader);
+        match reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))? {
+            // It was claimed when the server was accepted, or by an earlier part.
+            Some((claim, revision)) => drop(txn.unchanged(claim.key(), revision)),
+            None => {
+                let takes = placement::claim::divide(reader, node.provider, &server.resources()).map_err(short)?;
+                let (project, user) = (server.project.to_string(), server.user.to_string());
+                let claim =
+                    CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user);
+                capacity.take(&claim).map_err(short)?;
+            }
+        }
+        let keys = KeySource { world: cx.cx.world(), vault: &self.context.vault };
+        // Volumes get their own part: the ports may fill a whole transaction.
+        let placed =
+            disks::allocate((&keys, reader), server.id, &node, &mut capacity, &mut txn).map_err(
+                |error| match error {
+                    AllocationError::NoCapacity(error) => short(error),
+                    AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
+                },
+            )?;
+        txn.merge(capacity.finish());
+        if placed {
+            return Ok(Manifest { txn, node: node.name, picked: self.context.picks.begin(), is_complete: false });
+        }
+        let existing_ports = networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len();
+        if existing_ports == 0 {
+            // The first part checks the constraints: from then on the server counts for its group and its node.
+            bind(reader, server, &node, &mut txn)?;
+        }
+        // The caller's permissions were checked when the request was accepted.
+        let requester = networks::Requester { project: server.project.clone(), admin: true };
+        let mut plan = networks::Plan::new(reader, cx.cx.world(), &self.context.picks, &requester);
+        plan.merge(txn);
+        let requests: Vec<networks::PortRequest> = server.nics.iter().map(|nic| nic.port).collect();
+        let groups: Vec<networks::GroupId> =
+            server.security_groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
+        let needs = networks::ServerNeeds {
+            server: server.id.guest(),
+            requests: &requests,
+            groups: &groups,
+            host_name: &server.host_name,
+            node: Some(&node.name),
+            zone: &node.zone,
+        };
+        let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(&error))?;
+        let is_complete = existing_ports + ports.len() == server.nics.len();
+        let (txn, picked) = plan.finish();
+        Ok(Manifest { txn, node: node.name, picked, is_complete })
+    }
+}
+
+/// Releases the server's resources, ports first, because its claim accounts for them.
+fn release(reader: &Reader<'_>, id: ServerId) -> Result<Advance, StepError> {
+    if let Some(volumes) = disks::deallocate(reader, id)? {
+        return Ok(Advance::Again(volumes));
+    }
+    let mut txn = Txn::new();
+    placement::claim::release(reader, id.consumer(), &mut txn)?;
+    let ports = networks::release_ports(reader, id.guest(), STEP_OPS_MAX).map_err(StepError::fatal)?;
+    if planted::is(Bug::UndoKeepsThePorts) {
+        return Ok(Advance::Done(txn));
+    }
+    let part = ports.txn.operations();
+    if ports.left > 0 || (part > 0 && txn.operations() + part > STEP_OPS_MAX) {
+        return Ok(Advance::Again(ports.txn));
+    }
+    txn.merge(ports.txn);
+    Ok(Advance::Done(txn))
+}
+
+/// Whether the operation was accepted only recently.
+async fn is_recent(cx: &StepCx) -> Result<bool, StepError> {
+    let operation = cx.view.read(|reader| reader.get::<Operation>(&cx.operation)).await??;
+    let now = cx.cx.world().wall().as_micros();
+    let until = |operation: Operation| Duration::from_micros(operation.accepted.as_micros()) + FIRST_HOST_TIMEOUT;
+    Ok(operation.is_some_and(|(operation, _)| Duration::from_micros(now) < until(operation)))
+}
+
+struct Build(Context);
+
+#[async_trait]
+impl UndoableStep<ServerOperationState> for Build {
+    const NAME: &'static str = "build on node";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        if cx.restored && !step::has_guest(&self.0, cx, &state.node).await? {
+            return Err(StepError::refused(RESTORED));
+        }
+        if disks::export_next(&self.0, cx, id, &mut state.exported).await? {
+            return Ok(Advance::Again(Txn::new()));
+        }
+        let password = step::input(cx)?.admin_password;
+        let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
+        let mut command: BuildCommand = built.map_err(StepError::fatal)?;
+        disks::add_exports(&self.0, cx, (id, &state.node), &mut command).await?;
+        let outcome = match step::send_command(&self.0, cx, &state.node, Action::Build(command)).await {
+            Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
+                CommandOutcome::Refused(reason)
+            }
+            outcome => outcome?,
+        };
+        match outcome {
+            CommandOutcome::Done(response) => {
+                step::record_response(state, &response);
+                Ok(Advance::Done(Txn::new()))
+            }
+            CommandOutcome::Refused(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
+            CommandOutcome::Unreachable(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+        }
+    }
+
+    async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let destroy = Action::Destroy(step::destroy(cx).await?);
+        step::send_command(&self.0, cx, &state.node, destroy).await?.done_or_retry()?;
+        Ok(Advance::nothing())
+    }
+}
+
+struct Activate;
+
+#[async_trait]
+impl Step<ServerOperationState> for Activate {
+    const NAME: &'static str = "activate server";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((mut server, revision)) = step::server(cx).await? else {
+            return Err(StepError::fatal("the server no longer exists"));
+        };
+        let now = cx.cx.world().wall();
+        // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
+        if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {
+            server.state = VmState::Active;
+            server.run = state.run;
+        }
+        (server.task, server.node, server.updated) = (None, Some(state.node.clone()), now);
+        server.launched = server.launched.or(Some(now));
+        let id = server.id;
+        let claimed = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            let claim = placement::claim::set_holder(reader, id.consumer(), Holder::Consumer, &mut txn)?;
+            disks::mark_attached(reader, id, &mut txn)?;
+            Ok::<_, StepError>((claim, txn, networks::ports_of(reader, id.guest()).map_err(StepError::fatal)?))
+        });
+        let (Some(_), mut txn, ports) = claimed.await?? else {
+            return Err(StepError::fatal("the server has no claim to activate"));
+        };
+        server.ports = ports.into_iter().map(|(port, _)| port.id).collect();
+        txn.replace(server.key(), revision, server.encode());
+        Ok(Advance::Done(txn))
+    }
+}
+
+struct BootConclusion;
+
+#[async_trait]
+impl Conclusion<ServerOperationState> for BootConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let Some((mut server, revision)) = step::server(cx).await? {
+            let now = cx.cx.world().wall();
+            if server.task == Some(Task::Deleting) {
+                // The tenant does not wait for the node: the server is deleted, and its claims stay with this
+                // operation.
+                txn.remove(server.key(), revision);
+                refund(&server, &mut txn);
+                refund_ports(&server, &mut txn);
+                let remembered = cx.view.read(|reader| {
+                    let mut txn = Txn::new();
+                    record_deletion(reader, &server, now, &mut txn);
+                    txn
+                });
+                txn.merge(remembered.await?);
+                return Ok(txn);
+            }
+            (server.state, server.task, server.updated) = (VmState::Error, None, now);
+            server.fault = Some(Fault { code: 500, message: reason.to_owned(), at: now });
+            txn.replace(server.key(), revision, server.encode());
+        }
+        Ok(txn)
+    }
+
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        _state: &ServerOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        let mut txn = step::finish_action(cx, outcome, times).await?;
+        match outcome {
+            Outcome::Succeeded => {}
+            Outcome::Failed(_) => {
+                // Resources claimed on acceptance are still claimed if the first step never began.
+                let id = step::subject(cx)?;
+                let freed = cx.view.read(|reader| {
+                    let mut txn = Txn::new();
+                    placement::claim::release(reader, id.consumer(), &mut txn)?;
+                    disks::free(cx, reader, id, &mut txn).map(|()| txn)
+                });
+                txn.merge(freed.await??);
+                if let Some((server, revision)) = step::server(cx).await? {
+                    txn.unchanged(server.key(), revision);
+                    refund_ports(&server, &mut txn);
+                    if planted::is(Bug::RefundsTwice) {
+                        refund(&server, &mut txn);
+                    }
+                }
+            }
+        }
+        Ok(txn)
+    }
+}

@@ -1,0 +1,167 @@
+//! The volumes of a new server: each exists already or is created, and is assigned to the server from the start.
+
+use std::collections::BTreeMap;
+
+use auth::Caller;
+use images::Image;
+use placement::Node;
+use store::{Reader, Record, Txn};
+use telemetry::Cx;
+use volumes::{Attachment, AttachmentId, NewVolume, Phase, ResourceKind, VolumeId, VolumeRecord};
+
+use super::request::{NewServer, VolumeRequest, VolumeSource};
+use crate::accept::error::AcceptError;
+use crate::server::Server;
+use crate::volume::accept::{available_volume, device};
+
+/// A server's initial volumes are placed with it, and one transaction fits this many.
+const VOLUMES_MAX: usize = 8;
+
+/// Rejects requests that are invalid regardless of the cell's state.
+pub(super) fn check(new: &NewServer) -> Result<(), AcceptError> {
+    if new.volumes.len() > VOLUMES_MAX {
+        return Err(AcceptError::Invalid(format!("A server can be created with at most {VOLUMES_MAX} volumes.")));
+    }
+    let is_existing = |volume: &VolumeRequest| matches!(volume.source, VolumeSource::Existing(_));
+    if new.max_count > 1 && new.volumes.iter().any(is_existing) {
+        return Err(AcceptError::Invalid("Cannot attach one or more volumes to multiple instances".into()));
+    }
+    Ok(())
+}
+
+/// The image properties of a server's boot volume.
+pub(super) fn root_properties(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    root: &VolumeRequest,
+) -> Result<BTreeMap<String, String>, AcceptError> {
+    match &root.source {
+        VolumeSource::Existing(id) => {
+            let (volume, _) = volumes::visible(reader, caller, id)?.ok_or_else(|| missing_volume(id))?;
+            if !volume.bootable {
+                return Err(AcceptError::Invalid(format!("Block Device {id} is not bootable.")));
+            }
+            Ok(volume.image_metadata())
+        }
+        VolumeSource::Snapshot { id, .. } => {
+            let snapshot = volumes::visible_in(reader, caller, (ResourceKind::Snapshots, id))?;
+            let (snapshot, _) = snapshot.ok_or_else(|| missing_snapshot(id))?;
+            if !snapshot.bootable {
+                return Err(AcceptError::Invalid(format!("Block Device {id} is not bootable.")));
+            }
+            Ok(snapshot.image_metadata())
+        }
+        VolumeSource::New { image: Some(image), .. } => {
+            // A missing or invisible image is rejected when the volume is created.
+            let id: Option<images::ImageId> = image.parse().ok();
+            let found = id.map(|id| reader.get::<Image>(&id)).transpose()?.flatten();
+            Ok(found.map(|(image, _)| image.properties).unwrap_or_default())
+        }
+        VolumeSource::New { image: None, .. } => Err(AcceptError::Invalid(
+            "Block Device Mapping is Invalid: a server cannot boot from an empty disk.".into(),
+        )),
+    }
+}
+
+fn missing_snapshot(id: &str) -> AcceptError {
+    AcceptError::Invalid(format!("Block Device Mapping is Invalid: failed to get snapshot {id}."))
+}
+
+fn missing_volume(id: &str) -> AcceptError {
+    AcceptError::Invalid(format!("Block Device Mapping is Invalid: failed to get volume {id}."))
+}
+
+/// Adds the requested volumes of `server` to `txn`. Returns the host that they tie the server to, if any.
+pub(super) fn assign_volumes(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    caller: &Caller,
+    server: &Server,
+    requests: &[VolumeRequest],
+    txn: &mut Txn,
+) -> Result<Option<String>, AcceptError> {
+    let mut attachments: Vec<Attachment> = Vec::new();
+    let mut host: Option<String> = None;
+    for request in requests {
+        let mut source = None;
+        let (volume, is_new) = match &request.source {
+            VolumeSource::Existing(id) => (existing_volume(reader, caller, server, id, txn)?, false),
+            VolumeSource::Snapshot { id, gib } => {
+                let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib), txn)?;
+                source = snapshot.host().map(str::to_owned);
+                (copy, true)
+            }
+            VolumeSource::New { image, gib, volume_type: kind } => {
+                let (image, kind) = (image.clone(), kind.clone());
+                let is_known = |zone: &String| reader.all::<Node>().flatten().any(|(node, _)| node.zone == *zone);
+                let zone = server.zone.clone().filter(is_known);
+                let new = NewVolume { gib: *gib, image, volume_type: kind, zone, ..NewVolume::default() };
+                let made = (VolumeId::random(cx.world()), server.created);
+                (volumes::new_volume(reader, txn, caller, &new, made)?, true)
+            }
+        };
+        if attachments.iter().any(|other| other.volume == volume.id) {
+            return Err(AcceptError::Invalid(format!("The volume {} was named twice.", volume.id)));
+        }
+        // A snapshot is cloned on its own host. An existing volume can be exported to other hosts.
+        match (&host, &source) {
+            (Some(one), Some(other)) if one != other => {
+                return Err(AcceptError::Conflict(format!(
+                    "the volume {} starts from a snapshot on the host {other}, but another volume from a \
+                     snapshot on {one}",
+                    volume.id
+                )));
+            }
+            (Some(_), _) => {}
+            (None, _) => host = source,
+        }
+        let attachment = Attachment {
+            volume: volume.id,
+            id: AttachmentId::random(cx.world()),
+            server: server.id.guest(),
+            phase: Phase::Attaching,
+            delete_on_termination: request.delete_on_termination,
+            tag: request.tag.clone(),
+            device: device(server, request.device.as_deref(), request.is_root, &attachments)?,
+            is_root: request.is_root,
+            since: server.created,
+            is_new,
+            is_fresh: false,
+            export: None,
+            attachment_epoch: 0,
+        };
+        txn.create(attachment.key(), attachment.encode());
+        attachments.push(attachment);
+    }
+    Ok(host)
+}
+
+/// Adds to `txn` a volume that is populated from a snapshot on its server's host. Returns the snapshot and the volume.
+fn clone_snapshot(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    caller: &Caller,
+    (id, gib): (&str, Option<u64>),
+    txn: &mut Txn,
+) -> Result<(VolumeRecord, VolumeRecord), AcceptError> {
+    let found = volumes::changeable(reader, caller, (ResourceKind::Snapshots, id))
+        .map_err(AcceptError::from)
+        .map_err(|error| if matches!(error, AcceptError::NotFound { .. }) { missing_snapshot(id) } else { error });
+    let (snapshot, revision) = found?;
+    let copy = volumes::clone_snapshot(cx, reader, caller, (&snapshot, revision), gib, txn)?;
+    Ok((snapshot, copy))
+}
+
+fn existing_volume(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    server: &Server,
+    id: &str,
+    txn: &mut Txn,
+) -> Result<VolumeRecord, AcceptError> {
+    let found = available_volume(reader, caller, server, id)
+        .map_err(|error| if matches!(error, AcceptError::NotFound { .. }) { missing_volume(id) } else { error });
+    let (volume, revision) = found?;
+    txn.unchanged(volume.key(), revision);
+    Ok(volume)
+}

@@ -1,0 +1,213 @@
+//! Resolves and validates the references in a create request: flavor, image, key pair, group, networks.
+
+use auth::{Caller, ProjectId};
+use images::{DiskFormat, Image, Viewer};
+use keypairs::KeyPair;
+use networks::{PortRequest, Requester, SecurityGroup};
+use placement::quota;
+use store::Reader;
+
+use super::request::{NewServer, NicRequest};
+use super::{disk_requests, files};
+use crate::accept::error::AcceptError;
+use crate::accept::limits;
+use crate::flavor::Flavor;
+use crate::group::ServerGroup;
+use crate::hardware;
+use crate::needs::{self, Needs};
+use crate::server::{Content, Hints, Nic};
+
+/// Maximum size of decoded user data, as in Nova.
+pub(crate) const USER_DATA_BYTES_MAX: usize = 65_535;
+
+const MIB: u64 = 1024 * 1024;
+const GIB: u64 = 1024 * MIB;
+
+/// The resolved and validated references of a request.
+pub(crate) struct ServerParts {
+    pub(crate) flavor: Flavor,
+    pub(crate) content: Content,
+    pub(crate) key: Option<(String, String)>,
+    pub(crate) groups: Vec<(String, String)>,
+    pub(crate) nics: Vec<Nic>,
+    pub(crate) hints: Hints,
+}
+
+/// Resolves all references in `new`, for a server of `project`.
+pub(crate) fn resolve(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    project: &ProjectId,
+    new: &NewServer,
+) -> Result<ServerParts, AcceptError> {
+    let missing = |kind: &'static str, id: &str| AcceptError::NotFound { kind, id: id.to_owned() };
+    let invalid = |text: String| AcceptError::Invalid(text);
+    if new.user_data.len() > USER_DATA_BYTES_MAX {
+        return Err(invalid(format!("User data is too large: at most {USER_DATA_BYTES_MAX} bytes")));
+    }
+    let quota = quota::effective_limits(reader, project.as_str())?;
+    files::check(&new.files, &quota)?;
+    limits::check_metadata(&quota, new.metadata.len())?;
+    let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
+    let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
+    let flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
+    let content = content(reader, caller, project, new, &flavor)?;
+    let key = key(reader, caller, new.key_name.as_deref())?;
+    if let Some(group) = &new.group {
+        let found = reader.get::<ServerGroup>(group)?;
+        if found.is_none_or(|(group, _)| group.project != *project) {
+            return Err(missing("Instance group", group));
+        }
+    }
+    if let Some(zone) = &new.zone {
+        let known = reader.all::<placement::Node>().filter_map(Result::ok).any(|(node, _)| node.zone == *zone);
+        if !known {
+            return Err(invalid("The requested availability zone is not available".into()));
+        }
+    }
+    let requester = Requester { project: project.clone(), admin: caller.is_admin() };
+    let nics = nics(reader, &requester, &new.nics)?;
+    let groups = groups(reader, project, &new.security_groups)?;
+    let requests: Vec<PortRequest> = nics.iter().map(|nic| nic.port).collect();
+    let ids: Vec<networks::GroupId> = groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
+    networks::check_requests(reader, &requester, &requests, &ids)?;
+    Ok(ServerParts { flavor, content, key, groups, nics, hints: new.hints.visible_to(reader, caller)? })
+}
+
+/// Name and public key of the caller's key pair with this name.
+pub(crate) fn key(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    name: Option<&str>,
+) -> Result<Option<(String, String)>, AcceptError> {
+    let Some(name) = name else { return Ok(None) };
+    let named = |name: &str| reader.get::<KeyPair>(&KeyPair::record_id(&caller.user_id, name));
+    // Old clients put spaces around names.
+    let found = named(name)?.map_or_else(|| named(name.trim()), |found| Ok(Some(found)))?;
+    let (pair, _) = found.ok_or_else(|| AcceptError::Invalid("Invalid key_name provided.".into()))?;
+    Ok(Some((pair.name, pair.public_key)))
+}
+
+fn content(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    project: &ProjectId,
+    new: &NewServer,
+    flavor: &Flavor,
+) -> Result<Content, AcceptError> {
+    if let Some(root) = new.volumes.iter().find(|volume| volume.is_root) {
+        let properties = disk_requests::root_properties(reader, caller, root)?;
+        return Ok(Content {
+            traits: needs::traits_by(&properties),
+            hardware: hardware::of(&properties, &flavor.extra_specs).map_err(AcceptError::Invalid)?,
+            ..Content::of_volume()
+        });
+    }
+    image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
+}
+
+/// The image with this id, for a server of `flavor` with its disk on `bus` (default: the image's bus).
+pub(crate) fn image(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    project: &ProjectId,
+    (id, bus): (&str, Option<&str>),
+    flavor: &Flavor,
+) -> Result<Content, AcceptError> {
+    let invalid = |text: String| AcceptError::Invalid(text);
+    let missing = || invalid(format!("Image {id} could not be found."));
+    let id: images::ImageId = id.parse().map_err(|_| missing())?;
+    let viewer =
+        Viewer { project: Some(images::Project::new(project.as_str())), admin: caller.is_admin(), writes: false };
+    let found = reader.get::<Image>(&id)?.map(|(image, _)| image).filter(|image| viewer.sees(image));
+    let mut image = found.ok_or_else(missing)?;
+    image.properties.extend(bus.map(|bus| ("hw_disk_bus".to_owned(), bus.to_owned())));
+    let (Some(content), Some(format)) = (image.content(), image.disk_format) else {
+        return Err(invalid(format!("Image {id} is not active.")));
+    };
+    if !viewer.may_download(&image) || matches!(image.status, images::Status::Deactivated(_)) {
+        return Err(invalid(format!("Image {id} is not active.")));
+    }
+    if flavor.ram_mib < u64::from(image.min_ram_mib) {
+        return Err(invalid("Flavor's memory is too small for requested image.".into()));
+    }
+    let disk = flavor.disk_gib * GIB;
+    // An ISO is attached as a CD-ROM, and is not written to the disk.
+    let on_disk = if format == DiskFormat::Iso { 0 } else { content.virtual_bytes };
+    let needed = on_disk.max(u64::from(image.min_disk_gib) * GIB);
+    if disk > 0 && disk < needed {
+        return Err(invalid(format!(
+            "Flavor's disk is too small for requested image. Flavor disk is {disk} bytes, image is {needed} bytes."
+        )));
+    }
+    let hardware = hardware::of(&image.properties, &flavor.extra_specs).map_err(invalid)?;
+    let traits = needs::traits_by(&image.properties);
+    if Needs::of(flavor, &traits).resources.is_empty() {
+        return Err(invalid(format!(
+            "Flavor {} takes nothing of any host's resources: no server can be created from it.",
+            flavor.id
+        )));
+    }
+    Ok(Content {
+        image: image.id.to_string(),
+        sha256: content.sha256.to_string(),
+        format,
+        packed: content.packed,
+        size_bytes: content.size_bytes,
+        virtual_bytes: content.virtual_bytes,
+        traits,
+        hardware,
+        is_flat: false,
+    })
+}
+
+fn nics(reader: &Reader<'_>, requester: &Requester, requested: &NicRequest) -> Result<Vec<Nic>, AcceptError> {
+    match requested {
+        NicRequest::Nothing => Ok(Vec::new()),
+        NicRequest::Nics(nics) => Ok(nics.clone()),
+        NicRequest::Auto => {
+            let network = networks::default_network(reader, requester)?;
+            let nic = |network| Nic::plain(PortRequest::Network { network, fixed_ip: None });
+            Ok(network.map(nic).into_iter().collect())
+        }
+    }
+}
+
+/// Resolves security groups by name or id to unique (id, name) pairs. `default` is created with the first port that
+/// needs it.
+fn groups(
+    reader: &Reader<'_>,
+    project: &ProjectId,
+    requested: &[String],
+) -> Result<Vec<(String, String)>, AcceptError> {
+    let mut out: Vec<(String, String)> = Vec::new();
+    let term = networks::keys::GroupTerm::Project(project).text();
+    let own: Vec<SecurityGroup> = reader
+        .by::<SecurityGroup>(networks::keys::GROUPS, &term)
+        .map(|found| found.map(|(group, _)| group))
+        .collect::<Result<_, _>>()?;
+    let shared = networks::policy::shared_groups(reader, project)?;
+    for name in requested.iter().filter(|name| requested.len() > 1 || *name != "default") {
+        let is_match = |group: &&SecurityGroup| group.id.to_string() == *name || group.standard.name == *name;
+        let mut found: Vec<_> = own.iter().filter(is_match).collect();
+        // The project's own groups take precedence over shared ones.
+        if found.is_empty() {
+            found = shared.iter().filter(is_match).collect();
+        }
+        match found.as_slice() {
+            [group] => {
+                let entry = (group.id.to_string(), group.standard.name.clone());
+                if !out.contains(&entry) {
+                    out.push(entry);
+                }
+            }
+            [] => {
+                return Err(AcceptError::Invalid(format!("Security group {name} not found for project {project}.")));
+            }
+            [..] => {
+                return Err(AcceptError::Invalid(format!("Multiple security groups are named {name}: use an id")));
+            }
+        }
+    }
+    Ok(out)
+}

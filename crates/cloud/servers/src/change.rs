@@ -1,0 +1,234 @@
+//! Rebuilds, rescues, suspends or resumes a server, or confirms its resize: one command to its node, one record of the
+//! result.
+//!
+//! `Change` (call): the command. `RollBack` (call): restores the guest's previous configuration if the change failed.
+//! `RecordState` (store). The server goes into error only if the rollback fails too, as after a rebuild that had
+//! already replaced the disk.
+
+pub(crate) mod accept;
+pub(crate) mod shelve;
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::{CommandOutcome, VERSION};
+use proto::agent::v1::perform_request::Action;
+use proto::agent::v1::{DiskChange, GuestState, Reconfigure, Start, Suspend};
+use proto::compute::state::v1::{ServerOperation, ServerOperationState};
+use store::{Reader, Record, Txn};
+use volumes::{Origin, VolumeRecord, qos};
+
+use crate::change::accept::root_volume;
+use crate::migration::{Migration, MigrationStage};
+use crate::operation::CHANGE;
+use crate::power::ActionConclusion;
+use crate::server::{Content, Fault, Server, Task, VmState};
+use crate::step::{self, Context};
+
+pub(crate) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(CHANGE, VERSION)
+        .step(Change(context.clone()))
+        .no_return()
+        .step(RollBack(context.clone()))
+        .step(RecordState)
+        .build(ChangeConclusion)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChangeKind {
+    Rebuild,
+    Rescue,
+    Unrescue,
+    Suspend,
+    Resume,
+    Confirm,
+}
+
+impl ChangeKind {
+    fn of(input: &ServerOperation) -> Result<ChangeKind, StepError> {
+        Ok(match input.action.as_str() {
+            "rebuild" => ChangeKind::Rebuild,
+            "rescue" => ChangeKind::Rescue,
+            "unrescue" => ChangeKind::Unrescue,
+            "suspend" => ChangeKind::Suspend,
+            "resume" => ChangeKind::Resume,
+            "confirmResize" => ChangeKind::Confirm,
+            other => return Err(StepError::refused(format!("this release does not know the action {other}"))),
+        })
+    }
+
+    /// The server's record after the change.
+    fn next(self, server: &Server, input: &ServerOperation) -> Server {
+        let content = input.content.clone().map(Content::from_stored);
+        match (self, content) {
+            (ChangeKind::Rebuild, Some(Content { traits, hardware, .. })) if server.boots_from_volume() => {
+                Server { content: Content { traits, hardware, ..server.content.clone() }, ..server.clone() }
+            }
+            (ChangeKind::Rebuild, Some(content)) => Server { content, ..server.clone() },
+            (ChangeKind::Rescue | ChangeKind::Unrescue, rescue) => Server { rescue, ..server.clone() },
+            (ChangeKind::Rebuild | ChangeKind::Suspend | ChangeKind::Resume | ChangeKind::Confirm, _) => server.clone(),
+        }
+    }
+}
+
+/// The record of a server's boot volume after a rebuild with another image.
+fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Result<Option<VolumeRecord>, StepError> {
+    let Some(content) = input.content.clone().map(Content::from_stored) else { return Ok(None) };
+    let Content { image, sha256, format, packed, size_bytes, virtual_bytes, .. } = content;
+    let origin =
+        Origin { image, sha256, format, packed, size_bytes, virtual_bytes, image_metadata: input.properties.clone() };
+    let root = root_volume(reader, server).map_err(StepError::refused)?;
+    Ok(root.map(|root| VolumeRecord { image: Some(origin), properties: None, ..root.without_pending_snapshot() }))
+}
+
+async fn placed(cx: &StepCx) -> Result<(Server, String), StepError> {
+    let (server, _) = step::server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))?;
+    let node = server.node.clone().ok_or_else(|| StepError::refused("the server is on no node"))?;
+    Ok((server, node))
+}
+
+/// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
+struct Change(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for Change {
+    const NAME: &'static str = "change guest";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let ((server, node), input) = (placed(cx).await?, step::input(cx)?);
+        let kind = ChangeKind::of(&input)?;
+        let (next, restart) = (
+            kind.next(&server, &input),
+            Reconfigure { starts: true, grace_ms: step::grace_ms(), ..Reconfigure::default() },
+        );
+        let send = async |action| step::send_unless_fenced(&self.0, cx, &node, action).await;
+        let reconfigure =
+            async |options| step::reconfigure(&self.0, cx, &node, (&next, &input.admin_password), options).await;
+        let outcome = match kind {
+            // The node may have newer data, which the rebuild was not meant to discard.
+            ChangeKind::Rebuild if cx.restored => {
+                return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+            }
+            ChangeKind::Rebuild if input.content.is_some() => {
+                let root = cx.view.read(|reader| {
+                    let Some(root) = new_root(reader, &server, &input)? else { return Ok(None) };
+                    let by = (true, volumes::attachment::epoch(reader, root.id));
+                    let mut disk = volumes::node::disk(&root, qos::limits_of(reader, &root)?, true, by);
+                    disk.encryption.iter_mut().for_each(|options| options.encrypts_source = true);
+                    Ok::<_, StepError>(Some((&disk).into()))
+                });
+                // Its own disk is discarded anyway, but writes to volumes need a graceful shutdown.
+                let has_volumes = !cx.view.read(|reader| step::attached(reader, server.id)).await??.is_empty();
+                let grace_ms = if has_volumes { restart.grace_ms } else { 0 };
+                let disk = DiskChange::Rebuild.into();
+                reconfigure(Reconfigure { disk, root: root.await??, starts: input.runs, grace_ms, spec: None }).await?
+            }
+            ChangeKind::Rebuild => reconfigure(Reconfigure { starts: input.runs, ..restart }).await?,
+            ChangeKind::Rescue | ChangeKind::Unrescue => {
+                step::unless_fenced(cx, &node, reconfigure(restart).await?).await?
+            }
+            ChangeKind::Suspend => send(Action::Suspend(Suspend {})).await?,
+            ChangeKind::Resume => send(Action::Start(Start {})).await?,
+            ChangeKind::Confirm => send(Action::Migration((&node_spec::MigrationStep::Confirm).into())).await?,
+        };
+        match outcome {
+            CommandOutcome::Refused(reason)
+                if matches!(kind, ChangeKind::Rebuild | ChangeKind::Rescue | ChangeKind::Unrescue) =>
+            {
+                state.last_error = reason
+            }
+            CommandOutcome::Done(_) | CommandOutcome::Refused(_) | CommandOutcome::Unreachable(_) => {
+                step::record_response(state, &outcome.done_or_fail(cx)?)
+            }
+        }
+        Ok(Advance::nothing())
+    }
+}
+
+struct RollBack(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for RollBack {
+    const NAME: &'static str = "roll back guest";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        if state.last_error.is_empty() {
+            return Ok(Advance::nothing());
+        }
+        let (server, node) = placed(cx).await?;
+        let options = Reconfigure { starts: step::input(cx)?.runs, ..Reconfigure::default() };
+        let outcome = step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?;
+        if let Ok(response) = step::unless_fenced(cx, &node, outcome).await?.answered()? {
+            step::record_response(state, &response);
+        }
+        Ok(Advance::nothing())
+    }
+}
+
+struct RecordState;
+
+#[async_trait]
+impl Step<ServerOperationState> for RecordState {
+    const NAME: &'static str = "record guest state";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let (id, input, now) = (step::subject(cx)?, step::input(cx)?, cx.cx.world().wall());
+        let (kind, is_done) = (ChangeKind::of(&input)?, state.last_error.is_empty());
+        let guest_state = state.guest_state.cast_signed();
+        let recorded = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            let (mut server, revision) =
+                reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+            if is_done {
+                if let Some(root) = new_root(reader, &server, &input)?.filter(|_| kind == ChangeKind::Rebuild) {
+                    let seen_revision = reader.entry(&root.key()).map(|entry| entry.modified).unwrap_or_default();
+                    txn.replace(root.key(), seen_revision, root.encode());
+                }
+                server = kind.next(&server, &input);
+            }
+            step::apply_guest_state(&mut server, guest_state, state.run);
+            if guest_state == GuestState::Unspecified as i32 {
+                (server.state, server.is_off, server.rescue) = (VmState::Error, false, None);
+                server.fault = Some(Fault { code: 500, message: state.last_error.clone(), at: now });
+            } else if server.rescue.is_some() {
+                step::enter_state(&mut server, VmState::Rescued);
+            } else if kind == ChangeKind::Suspend {
+                server.state = VmState::Suspended;
+            }
+            if let Some((resize, seen_revision)) = Migration::open(reader, id)?.filter(|_| kind == ChangeKind::Confirm)
+            {
+                Migration { stage: MigrationStage::Confirmed, ..resize }.write(
+                    reader,
+                    (seen_revision, now),
+                    &mut txn,
+                )?;
+            }
+            (server.task, server.updated) = (server.task.filter(|task| *task == Task::Deleting), now);
+            txn.replace(server.key(), revision, server.encode());
+            Ok(Advance::Done(txn))
+        });
+        recorded.await?
+    }
+}
+
+struct ChangeConclusion;
+
+#[async_trait]
+impl Conclusion<ServerOperationState> for ChangeConclusion {
+    async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
+        ActionConclusion.failing(cx, state, reason).await
+    }
+
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        state: &ServerOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        let failed = (!state.last_error.is_empty()).then(|| Outcome::Failed(state.last_error.clone()));
+        step::finish_action(cx, failed.as_ref().unwrap_or(outcome), times).await
+    }
+}

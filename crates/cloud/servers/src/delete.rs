@@ -1,0 +1,343 @@
+//! Deletes a server. It starts past its point of no return, and is never undone.
+//!
+//! `Destroy` (call): the node deletes the guest. An unresponsive node does not block the tenant: the server disappears
+//! and its quota is refunded, while claims, addresses and the port quota stay with the operation until the node
+//! confirms. Its volumes in pools and on other nodes are released: the next attachment fences the guest. `Release`
+//! (store): releases all of the server's resources, in as many transactions as needed.
+
+mod accept;
+
+use async_trait::async_trait;
+use coordinator::{Advance, Effect, NoConclusion, STEP_OPS_MAX, Step, StepCx, StepError, Workflow};
+use dispatch::{CommandOutcome, OperationRequest, VERSION};
+use placement::{Claim, Holder};
+use planted::Bug;
+use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::ServerOperationState;
+use proto::volume::state::v1::VolumeOperation;
+use store::{Reader, Record, Txn};
+use volumes::operation::VOLUME_DELETE;
+use volumes::workflow::forget;
+use volumes::{Phase, VolumeRecord};
+use world::Wall;
+
+use crate::accept::charge::refund;
+use crate::action::Action as InstanceAction;
+use crate::deleted::record_deletion;
+use crate::migration::{Migration, MigrationStage};
+use crate::operation::DELETE;
+use crate::server::{Server, ServerId, VmState};
+use crate::step::{self, Context};
+use crate::user_data::UserData;
+
+/// Transaction operations needed for a volume that is deleted with its server.
+const VOLUME_OPERATIONS: usize = 8;
+/// Transaction operations that accompany the release of ports: the quota, and the server's record.
+const OVERHEAD_OPS: usize = 3;
+
+pub(crate) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(DELETE, VERSION).no_return().step(Destroy(context.clone())).step(Release).build(NoConclusion)
+}
+
+struct Destroy(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for Destroy {
+    const NAME: &'static str = "destroy on node";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        let node = cx.view.read(|reader| claimed_node(reader, id)).await??;
+        // Without a claim no guest exists: a failed boot releases its claim last.
+        let Some(node) = node else { return Ok(Advance::Done(Txn::new())) };
+        let outcome = step::send_command(&self.0, cx, &node, Action::Destroy(step::destroy(cx).await?)).await;
+        let reason = match outcome {
+            Ok(CommandOutcome::Done(_)) => return Ok(Advance::Done(Txn::new())),
+            Ok(CommandOutcome::Unreachable(_)) if planted::is(Bug::DeletesWithoutTheNode) => {
+                return Ok(Advance::Done(Txn::new()));
+            }
+            Ok(CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason)) => reason,
+            Err(error) => error.to_string(),
+        };
+        if !state.vanished
+            && let Some(txn) = cx
+                .view
+                .read(|reader| hide_from_tenant(reader, id, step::claim_holder(cx), cx.cx.world().wall()))
+                .await??
+        {
+            state.vanished = true;
+            return Ok(Advance::Again(txn));
+        }
+        if let Some(txn) = cx.view.read(|reader| release_remote_volumes(cx, reader, id)).await?? {
+            return Ok(Advance::Again(txn));
+        }
+        Err(StepError::Retry { reason, unknown: true })
+    }
+}
+
+/// The node that holds the server's claim.
+fn claimed_node(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, StepError> {
+    let Some((claim, _)) = reader.get::<Claim>(&id.consumer())? else { return Ok(None) };
+    Ok(claim.node(reader)?.map(|node| node.name))
+}
+
+/// Releases the server's volumes that are not on its node, except those deleted with it; `None` if there are none.
+fn release_remote_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
+    let mut txn = Txn::new();
+    for (attachment, revision) in step::attached(reader, id)? {
+        let volume = reader.get::<VolumeRecord>(&attachment.volume)?.map(|(volume, _)| volume);
+        let stays = attachment.phase != Phase::Attaching && !attachment.delete_on_termination;
+        if stays && (attachment.export.is_some() || volume.is_some_and(|volume| volume.pool.is_some())) {
+            txn.remove(attachment.key(), revision);
+            txn.merge(forget::ended(cx, reader, &attachment)?);
+        }
+    }
+    Ok((txn.operations() > 0).then_some(txn))
+}
+
+/// Hides the server from its tenant, and transfers its claim to the operation; `None` if already done.
+fn hide_from_tenant(reader: &Reader<'_>, id: ServerId, operation: Holder, now: Wall) -> Result<Option<Txn>, StepError> {
+    let Some((server, revision)) = reader.get::<Server>(&id)? else { return Ok(None) };
+    let mut txn = Txn::new();
+    txn.remove(server.key(), revision);
+    record_deletion(reader, &server, now, &mut txn);
+    refund(&server, &mut txn);
+    placement::claim::set_holder(reader, id.consumer(), operation, &mut txn)?;
+    Ok(Some(txn))
+}
+
+struct Release;
+
+#[async_trait]
+impl Step<ServerOperationState> for Release {
+    const NAME: &'static str = "release claims";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        if let Some(txn) = cx.view.read(|reader| release_volumes(cx, reader, id)).await?? {
+            return Ok(Advance::Again(txn));
+        }
+        if let Some(txn) = cx.view.read(|reader| close_migrations(reader, id, cx.cx.world().wall())).await?? {
+            return Ok(Advance::Again(txn));
+        }
+        cx.view.read(|reader| release_next(reader, id, cx.cx.world().wall())).await?
+    }
+}
+
+/// Releases a batch of the server's volumes, deleting those with `delete_on_termination`; `None` if none is left. A
+/// volume that is still attaching is released by its own operation, which finds no server.
+fn release_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
+    let mut txn = Txn::new();
+    let is_shelved = reader.get::<Server>(&id)?.is_some_and(|(server, _)| server.state == VmState::Shelved);
+    for (attachment, revision) in step::attached(reader, id)? {
+        if attachment.phase == Phase::Attaching {
+            continue;
+        }
+        if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
+            break;
+        }
+        txn.remove(attachment.key(), revision);
+        let volume = reader.get::<VolumeRecord>(&attachment.volume)?.filter(|_| attachment.delete_on_termination);
+        if attachment.export.is_some() || is_shelved {
+            match volume {
+                // Its data is on another node, so a separate delete operation erases it.
+                Some((volume, _)) => {
+                    let deletion = OperationRequest::new(VOLUME_DELETE, volume.id, &VolumeOperation::default());
+                    deletion.follow_up(cx, reader)?.begin(&cx.cx, &mut txn);
+                }
+                None => drop(txn.merge(forget::ended(cx, reader, &attachment)?)),
+            }
+        } else if let Some((volume, revision)) = volume {
+            placement::claim::release(reader, volume.consumer(), &mut txn)?;
+            volumes::refund(&volume, &mut txn);
+            txn.remove(volume.key(), revision);
+        }
+    }
+    Ok((txn.operations() > 0).then_some(txn))
+}
+
+/// Ends the server's open migration, or deletes finished ones; `None` if only those that wait for a node are left.
+fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Option<Txn>, StepError> {
+    let mut txn = Txn::new();
+    if let Some((open, revision)) = Migration::open(reader, id)? {
+        Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (revision, now), &mut txn)?;
+        return Ok(Some(txn));
+    }
+    for (over, revision) in
+        Migration::of(reader, id)?.iter().filter(|(it, _)| it.stale_copy.is_none()).take(STEP_OPS_MAX / 2)
+    {
+        txn.remove(over.key(), *revision);
+    }
+    Ok((txn.operations() > 0).then_some(txn))
+}
+
+/// Releases the next batch of the server's resources: as many ports and actions as fit in one transaction, and
+/// everything else with the last batch. The server stays visible until then, so it is never reported as deleted while
+/// it still uses a network.
+fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance, StepError> {
+    let found = reader.get::<Server>(&id)?;
+    let mut rest = Txn::new();
+    rest.delete(UserData::key_of(&id));
+    // These are deleted when their nodes have answered, if the server is deleted by then.
+    for (waiting, revision) in Migration::of(reader, id)? {
+        if waiting.stale_copy.is_none() {
+            return Err(StepError::Retry { reason: "a migration has just ended".to_owned(), unknown: false });
+        }
+        rest.unchanged(waiting.key(), revision);
+    }
+    let mut freed = Txn::new();
+    let claim = placement::claim::release(reader, id.consumer(), &mut freed)?;
+    if !planted::is(Bug::DeleteKeepsTheClaim) {
+        rest.merge(freed);
+    }
+    if let Some((server, revision)) = &found {
+        rest.remove(server.key(), *revision);
+        record_deletion(reader, server, now, &mut rest);
+        refund(server, &mut rest);
+    }
+    let project = match (&found, claim) {
+        (Some((server, _)), _) => Some(server.project.clone()),
+        (None, Some(claim)) => Some(claim.project.parse().map_err(StepError::fatal)?),
+        (None, None) => None,
+    };
+    let mut ports =
+        networks::release_ports(reader, id.guest(), STEP_OPS_MAX - OVERHEAD_OPS).map_err(StepError::fatal)?;
+    if let Some(project) = project {
+        ports.txn.merge(networks::return_ports(&project, ports.removed));
+    }
+    let mut actions = Txn::new();
+    let mut left = reader.range(InstanceAction::of(id)).map(|(key, _)| key.clone());
+    for key in left.by_ref().take(STEP_OPS_MAX) {
+        actions.delete(key);
+    }
+    let is_last = ports.left == 0 && left.next().is_none();
+    let parts = ports.txn.operations() + actions.operations();
+    if is_last && (parts == 0 || rest.operations() + parts <= STEP_OPS_MAX) {
+        rest.merge(ports.txn).merge(actions);
+        return Ok(Advance::Done(rest));
+    }
+    if ports.txn.ops.is_empty() {
+        return Ok(Advance::Again(actions));
+    }
+    if let Some((mut server, revision)) = found {
+        // Its port quota follows its remaining NICs.
+        server.nics.truncate(ports.left);
+        server.ports.truncate(ports.left);
+        ports.txn.replace(server.key(), revision, server.encode());
+    }
+    Ok(Advance::Again(ports.txn))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use networks::{Networks, PortRequest, Requester, ServerNeeds, network, port};
+    use placement::{HolderId, ProviderId, quota};
+    use proto::compute::state::v1 as stored;
+    use store::{KeyRange, View};
+
+    use super::*;
+    use crate::deleted::DeletedServer;
+    use crate::fields::bytes;
+
+    #[test]
+    fn large_server_is_released_in_several_transactions() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let indexes = [crate::indexes(), placement::indexes(), networks::indexes()].concat();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
+            let networks = Networks::new(&world, Arc::clone(&view));
+            let who = Requester { project: "p".parse().unwrap(), admin: false };
+            let new = network::NewNetwork::default();
+            let network = networks.decide(&who, |plan| network::create(plan, new.clone())).await.unwrap().id;
+            // The released version allowed a server any number of pre-created ports, and of actions.
+            let mut requests = vec![PortRequest::Network { network, fixed_ip: None }; 20];
+            for _ in 0..45 {
+                let new = port::NewPort::on(network);
+                let port = networks.decide(&who, |plan| port::create(plan, new.clone())).await.unwrap();
+                requests.push(PortRequest::Port(port.id));
+            }
+            let everything = async || {
+                let keys = view.read(|reader| {
+                    let counters = reader
+                        .range(KeyRange::all())
+                        .filter(|(_, entry)| entry.record().is_some() || entry.counter() > 0);
+                    counters
+                        .map(|(key, entry)| (key.to_text().into_owned(), entry.counter()))
+                        .collect::<BTreeMap<_, _>>()
+                });
+                keys.await.unwrap()
+            };
+            let before = everything().await;
+
+            let id = ServerId::random(&world);
+            let nics = requests.iter().map(|request| match request {
+                PortRequest::Network { network, .. } => {
+                    stored::Nic { network: bytes(network.as_uuid()), ..stored::Nic::default() }
+                }
+                PortRequest::Port(port) => stored::Nic { port: bytes(port.as_uuid()), ..stored::Nic::default() },
+            });
+            let mut server = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
+            (server.id, server.nics, server.node) = (bytes(id.as_uuid()), nics.collect(), "n1".into());
+            server.content = Some(stored::Content::default());
+            server.set_state(stored::VmState::Active);
+            let server = Server::from_stored(server).unwrap();
+            let takes = placement::Allocations::from([(ProviderId::random(&world), BTreeMap::new())]);
+            let claim = Claim::of_operation(id.consumer(), HolderId::random(&world), takes, "p".into(), "u".into());
+            let mut txn = Txn::new();
+            txn.create(server.key(), server.encode()).create(claim.key(), claim.encode());
+            txn.add(quota::used_key("p", "instances"), 1, None);
+            txn.merge(view.read(|reader| networks::claim_ports(reader, &who.project, 20)).await.unwrap().unwrap());
+            view.store().commit(txn).await.unwrap();
+            let needs = ServerNeeds {
+                server: id.guest(),
+                requests: &requests,
+                groups: &[],
+                host_name: "",
+                node: None,
+                zone: "",
+            };
+            while view.read(|reader| networks::ports_of(reader, id.guest())).await.unwrap().unwrap().len()
+                < requests.len()
+            {
+                networks.decide(&who, |plan| networks::server_ports(plan, &needs, STEP_OPS_MAX)).await.unwrap();
+            }
+            for number in 0..150 {
+                let mut txn = Txn::new();
+                txn.create(InstanceAction::key_for(id, &format!("req-{number}")), Vec::new());
+                view.store().commit(txn).await.unwrap();
+            }
+
+            for parts in 1.. {
+                let (txn, done) =
+                    match view.read(|reader| release_next(reader, id, world.wall())).await.unwrap().unwrap() {
+                        Advance::Done(txn) => (txn, true),
+                        Advance::Again(txn) => (txn, false),
+                    };
+                assert!((1..=STEP_OPS_MAX).contains(&txn.operations()), "{} operations", txn.operations());
+                // Like the journal entry, this prevents a part from being committed twice.
+                let mut whole = txn;
+                whole.create(store::Key::from(format!("x/{parts}")), Vec::new());
+                view.store().commit(whole).await.unwrap();
+                let left = view.read(|reader| {
+                    let server = reader.get::<Server>(&id).unwrap().map(|(server, _)| server);
+                    (server, networks::ports_of(reader, id.guest()).unwrap().len())
+                });
+                let (server, ports) = left.await.unwrap();
+                assert_eq!(server.map_or(0, |server| server.nics.len()), ports, "its NICs match its remaining ports");
+                if done {
+                    assert!(parts > 3);
+                    break;
+                }
+            }
+            let mut after = everything().await;
+            assert!(after.remove(&DeletedServer::key_of(&id).to_text().into_owned()).is_some(), "it has a tombstone");
+            after.retain(|key, _| !key.starts_with("x/"));
+            assert_eq!(after, before);
+        });
+    }
+}

@@ -1,0 +1,73 @@
+//! Deleting a server.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use auth::Caller;
+use proto::compute::state::v1::ServerOperation;
+use store::{Reader, Record, Txn};
+use telemetry::Cx;
+use volumes::check::snapshots_of;
+use volumes::{Attachment, attachment};
+
+use crate::accept::access::changeable;
+use crate::accept::charge::{refund, refund_ports};
+use crate::accept::error::AcceptError;
+use crate::accept::{Servers, note_action};
+use crate::deleted::record_deletion;
+use crate::operation::{BOOT, DELETE};
+use crate::server::{Server, Task, VmState};
+
+impl Servers {
+    /// Accepts a request to delete a server, and aborts any other operation on it.
+    pub async fn delete(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
+        let existed = AtomicBool::new(false);
+        self.decide(cx, |reader, txn| {
+            let (mut server, revision) = match changeable(reader, caller, id) {
+                // The server existed on an earlier attempt, which may have committed and completed the deletion.
+                Err(AcceptError::NotFound { .. }) if existed.load(Ordering::Relaxed) => return Ok(()),
+                found => found?,
+            };
+            existed.store(true, Ordering::Relaxed);
+            let subject = server.id.to_string();
+            let running = coordinator::record::running(reader, &subject);
+            let input = ServerOperation { action: "delete".into(), hard: true, ..ServerOperation::default() };
+            let operation = self.new_operation(cx, reader, &server, DELETE, &input)?;
+            if running.as_ref().is_none_or(|(running, _)| running.kind != DELETE) {
+                retain_volumes_with_snapshots(reader, &server, txn)?;
+            }
+            match running {
+                Some((running, _)) if running.kind == DELETE => return Ok(()),
+                Some(_) if coordinator::record::waits(reader, &subject) => return Ok(()),
+                Some(running) => {
+                    let failed_boot = running.0.kind == BOOT && server.state == VmState::Error;
+                    operation.supersede(cx, &running, "the server is being deleted", txn);
+                    if failed_boot {
+                        // The boot operation waits for a node's confirmation; the tenant need not.
+                        txn.remove(server.key(), revision);
+                        record_deletion(reader, &server, cx.world().wall(), txn);
+                        refund(&server, txn);
+                        refund_ports(&server, txn);
+                        return Ok(());
+                    }
+                }
+                None => operation.begin(cx, txn),
+            }
+            (server.task, server.updated) = (Some(Task::Deleting), cx.world().wall());
+            txn.replace(server.key(), revision, server.encode());
+            note_action(cx, caller, &server, "delete", txn);
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// A volume that has snapshots is not deleted with its server.
+fn retain_volumes_with_snapshots(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
+    for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
+        let (attachment, revision) = found?;
+        if attachment.delete_on_termination && !snapshots_of(reader, attachment.volume)?.is_empty() {
+            txn.replace(attachment.key(), revision, Attachment { delete_on_termination: false, ..attachment }.encode());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Attaching and detaching NICs. Each is an operation on its port. The port belongs to the server from the commit that
+//! accepts the request, so no other server can get it or its addresses.
+
+use auth::Caller;
+use dispatch::{AssignedOperation, OperationRequest};
+use networks::{Picks, Plan, PortId, PortRequest, Requester, ServerNeeds};
+use placement::Node;
+use proto::compute::state::v1::PortOperation;
+use store::{Reader, Record};
+use telemetry::Cx;
+
+use crate::accept::access::changeable;
+use crate::accept::error::AcceptError;
+use crate::accept::update::check_size;
+use crate::accept::{Servers, note_action};
+use crate::boot::nics::NICS_MAX;
+use crate::fields::bytes;
+use crate::operation::{PORT_ATTACH, PORT_DETACH};
+use crate::server::{Nic, Server};
+use crate::volume::accept::require_hotpluggable;
+
+/// A request to attach a NIC to a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewNic {
+    /// The network or port; `None` selects the project's only network.
+    pub port: Option<PortRequest>,
+    /// The device tag by which the guest identifies the NIC.
+    pub tag: Option<String>,
+}
+
+impl Servers {
+    /// Accepts a request to attach a NIC to a server. Returns its port.
+    pub async fn attach_port(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        server: &str,
+        new: &NewNic,
+    ) -> Result<PortId, AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (mut server, revision) = changeable(reader, caller, server)?;
+            require_hotpluggable("attach_interface", &server)?;
+            let requester = Requester { project: server.project.clone(), admin: caller.is_admin() };
+            let request = match new.port {
+                Some(request) => request,
+                None => {
+                    let network = networks::default_network(reader, &requester)?;
+                    let network = network.ok_or_else(|| AcceptError::Invalid("No network is available.".into()))?;
+                    PortRequest::Network { network, fixed_ip: None }
+                }
+            };
+            if let PortRequest::Port(port) = request {
+                require_idle(reader, port)?;
+            }
+            networks::check_requests(reader, &requester, &[request], &[])?;
+            backfill_ports(reader, &mut server)?;
+            if server.nics.len() >= NICS_MAX {
+                return Err(AcceptError::Invalid(format!("A server has at most {NICS_MAX} network interfaces.")));
+            }
+            let node = server.node.as_ref().map(|node| reader.get::<Node>(node)).transpose()?.flatten();
+            let needs = ServerNeeds {
+                server: server.id.guest(),
+                requests: &[],
+                groups: &[],
+                host_name: &server.host_name,
+                node: server.node.as_deref(),
+                zone: node.as_ref().map_or("", |(node, _)| &node.zone),
+            };
+            // The commit detects a concurrent request that chooses the same address.
+            let picks = Picks::default();
+            let mut plan = Plan::new(reader, cx.world(), &picks, &requester);
+            let port = networks::additional_port(&mut plan, &needs, &request)?.id;
+            txn.merge(plan.finish().0);
+            if matches!(request, PortRequest::Network { .. }) {
+                txn.merge(networks::claim_ports(reader, &server.project, 1)?);
+            }
+            let before = server.encode().len();
+            server.nics.push(Nic { port: request, tag: new.tag.clone() });
+            server.ports.push(port);
+            server.updated = cx.world().wall();
+            check_size(&server, before)?;
+            txn.replace(server.key(), revision, server.encode());
+            self.on_port(cx, reader, &server, port, PORT_ATTACH)?.begin(cx, txn);
+            note_action(cx, caller, &server, "attach_interface", txn);
+            Ok(port)
+        })
+        .await
+    }
+
+    /// Accepts a request to detach a port's NIC from a server.
+    pub async fn detach_port(&self, cx: &Cx, caller: &Caller, server: &str, port: &str) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (mut server, revision) = changeable(reader, caller, server)?;
+            let missing = || AcceptError::NotFound { kind: "Port", id: port.to_owned() };
+            let id: PortId = port.parse().map_err(|_| missing())?;
+            let found = reader.get::<networks::Port>(&id)?;
+            found.filter(|(port, _)| port.server() == Some(server.id.guest())).ok_or_else(missing)?;
+            if is_detaching(reader, id) {
+                return Ok(());
+            }
+            require_idle(reader, id)?;
+            require_hotpluggable("detach_interface", &server)?;
+            backfill_ports(reader, &mut server)?;
+            txn.replace(server.key(), revision, server.encode());
+            self.on_port(cx, reader, &server, id, PORT_DETACH)?.begin(cx, txn);
+            note_action(cx, caller, &server, "detach_interface", txn);
+            Ok(())
+        })
+        .await
+    }
+
+    fn on_port(
+        &self,
+        cx: &Cx,
+        reader: &Reader<'_>,
+        server: &Server,
+        port: PortId,
+        kind: &'static str,
+    ) -> Result<AssignedOperation, AcceptError> {
+        let input = PortOperation { server: bytes(server.id.as_uuid()) };
+        Ok(OperationRequest::new(kind, port, &input).assign(cx, reader, &self.owners)?)
+    }
+}
+
+/// Whether `port` is being attached to its server.
+pub fn is_attaching(reader: &Reader<'_>, port: PortId) -> bool {
+    coordinator::record::running(reader, &port.to_string()).is_some_and(|(operation, _)| operation.kind == PORT_ATTACH)
+}
+
+fn is_detaching(reader: &Reader<'_>, port: PortId) -> bool {
+    coordinator::record::running(reader, &port.to_string()).is_some_and(|(operation, _)| operation.kind == PORT_DETACH)
+}
+
+/// Rejects a port that is attaching or detaching.
+fn require_idle(reader: &Reader<'_>, port: PortId) -> Result<(), AcceptError> {
+    match coordinator::record::running(reader, &port.to_string()) {
+        Some(_) => Err(AcceptError::Conflict(format!(
+            "Another operation is in progress on the port {port}; try again when it has finished"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Earlier releases did not record a server's ports, which identify its NICs on attach and detach.
+fn backfill_ports(reader: &Reader<'_>, server: &mut Server) -> Result<(), AcceptError> {
+    if server.ports.is_empty() {
+        server.ports = networks::ports_of(reader, server.id.guest())?.into_iter().map(|(port, _)| port.id).collect();
+    }
+    Ok(())
+}

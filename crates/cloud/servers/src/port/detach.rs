@@ -1,0 +1,71 @@
+//! Detaches a NIC from a server.
+//!
+//! `HotUnplug` (call): the guest gets a grace period to release the NIC. If it does not, the NIC stays attached and the
+//! action records why. `ReleasePort` (store): frees the port, or deletes it if it was created for the server.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::VERSION;
+use proto::agent::v1::Unplug;
+use proto::agent::v1::perform_request::Action;
+use store::Txn;
+
+use super::{bound_port, release, subject};
+use crate::fields::bytes;
+use crate::operation::PORT_DETACH;
+use crate::step::{self, Context};
+
+/// How long a guest may take to release a NIC.
+const GRACE: Duration = Duration::from_secs(20);
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(PORT_DETACH, VERSION)
+        .step(HotUnplug(context.clone()))
+        .no_return()
+        .step(ReleasePort)
+        .build(DetachConclusion)
+}
+
+/// Nothing to undo: a guest that has not released the NIC still has it.
+struct HotUnplug(Context);
+
+#[async_trait]
+impl Step<()> for HotUnplug {
+    const NAME: &'static str = "detach interface";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let (_, server) = subject(cx)?;
+        // The port may have been released with the server.
+        let Some((port, node)) = bound_port(cx).await? else { return Ok(Advance::nothing()) };
+        let (port, network) = (bytes(port.id.as_uuid()), bytes(port.network.as_uuid()));
+        let grace_ms = u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX);
+        let command = Action::Unplug(Unplug { port, network, grace_ms });
+        step::send_command_for(&self.0, cx, &node, server, command).await?.done_or_fail(cx)?;
+        Ok(Advance::nothing())
+    }
+}
+
+struct ReleasePort;
+
+#[async_trait]
+impl Step<()> for ReleasePort {
+    const NAME: &'static str = "release port";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let ((port, server), now) = (subject(cx)?, cx.cx.world().wall());
+        Ok(Advance::Done(cx.view.read(|reader| release(reader, port, server, now)).await??))
+    }
+}
+
+struct DetachConclusion;
+
+#[async_trait]
+impl Conclusion<()> for DetachConclusion {
+    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
+        step::finish_action_on(cx, subject(cx)?.1, outcome, times).await
+    }
+}

@@ -1,0 +1,134 @@
+//! Starts, stops, reboots, pauses and unpauses a server: one command to its node, one record of the result.
+//!
+//! If nothing was sent, or the node rejected the command, the server is unchanged and the action records why. After an
+//! unknown outcome the command is resent until the node answers, because it may still take effect.
+
+pub(crate) mod accept;
+pub(crate) mod snapshot;
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::VERSION;
+use proto::agent::v1::perform_request::Action;
+use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause};
+use proto::compute::state::v1::{ServerOperation, ServerOperationState};
+use store::{Record, Txn};
+
+use crate::operation::POWER;
+use crate::step::{self, Context};
+
+pub(crate) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(POWER, VERSION).step(OnNode(context.clone())).step(RecordState).build(ActionConclusion)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PowerAction {
+    Start,
+    Stop,
+    Reboot { hard: bool },
+    Pause,
+    Unpause,
+}
+
+impl PowerAction {
+    /// Decodes the action that an operation stores by its Nova name.
+    fn from_stored(input: &ServerOperation) -> Result<PowerAction, StepError> {
+        Ok(match input.action.as_str() {
+            "start" => PowerAction::Start,
+            "stop" => PowerAction::Stop,
+            "reboot" => PowerAction::Reboot { hard: input.hard },
+            "pause" => PowerAction::Pause,
+            "unpause" => PowerAction::Unpause,
+            other => return Err(StepError::refused(format!("this release does not know the action {other}"))),
+        })
+    }
+}
+
+/// The command for a power action.
+fn command(action: PowerAction) -> Action {
+    match action {
+        PowerAction::Start => Action::Start(Start {}),
+        PowerAction::Stop => Action::Stop(Stop { grace_ms: step::grace_ms() }),
+        PowerAction::Reboot { hard } => {
+            Action::Reboot(Reboot { hard, grace_ms: if hard { 0 } else { step::grace_ms() } })
+        }
+        PowerAction::Pause => Action::Pause(Pause {}),
+        PowerAction::Unpause => Action::Unpause(Unpause {}),
+    }
+}
+
+/// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
+struct OnNode(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for OnNode {
+    const NAME: &'static str = "change power state";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((server, _)) = step::server(cx).await? else {
+            return Err(StepError::refused("the server no longer exists"));
+        };
+        let Some(node) = &server.node else {
+            return Err(StepError::refused("the server is on no node"));
+        };
+        let volumes = cx.view.read(|reader| step::attached(reader, server.id)).await??;
+        // A failed evacuation has given its volumes attachment epochs that its node does not know.
+        let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
+        let action = PowerAction::from_stored(&step::input(cx)?)?;
+        let outcome = if has_new_epochs && action == PowerAction::Start {
+            step::reconfigure(&self.0, cx, node, (&server, ""), Reconfigure { starts: true, ..Reconfigure::default() })
+                .await?
+        } else {
+            step::send_command(&self.0, cx, node, command(action)).await?
+        };
+        let response = step::unless_fenced(cx, node, outcome).await?.done_or_fail(cx)?;
+        step::record_response(state, &response);
+        Ok(Advance::nothing())
+    }
+}
+
+struct RecordState;
+
+#[async_trait]
+impl Step<ServerOperationState> for RecordState {
+    const NAME: &'static str = "record guest state";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((mut server, revision)) = step::server(cx).await? else {
+            return Err(StepError::fatal("the server no longer exists"));
+        };
+        step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
+        server.task = None;
+        server.updated = cx.cx.world().wall();
+        let mut txn = Txn::new();
+        txn.replace(server.key(), revision, server.encode());
+        Ok(Advance::Done(txn))
+    }
+}
+
+pub(crate) struct ActionConclusion;
+
+#[async_trait]
+impl Conclusion<ServerOperationState> for ActionConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, _reason: &str) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let Some((mut server, revision)) = step::server(cx).await? {
+            server.task = server.task.filter(|task| *task == crate::Task::Deleting);
+            server.updated = cx.cx.world().wall();
+            txn.replace(server.key(), revision, server.encode());
+        }
+        Ok(txn)
+    }
+
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        _state: &ServerOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        step::finish_action(cx, outcome, times).await
+    }
+}

@@ -1,0 +1,136 @@
+//! Power actions and snapshots: the actions on an existing server, and the states that allow them.
+
+use auth::Caller;
+use bytes::Bytes;
+use proto::compute::state::v1::ServerOperation;
+use store::{Reader, Record};
+use telemetry::Cx;
+
+use crate::accept::access::{changeable, in_state};
+use crate::accept::error::AcceptError;
+use crate::accept::{Servers, note_action};
+use crate::fields::bytes;
+use crate::operation::{POWER, SNAPSHOT};
+use crate::server::{Server, Task, VmState};
+use crate::volume::accept::attached_to;
+
+/// An action on an existing server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerAction {
+    /// Start it.
+    Start,
+    /// Stop it, trying a graceful shutdown first.
+    Stop,
+    /// Reboot it.
+    Reboot {
+        /// Skip the graceful shutdown.
+        hard: bool,
+    },
+    /// Pause its vCPUs.
+    Pause,
+    /// Resume its vCPUs.
+    Unpause,
+    /// Upload its disk as this image.
+    Snapshot {
+        /// The image that awaits the upload.
+        image: images::ImageId,
+    },
+    /// Snapshot, then delete the server's older backups.
+    Backup {
+        /// The image that awaits the upload.
+        image: images::ImageId,
+        /// How many backups of this type to retain.
+        keep: u32,
+    },
+}
+
+impl ServerAction {
+    /// Nova's name of the action.
+    pub fn name(&self) -> &'static str {
+        match self {
+            ServerAction::Start => "start",
+            ServerAction::Stop => "stop",
+            ServerAction::Reboot { .. } => "reboot",
+            ServerAction::Pause => "pause",
+            ServerAction::Unpause => "unpause",
+            ServerAction::Snapshot { .. } => "createImage",
+            ServerAction::Backup { .. } => "createBackup",
+        }
+    }
+
+    fn task(&self) -> Task {
+        match self {
+            ServerAction::Start => Task::PoweringOn,
+            ServerAction::Stop => Task::PoweringOff,
+            ServerAction::Reboot { hard: false } => Task::Rebooting,
+            ServerAction::Reboot { hard: true } => Task::RebootingHard,
+            ServerAction::Pause => Task::Pausing,
+            ServerAction::Unpause => Task::Unpausing,
+            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => Task::Snapshotting,
+        }
+    }
+
+    fn allowed_in(&self) -> &'static [VmState] {
+        use VmState::{Active, Error, Paused, Stopped, Suspended};
+        match self {
+            ServerAction::Start => &[Stopped],
+            ServerAction::Stop => &[Active, Error],
+            ServerAction::Reboot { hard: false } | ServerAction::Pause => &[Active],
+            ServerAction::Reboot { hard: true } => &[Active, Stopped, Paused, Suspended, Error],
+            ServerAction::Unpause => &[Paused],
+            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => &[Active, Stopped, Paused, Suspended],
+        }
+    }
+}
+
+impl Servers {
+    /// Accepts an action on a server, such as start or stop.
+    pub async fn request_action(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        action: &ServerAction,
+    ) -> Result<Server, AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (mut server, revision) = changeable(reader, caller, id)?;
+            in_state(action.name(), &server, action.allowed_in())?;
+            (server.task, server.updated) = (Some(action.task()), cx.world().wall());
+            txn.replace(server.key(), revision, server.encode());
+            let (kind, image) = match action {
+                ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
+                    refuse_further_volumes(reader, &server)?;
+                    (SNAPSHOT, bytes(image.as_uuid()))
+                }
+                ServerAction::Start
+                | ServerAction::Stop
+                | ServerAction::Reboot { .. }
+                | ServerAction::Pause
+                | ServerAction::Unpause => (POWER, Bytes::new()),
+            };
+            let hard = matches!(action, ServerAction::Reboot { hard: true });
+            let keep = if let ServerAction::Backup { keep, .. } = action { Some(*keep) } else { None };
+            let input =
+                ServerOperation { action: action.name().to_owned(), hard, image, keep, ..ServerOperation::default() };
+            self.new_operation(cx, reader, &server, kind, &input)?.begin(cx, txn);
+            note_action(cx, caller, &server, action.name(), txn);
+            Ok(server)
+        })
+        .await
+    }
+}
+
+/// Clients expect the image of a volume-backed server to include all its volumes, but an image has one disk.
+fn refuse_further_volumes(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError> {
+    let further = attached_to(reader, server)?.into_iter().filter(|it| !it.is_root && server.boots_from_volume());
+    let further: Vec<String> = further.map(|it| it.volume.to_string()).collect();
+    if further.is_empty() {
+        return Ok(());
+    }
+    Err(AcceptError::Invalid(format!(
+        "Server {} boots from a volume and has further volumes ({}), which its image would not contain. \
+         Create a snapshot or a backup of each volume, or detach the further volumes first.",
+        server.id,
+        further.join(", ")
+    )))
+}

@@ -1,0 +1,104 @@
+//! Uploads a server's disk as an image: the node exports and uploads it, then the server's task is cleared.
+//!
+//! The image record has been queued since the request was accepted; it becomes active when its content is durable. A
+//! failed snapshot leaves the record queued for its owner, and the action records why.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
+use dispatch::VERSION;
+use images::{DiskFormat, Image, ImageId, Status, needed};
+use proto::agent::v1::Snapshot as SnapshotCommand;
+use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::ServerOperationState;
+use proto::volume::state::v1::VolumeOperation;
+use store::{DecodeError, Reader, Record, Revision, Txn};
+use volumes::VolumeRecord;
+use volumes::workflow::upload;
+
+use super::ActionConclusion;
+use crate::operation::SNAPSHOT;
+use crate::step::{self, Context};
+
+pub(crate) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(SNAPSHOT, VERSION).step(Upload(context.clone())).step(ClearTask).build(ActionConclusion)
+}
+
+/// Nothing to undo: only a deletion of the server aborts it; its owner retains a finished image.
+struct Upload(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for Upload {
+    const NAME: &'static str = "upload the disk";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((server, _)) = step::server(cx).await? else {
+            return Err(StepError::refused("the server no longer exists"));
+        };
+        let Some(node) = server.node.clone() else {
+            return Err(StepError::refused("the server is on no node"));
+        };
+        let (image, id) = (step::input(cx)?.image, server.id);
+        let root = match server.boots_from_volume() {
+            true => cx.view.read(|reader| step::attached(reader, id)).await??,
+            false => Vec::new(),
+        };
+        let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
+            step::send_unless_fenced(&self.0, cx, &node, Action::Snapshot(SnapshotCommand { image }))
+                .await?
+                .done_or_fail(cx)?;
+            return Ok(Advance::nothing());
+        };
+        let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&root.volume)).await??;
+        let (volume, _) = found.ok_or_else(|| StepError::refused("the volume that it boots from no longer exists"))?;
+        if volume.encryption.is_some() {
+            return Err(StepError::refused("the volume that it boots from is encrypted, and images are not"));
+        }
+        let input =
+            VolumeOperation { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeOperation::default() };
+        upload::send(&self.0.volumes(), cx, &volume, input).await?;
+        Ok(Advance::nothing())
+    }
+}
+
+/// Maximum number of backups that a new one rotates out.
+const REPLACED_MAX: usize = 16;
+
+/// The backups of the same server and type as `newest`, except the latest `keep`.
+fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Image, Revision)>, DecodeError> {
+    let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
+    let is_alike = |other: &Image| {
+        let same = |name: &&str| other.properties.get(*name) == newest.properties.get(*name);
+        other.owner == newest.owner
+            && matches!(other.status, Status::Active(_))
+            && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
+    };
+    let mut all: Vec<_> = reader.all::<Image>().filter_map(Result::ok).filter(|(image, _)| is_alike(image)).collect();
+    all.sort_by_key(|(image, _)| std::cmp::Reverse((image.id == newest.id, image.created)));
+    Ok(all.into_iter().skip(keep).filter(|(image, _)| !image.protected).take(REPLACED_MAX).collect())
+}
+
+struct ClearTask;
+
+#[async_trait]
+impl Step<ServerOperationState> for ClearTask {
+    const NAME: &'static str = "clear server task";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some((mut server, revision)) = step::server(cx).await? else {
+            return Err(StepError::fatal("the server no longer exists"));
+        };
+        (server.task, server.updated) = (None, cx.cx.world().wall());
+        let mut txn = Txn::new();
+        txn.replace(server.key(), revision, server.encode());
+        let input = step::input(cx)?;
+        if let Some(keep) = input.keep {
+            let newest = ImageId::from_uuid(crate::fields::uuid(&input.image).map_err(StepError::fatal)?);
+            for (image, revision) in cx.view.read(|reader| replaced(reader, newest, keep as usize)).await?? {
+                txn.replace(image.key(), revision, needed::disowned(image, server.updated).encode());
+            }
+        }
+        Ok(Advance::Done(txn))
+    }
+}

@@ -1,0 +1,126 @@
+//! A server's volumes when it is placed on a node: allocated, exported and attached with it, and released on failure.
+
+use coordinator::{StepCx, StepError};
+use placement::Node;
+use placement::claim::Manifest;
+use proto::agent::v1::Build;
+use store::{DecodeError, Reader, Record, Txn};
+use volumes::allocation::{self, AllocationError, KeySource};
+use volumes::workflow::forget;
+use volumes::{Attachment, Phase, VolumeRecord, export, refund};
+
+use super::{Context, attached};
+use crate::fields::bytes;
+use crate::server::ServerId;
+
+/// Allocates the server's unallocated volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
+pub(crate) fn allocate(
+    (keys, reader): (&KeySource<'_>, &Reader<'_>),
+    id: ServerId,
+    node: &Node,
+    manifest: &mut Manifest<'_>,
+    txn: &mut Txn,
+) -> Result<bool, AllocationError> {
+    let mut any = false;
+    for attachment in attached(reader, id)? {
+        any |= allocation::allocate((keys, reader), attachment, node, manifest, txn)?;
+    }
+    Ok(any)
+}
+
+/// Reverses [`allocate`]; `None` if nothing was allocated.
+pub fn deallocate(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
+    let mut txn = Txn::new();
+    for attachment in attached(reader, id)? {
+        allocation::deallocate(reader, attachment, &mut txn)?;
+    }
+    Ok((txn.operations() > 0).then_some(txn))
+}
+
+/// The server's volumes that other nodes export, each with its attachment epoch.
+async fn remote_volumes(cx: &StepCx, id: ServerId) -> Result<Vec<(u64, VolumeRecord, Attachment)>, StepError> {
+    let remote_volumes = cx.view.read(|reader| {
+        let mut remote_volumes = Vec::new();
+        for (attachment, _) in attached(reader, id)?.into_iter().filter(|(attachment, _)| attachment.export.is_some()) {
+            let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
+            remote_volumes
+                .extend(volume.map(|(volume, _)| (volumes::attachment::epoch(reader, volume.id), volume, attachment)));
+        }
+        Ok::<_, DecodeError>(remote_volumes)
+    });
+    Ok(remote_volumes.await??)
+}
+
+/// Exports the next remote volume, except the first, which [`add_exports`] handles. Returns whether there was one: the
+/// step must then journal `exported` and run again, because a node treats two commands with the same number as
+/// duplicates.
+pub async fn export_next(context: &Context, cx: &StepCx, id: ServerId, exported: &mut u32) -> Result<bool, StepError> {
+    let Some((attachment_epoch, volume, attachment)) =
+        remote_volumes(cx, id).await?.into_iter().nth(*exported as usize + 1)
+    else {
+        return Ok(false);
+    };
+    export::export_volume(&context.volumes(), cx, (&volume, &attachment), attachment_epoch).await?;
+    *exported += 1;
+    Ok(true)
+}
+
+/// Exports the server's volumes that are on other nodes' disks, and adds the exports to the build command.
+pub async fn add_exports(
+    context: &Context,
+    cx: &StepCx,
+    (id, node): (ServerId, &str),
+    command: &mut Build,
+) -> Result<(), StepError> {
+    // A migrating server may arrive on a volume's host.
+    let elsewhere = remote_volumes(cx, id).await?.into_iter().filter(|(_, volume, _)| volume.host() != Some(node));
+    for (attachment_epoch, volume, attachment) in elsewhere {
+        let exporter = export::export_volume(&context.volumes(), cx, (&volume, &attachment), attachment_epoch).await?;
+        let named = bytes(volume.id.as_uuid());
+        let all = command.spec.iter_mut().flat_map(|spec| &mut spec.volumes);
+        all.filter(|disk| disk.id == named).for_each(|disk| disk.exporter = exporter.as_ref().map(Into::into));
+    }
+    Ok(())
+}
+
+/// The host with the data of the server's boot volume, or else of another volume. Any host works, but this one needs no
+/// export.
+pub(crate) fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, DecodeError> {
+    let mut all = attached(reader, id)?;
+    all.sort_by_key(|(attachment, _)| !attachment.is_root);
+    for (attachment, _) in all {
+        let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
+        if let Some(host) = volume.and_then(|(volume, _)| volume.host().map(str::to_owned)) {
+            return Ok(Some(host));
+        }
+    }
+    Ok(None)
+}
+
+/// Marks the server's volumes as attached in `txn`.
+pub(crate) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), DecodeError> {
+    for (attachment, revision) in attached(reader, id)? {
+        let next = Attachment { phase: Phase::Attached, is_fresh: false, ..attachment };
+        txn.replace(next.key(), revision, next.encode());
+    }
+    Ok(())
+}
+
+/// Releases the server's volumes in `txn`, and deletes those created only for it.
+pub(crate) fn free(cx: &StepCx, reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), StepError> {
+    for (attachment, revision) in attached(reader, id)? {
+        txn.remove(attachment.key(), revision);
+        txn.merge(forget::ended(cx, reader, &attachment)?);
+        // A volume that was to be populated from a snapshot is useless without that data.
+        let is_own = |volume: &VolumeRecord| {
+            attachment.is_new && (attachment.delete_on_termination || volume.pending_snapshot().is_some())
+        };
+        let found = reader.get::<VolumeRecord>(&attachment.volume)?;
+        let volume = found.filter(|(volume, _)| is_own(volume) && volume.node.is_none());
+        if let Some((volume, revision)) = volume {
+            txn.remove(volume.key(), revision);
+            refund(&volume, txn);
+        }
+    }
+    Ok(())
+}

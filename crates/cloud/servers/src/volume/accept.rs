@@ -1,0 +1,236 @@
+//! Accepts requests to attach and detach volumes. Each is an operation on the volume, so a server's volumes do not wait
+//! for each other; the node serializes the actions on one guest.
+
+use auth::Caller;
+use dispatch::OperationRequest;
+use proto::volume::state::v1::VolumeOperation;
+use store::{Reader, Record, Revision};
+use telemetry::Cx;
+use volumes::check::{require_available, require_data, require_no_operation};
+use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
+use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
+
+use crate::accept::access::{changeable, in_state, visible};
+use crate::accept::error::AcceptError;
+use crate::accept::{Servers, note_action, note_done};
+use crate::fields::bytes;
+use crate::server::{Server, VmState};
+
+/// Maximum number of volumes per server.
+const ATTACHED_MAX: usize = 16;
+/// The device name of the root disk.
+const ROOT: &str = "/dev/vda";
+/// The last letters of the other devices.
+const DEVICES: std::ops::RangeInclusive<char> = 'b'..='z';
+
+/// A request to attach a volume to a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewAttachment {
+    /// The volume's id.
+    pub volume: String,
+    /// The device name that the API shows.
+    pub device: Option<String>,
+    /// The device tag by which the guest identifies the volume.
+    pub tag: Option<String>,
+    /// Whether the volume is deleted with the server.
+    pub delete_on_termination: bool,
+}
+
+impl Servers {
+    /// The attachments of a server that the caller may see, in attachment order.
+    pub async fn attachments(&self, caller: &Caller, server: &str) -> Result<Vec<Attachment>, AcceptError> {
+        let found = self.view().read(|reader| {
+            let (server, _) = visible(reader, caller, server)?;
+            attached_to(reader, &server)
+        });
+        found.await?
+    }
+
+    /// Accepts a request to attach a volume to a server.
+    pub async fn attach(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        server: &str,
+        new: &NewAttachment,
+    ) -> Result<Attachment, AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (server, revision) = changeable(reader, caller, server)?;
+            require_attachable("attach_volume", &server)?;
+            let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
+            let others = attached_to(reader, &server)?;
+            if others.len() >= ATTACHED_MAX {
+                return Err(AcceptError::Conflict(format!("a server can have {ATTACHED_MAX} volumes")));
+            }
+            let attachment = Attachment {
+                volume: volume.id,
+                id: AttachmentId::random(cx.world()),
+                server: server.id.guest(),
+                // A server without a host gets the volume with its next one.
+                phase: if server.node.is_some() { Phase::Attaching } else { Phase::Attached },
+                delete_on_termination: new.delete_on_termination,
+                tag: new.tag.clone(),
+                device: device(&server, new.device.as_deref(), false, &others)?,
+                is_root: false,
+                since: cx.world().wall(),
+                is_new: false,
+                is_fresh: false,
+                export: None,
+                attachment_epoch: 0,
+            };
+            // Written, so that a concurrent request for the server sees the volume.
+            txn.replace(server.key(), revision, server.encode()).unchanged(volume.key(), volume_revision);
+            txn.create(attachment.key(), attachment.encode());
+            if attachment.phase == Phase::Attached {
+                txn.absent(coordinator::record::busy_key(&volume.id.to_string()));
+                note_done(cx, caller, &server, "attach_volume", txn);
+                return Ok(attachment);
+            }
+            let input = VolumeOperation { server: bytes(server.id.as_uuid()), ..VolumeOperation::default() };
+            OperationRequest::new(VOLUME_ATTACH, volume.id, &input).assign(cx, reader, &self.owners)?.begin(cx, txn);
+            note_action(cx, caller, &server, "attach_volume", txn);
+            Ok(attachment)
+        })
+        .await
+    }
+
+    /// Accepts a request to detach a volume from a server.
+    pub async fn detach(&self, cx: &Cx, caller: &Caller, server: &str, volume: &str) -> Result<(), AcceptError> {
+        self.begin_detach(cx, caller, (server, volume), false).await
+    }
+
+    /// Detaches without the guest's cooperation: the guest then sees a failing disk.
+    pub async fn force_detach(&self, cx: &Cx, caller: &Caller, server: &str, volume: &str) -> Result<(), AcceptError> {
+        self.begin_detach(cx, caller, (server, volume), true).await
+    }
+
+    async fn begin_detach(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        (server, volume): (&str, &str),
+        force: bool,
+    ) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (server, server_revision) = changeable(reader, caller, server)?;
+            let (attachment, revision) = attachment_of(reader, &server, volume)?;
+            if attachment.phase == Phase::Detaching && !force {
+                return Ok(());
+            }
+            require_attachable("detach_volume", &server)?;
+            if attachment.is_root {
+                return Err(AcceptError::Forbidden("Cannot detach a root device volume".into()));
+            }
+            if attachment.phase == Phase::Attaching {
+                return Err(AcceptError::Conflict(format!("the volume {volume} is still being attached")));
+            }
+            let found = reader.get::<VolumeRecord>(&attachment.volume)?;
+            let (volume, _) = found.ok_or_else(|| missing(volume))?;
+            require_no_operation(reader, &volume)?;
+            txn.unchanged(server.key(), server_revision);
+            // The volume is retained even if the server is deleted before the detach completes.
+            let detaching = Attachment { phase: Phase::Detaching, delete_on_termination: false, ..attachment };
+            txn.replace(detaching.key(), revision, detaching.encode());
+            let input = VolumeOperation { server: bytes(server.id.as_uuid()), force, ..VolumeOperation::default() };
+            OperationRequest::new(VOLUME_DETACH, volume.id, &input).assign(cx, reader, &self.owners)?.begin(cx, txn);
+            note_action(cx, caller, &server, "detach_volume", txn);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sets whether a volume is retained when its server is deleted.
+    pub async fn set_keep_on_termination(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        server: &str,
+        volume: &str,
+        keep: bool,
+    ) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (server, server_revision) = changeable(reader, caller, server)?;
+            let (attachment, revision) = attachment_of(reader, &server, volume)?;
+            if attachment.phase == Phase::Detaching {
+                return Err(AcceptError::Conflict(format!("the volume {volume} is being detached")));
+            }
+            // When a server is deleted, its node is sent the volumes to delete only once.
+            require_attachable("update_volume", &server)?;
+            txn.unchanged(server.key(), server_revision);
+            txn.replace(attachment.key(), revision, Attachment { delete_on_termination: !keep, ..attachment }.encode());
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// The attachments of a server, in attachment order.
+pub fn attached_to(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachment>, AcceptError> {
+    let server = server.id.to_string();
+    let found = reader.by::<Attachment>(attachment::BY_SERVER, &server);
+    let mut found = found.map(|found| Ok(found?.0)).collect::<Result<Vec<_>, AcceptError>>()?;
+    found.sort_by_key(|attachment| (!attachment.is_root, attachment.since, attachment.volume));
+    Ok(found)
+}
+
+/// A detached volume that `server` may attach.
+pub(crate) fn available_volume(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    server: &Server,
+    id: &str,
+) -> Result<(VolumeRecord, Revision), AcceptError> {
+    let (volume, revision) = volumes::changeable(reader, caller, (ResourceKind::Volumes, id))?;
+    require_available(reader, &volume)?;
+    require_data(&volume)?;
+    if volume.project != server.project {
+        return Err(AcceptError::Invalid("a server and its volumes must belong to one project".into()));
+    }
+    Ok((volume, revision))
+}
+
+fn missing(volume: &str) -> AcceptError {
+    AcceptError::NotFound { kind: "Volume", id: volume.to_owned() }
+}
+
+/// The server's attachment of the volume with this id.
+fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(Attachment, Revision), AcceptError> {
+    let id: volumes::VolumeId = volume.parse().map_err(|_| missing(volume))?;
+    let found = reader.get::<Attachment>(&id)?;
+    found.filter(|(attachment, _)| attachment.server == server.id.guest()).ok_or_else(|| missing(volume))
+}
+
+/// Rejects a server that has a task, or whose state does not allow attaching devices.
+pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused])
+}
+
+/// The same for volumes, which can also be attached and detached while the server is shelved.
+fn require_attachable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved])
+}
+
+/// The device name that the API shows: the requested one, or the first free one.
+pub(crate) fn device(
+    server: &Server,
+    requested: Option<&str>,
+    is_root: bool,
+    others: &[Attachment],
+) -> Result<String, AcceptError> {
+    if is_root {
+        return Ok(ROOT.to_owned());
+    }
+    let is_free = |device: &str| device != ROOT && others.iter().all(|other| other.device != device);
+    if let Some(requested) = requested.filter(|requested| !requested.is_empty()) {
+        let path = if requested.starts_with("/dev/") { requested.to_owned() } else { format!("/dev/{requested}") };
+        return if is_free(&path) {
+            Ok(path)
+        } else {
+            Err(AcceptError::Conflict(format!("The supplied device path ({path}) is in use.")))
+        };
+    }
+    // The config drive is the guest's second disk.
+    let devices = DEVICES.skip(usize::from(server.config_drive)).map(|letter| format!("/dev/vd{letter}"));
+    let free = devices.into_iter().find(|device| is_free(device));
+    free.ok_or_else(|| AcceptError::Conflict("every device name is in use".into()))
+}

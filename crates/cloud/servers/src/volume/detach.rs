@@ -1,0 +1,126 @@
+//! Detaches a volume from a server.
+//!
+//! `HotUnplug` (call): the guest gets a grace period to release the volume. If it does not, the volume stays attached
+//! and the action records why. A forced detach does not wait, and leaves the guest with a failing disk. `ReleaseVolume`
+//! (store): the volume becomes available.
+//!
+//! If the node is unreachable, a volume on its disk waits for it. A volume in a pool, or on another node's disk, is
+//! released after a timeout: the next attachment fences the guest, which may still run, and its node is notified when
+//! it reconnects.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coordinator::record::Operation;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::{CommandOutcome, VERSION};
+use proto::agent::v1::Detach;
+use proto::agent::v1::perform_request::Action;
+use store::{Record, Txn};
+use volumes::operation::VOLUME_DETACH;
+use volumes::workflow::{forget, step as volume_step};
+use volumes::{Attachment, Phase, VolumeRecord};
+
+use crate::fields::bytes;
+use crate::step::{self, Context};
+
+/// How long a guest may take to release a volume.
+const GRACE: Duration = Duration::from_secs(20);
+/// How long a node may be unreachable before a remote volume is released without it. This covers an agent restart.
+const UNREACHABLE_MIN: Duration = Duration::from_secs(30);
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_DETACH, VERSION)
+        .step(HotUnplug(context.clone()))
+        .no_return()
+        .step(ReleaseVolume)
+        .build(DetachConclusion)
+}
+
+/// Nothing to undo: a guest that has not released the volume still has it.
+struct HotUnplug(Context);
+
+#[async_trait]
+impl Step<()> for HotUnplug {
+    const NAME: &'static str = "detach volume";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        // The volume may have been deleted with the server.
+        let Some((volume, _)) = volume_step::volume(cx).await? else { return Ok(Advance::nothing()) };
+        let attachment = volume_step::attachment(cx).await?.map(|(attachment, _)| attachment);
+        let node = attachment.as_ref().map_or(volume.node.as_deref(), |attachment| volume.server_node(attachment));
+        let Some(node) = node else { return Ok(Advance::nothing()) };
+        let grace_ms =
+            if volume_step::input(cx)?.force { 0 } else { u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX) };
+        let command =
+            Action::Detach(Detach { volume: bytes(volume.id.as_uuid()), grace_ms, erase: false, attachment_epoch: 0 });
+        let outcome = step::send_command_for(&self.0, cx, node, super::server(cx)?, command).await?;
+        let is_elsewhere = volume.pool.is_some() || attachment.is_some_and(|attachment| attachment.export.is_some());
+        if let CommandOutcome::Unreachable(reason) = &outcome
+            && is_elsewhere
+        {
+            return detach_without_node(cx, &volume, reason).await;
+        }
+        outcome.done_or_fail(cx)?;
+        Ok(Advance::nothing())
+    }
+}
+
+/// Releases a volume whose data is not on its server's node, once that node has been unreachable for long enough.
+async fn detach_without_node(cx: &StepCx, volume: &VolumeRecord, reason: &str) -> Result<Advance, StepError> {
+    let now = cx.cx.world().wall();
+    let decided = cx.view.read(|reader| {
+        let (operation, _) = reader
+            .get::<Operation>(&cx.operation)?
+            .ok_or_else(|| StepError::fatal("the operation no longer exists"))?;
+        if now.as_micros().saturating_sub(operation.accepted.as_micros())
+            < u64::try_from(UNREACHABLE_MIN.as_micros()).unwrap_or(0)
+        {
+            return Err(StepError::Retry { reason: reason.to_owned(), unknown: false });
+        }
+        let mut txn = Txn::new();
+        if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
+            forget::begin(cx, reader, (volume, &attachment), true, &mut txn)?;
+            txn.remove(attachment.key(), revision);
+        }
+        Ok(Advance::Done(txn))
+    });
+    decided.await?
+}
+
+struct ReleaseVolume;
+
+#[async_trait]
+impl Step<()> for ReleaseVolume {
+    const NAME: &'static str = "release volume";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let mut txn = Txn::new();
+        // The attachment may have been deleted with the server.
+        if let Some((attachment, revision)) = volume_step::attachment(cx).await? {
+            txn.remove(attachment.key(), revision);
+            txn.merge(cx.view.read(|reader| forget::ended(cx, reader, &attachment)).await??);
+        }
+        Ok(Advance::Done(txn))
+    }
+}
+
+struct DetachConclusion;
+
+#[async_trait]
+impl Conclusion<()> for DetachConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &str) -> Result<Txn, StepError> {
+        let mut txn = Txn::new();
+        if let Some((mut attachment, revision)) = volume_step::attachment(cx).await? {
+            attachment.phase = Phase::Attached;
+            txn.replace(attachment.key(), revision, attachment.encode());
+        }
+        Ok(txn)
+    }
+
+    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
+        step::finish_action_on(cx, super::server(cx)?, outcome, times).await
+    }
+}
