@@ -11,8 +11,8 @@ use nodes::aggregate::{self, Aggregate, AggregateChange};
 use serde_json::{Value, json};
 use store::Record;
 
+use crate::body_types::ZoneName;
 use crate::common::{self, Cloud, since};
-use crate::kinds::ZoneName;
 use crate::{Compute, fault};
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {

@@ -93,12 +93,12 @@ pub(crate) fn number_of(id: &Uuid) -> u64 {
 }
 
 /// Parses a boolean as clients write it.
-pub(crate) fn truth(word: &str) -> Option<bool> {
+pub(crate) fn parse_flag(word: &str) -> Option<bool> {
     api::schema::parse_bool(&Value::from(word))
 }
 
 /// All values of a query parameter, in their order.
-pub(crate) fn every<'a>(pairs: &'a [(String, String)], name: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn all_values<'a>(pairs: &'a [(String, String)], name: &'a str) -> impl Iterator<Item = &'a str> {
     pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
 }
 

@@ -2,6 +2,7 @@
 
 use api::Fault;
 use images::{ChangeError, ImageError};
+use keypairs::KeyPairError;
 use networks::NetError;
 use nodes::HostError;
 use servers::AcceptError;
@@ -14,7 +15,6 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
         AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { ref resources, limit, .. } => Fault::over_quota(match resources.as_str() {
             "metadata_items" => format!("Maximum number of metadata items exceeds {limit}"),
-            "key_pairs" => "Quota exceeded, too many key pairs.".to_owned(),
             "server_groups" => "Quota exceeded, too many server groups.".to_owned(),
             "server_group_members" => "Quota exceeded, too many servers in group".to_owned(),
             _ => message,
@@ -23,6 +23,19 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
         AcceptError::Network(error) => network(error),
         AcceptError::Damaged(error) => error.into(),
         AcceptError::Busy(reason) => Fault::unavailable(reason),
+    }
+}
+
+/// Errors of a key pair request.
+pub(crate) fn key_pair(error: KeyPairError) -> Fault {
+    let message = error.to_string();
+    match error {
+        KeyPairError::NotFound(_) => Fault::not_found(message),
+        KeyPairError::Invalid(_) => Fault::bad_request(message),
+        KeyPairError::Exists(_) => Fault::conflict(message),
+        KeyPairError::OverQuota => Fault::over_quota(message),
+        KeyPairError::Damaged(error) => error.into(),
+        KeyPairError::Busy(reason) => Fault::unavailable(reason),
     }
 }
 

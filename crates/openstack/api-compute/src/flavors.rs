@@ -14,8 +14,8 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
+use crate::body_types::{Amount, RequiredOrNull, text_of};
 use crate::common::{self, Cloud, since};
-use crate::kinds::{Amount, RequiredOrNull, text_of};
 use crate::{Compute, fault};
 
 /// The longest id, in bytes.
@@ -60,7 +60,7 @@ fn named(flavor: &Flavor, cx: &RequestCx) -> Value {
     out
 }
 
-fn whole(flavor: &Flavor, cx: &RequestCx) -> Value {
+fn detailed(flavor: &Flavor, cx: &RequestCx) -> Value {
     let mut out = named(flavor, cx);
     let no_swap = if cx.microversion.at_least(2, 75) { json!(0) } else { json!("") };
     out["ram"] = json!(flavor.ram_mib);
@@ -85,7 +85,7 @@ async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
-    Ok(Json(json!({ "flavor": whole(&flavor, &cx) })))
+    Ok(Json(json!({ "flavor": detailed(&flavor, &cx) })))
 }
 
 api::body! {
@@ -172,7 +172,7 @@ async fn create(
     let flavor = flavor_from(new, &cloud)?;
     let (call, mut span) = cloud.open(&cx, "POST /flavors", Some(&flavor.id));
     span.note(cloud.servers.create_flavor(&call, &flavor).await).map_err(fault::accept)?;
-    Ok(Json(json!({ "flavor": whole(&flavor, &cx) })))
+    Ok(Json(json!({ "flavor": detailed(&flavor, &cx) })))
 }
 
 /// `PUT /flavors/{id}`: its description.
@@ -191,7 +191,7 @@ async fn update(
         Ok(())
     };
     let flavor = span.note(cloud.servers.change_flavor(&call, &id, describe).await).map_err(fault::accept)?;
-    Ok(Json(json!({ "flavor": whole(&flavor, &cx) })))
+    Ok(Json(json!({ "flavor": detailed(&flavor, &cx) })))
 }
 
 /// `DELETE /flavors/{id}`

@@ -85,7 +85,7 @@ async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json
     Ok(Json(json!({ "floating_ips": found.await?? })))
 }
 
-async fn answer(cloud: &Compute, ip: &FloatingIp) -> Result<Json<Value>, Fault> {
+async fn respond(cloud: &Compute, ip: &FloatingIp) -> Result<Json<Value>, Fault> {
     let shown = cloud.view.read(|reader| shown(reader, ip)).await??;
     Ok(Json(json!({ "floating_ip": shown })))
 }
@@ -99,7 +99,7 @@ async fn show(
 ) -> Result<Json<Value>, Fault> {
     let (requester, id) = (requester(&cx, &caller)?, id_of(&id)?);
     let found = cloud.networks.read(|reader| plan::visible::<FloatingIp>(reader, &requester, &id)).await;
-    answer(&cloud, &found.map_err(to_fault)?.0).await
+    respond(&cloud, &found.map_err(to_fault)?.0).await
 }
 
 api::body! {
@@ -134,7 +134,7 @@ async fn allocate(
     let network = cloud.view.read(|reader| pool_named(reader, pool.as_deref())).await??;
     let network = network.ok_or_else(|| Fault::not_found("Floating IP pool not found."))?;
     let created = cloud.networks.decide(&requester, |plan| floating::create(plan, NewFloatingIp::of(network)));
-    answer(&cloud, &created.await.map_err(to_fault)?).await
+    respond(&cloud, &created.await.map_err(to_fault)?).await
 }
 
 /// `DELETE /os-floating-ips/{id}`

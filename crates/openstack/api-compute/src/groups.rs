@@ -15,8 +15,8 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
+use crate::body_types::Amount;
 use crate::common::{self, Cloud, LIMIT};
-use crate::kinds::Amount;
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;

@@ -89,7 +89,7 @@ impl Hypervisor {
         self.node.booted().filter(|_| self.up).map(|booted| uptime(booted, now))
     }
 
-    fn whole(&self, version: Microversion, now: Wall) -> Value {
+    fn detailed(&self, version: Microversion, now: Wall) -> Value {
         let mut out = self.named(version);
         let node = &self.node;
         out["hypervisor_type"] = json!(node.hypervisor);
@@ -211,14 +211,14 @@ async fn list(
     cx: &RequestCx,
     caller: &Caller,
     pairs: &[(String, String)],
-    whole: bool,
+    detailed: bool,
 ) -> Result<Json<Value>, Fault> {
     common::admin(caller, "os_compute_api:os-hypervisors:list")?;
     let version = cx.microversion;
     common::check_known_params::<ListParameters>(pairs, version, 53)?;
     let with_servers = wants_servers(pairs, version)?;
     // Until 2.88 the detailed form counts running servers.
-    let reads_servers = with_servers || (whole && !version.at_least(2, 88));
+    let reads_servers = with_servers || (detailed && !version.at_least(2, 88));
     let presence = presence(cloud);
     let found = cloud.view.read(|reader| {
         let ResultPage { entries, more } = page_of(reader, pairs, version)?;
@@ -228,7 +228,7 @@ async fn list(
     let (found, more) = found.await??;
     let now = cloud.world.wall();
     let shown = found.iter().map(|one| {
-        let mut out = if whole { one.whole(version, now) } else { one.named(version) };
+        let mut out = if detailed { one.detailed(version, now) } else { one.named(version) };
         if with_servers && (version.at_least(2, 75) || !one.servers.is_empty()) {
             one.with_servers(&mut out);
         }
@@ -236,7 +236,7 @@ async fn list(
     });
     let mut body = json!({ "hypervisors": shown.collect::<Vec<_>>() });
     if let Some(last) = found.last().filter(|_| more) {
-        let path = if whole { "os-hypervisors/detail" } else { "os-hypervisors" };
+        let path = if detailed { "os-hypervisors/detail" } else { "os-hypervisors" };
         body["hypervisors_links"] = common::next(cx, path, pairs, &last.id_text(version));
     }
     Ok(Json(body))
@@ -265,7 +265,9 @@ fn page_of(reader: &Reader<'_>, pairs: &[(String, String)], version: Microversio
 fn wants_servers(pairs: &[(String, String)], version: Microversion) -> Result<bool, Fault> {
     match common::last(pairs, "with_servers").filter(|_| version.at_least(2, 53)) {
         None => Ok(false),
-        Some(word) => common::truth(word).ok_or_else(|| Fault::bad_request(format!("Invalid with_servers: {word}"))),
+        Some(word) => {
+            common::parse_flag(word).ok_or_else(|| Fault::bad_request(format!("Invalid with_servers: {word}")))
+        }
     }
 }
 
@@ -290,7 +292,7 @@ async fn show(
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 53)?;
     let servers = wants_servers(&pairs, cx.microversion)?;
     let one = one(&cloud, &cx, &id).await?;
-    let mut out = one.whole(cx.microversion, cloud.world.wall());
+    let mut out = one.detailed(cx.microversion, cloud.world.wall());
     if servers && (cx.microversion.at_least(2, 75) || !one.servers.is_empty()) {
         one.with_servers(&mut out);
     }
@@ -348,7 +350,7 @@ async fn statistics(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Resul
     common::admin(&caller, "os_compute_api:os-hypervisors:statistics")?;
     let mut found = all(&cloud, |_| true).await?;
     found.retain(|one| one.node.disabled.is_none());
-    let shown: Vec<Value> = found.iter().map(|one| one.whole(cx.microversion, cloud.world.wall())).collect();
+    let shown: Vec<Value> = found.iter().map(|one| one.detailed(cx.microversion, cloud.world.wall())).collect();
     let mut out = json!({ "count": shown.len() });
     for name in [
         "vcpus",

@@ -21,7 +21,7 @@ use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 /// The properties that hold a snapshot's type and its server.
-const KIND: &str = "image_type";
+const IMAGE_TYPE: &str = "image_type";
 const SERVER: &str = "instance_uuid";
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
@@ -73,7 +73,7 @@ fn named(cx: &RequestCx, image: &Image) -> Value {
     json!({ "id": image.id.to_string(), "name": image.name, "links": links })
 }
 
-fn whole(cx: &RequestCx, image: &Image) -> Value {
+fn detailed(cx: &RequestCx, image: &Image) -> Value {
     let mut out = named(cx, image);
     let (status, progress) = status(image);
     out["status"] = json!(status);
@@ -116,7 +116,7 @@ fn admits(pairs: &[(String, String)], image: &Image) -> bool {
         "status" => status(image).0.eq_ignore_ascii_case(value),
         // Given as an id or as a link.
         "server" => property(SERVER).is_some_and(|server| value.rsplit('/').next() == Some(server)),
-        "type" => property(KIND).unwrap_or("base").eq_ignore_ascii_case(value),
+        "type" => property(IMAGE_TYPE).unwrap_or("base").eq_ignore_ascii_case(value),
         "minDisk" => value.parse() == Ok(image.min_disk_gib),
         "minRam" => value.parse() == Ok(image.min_ram_mib),
         "changes-since" => api::time::parse(value).is_some_and(|since| image.updated.as_secs() >= since.as_secs()),
@@ -173,7 +173,7 @@ async fn detail(
     caller: Caller,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &caller, (&pairs, "images/detail"), whole).await
+    list(&cloud, &cx, &caller, (&pairs, "images/detail"), detailed).await
 }
 
 async fn get(cloud: &Compute, caller: &Caller, id: &str) -> Result<Image, Fault> {
@@ -188,7 +188,7 @@ async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 36)?;
-    Ok(Json(json!({ "image": whole(&cx, &get(&cloud, &caller, &id).await?) })))
+    Ok(Json(json!({ "image": detailed(&cx, &get(&cloud, &caller, &id).await?) })))
 }
 
 /// `DELETE /images/{id}`
@@ -229,7 +229,7 @@ async fn change(
 }
 
 /// Sets items, leaving the others unchanged.
-async fn set_more(
+async fn merge_metadata(
     cloud: &Compute,
     (cx, caller, id): (&RequestCx, &Caller, &str),
     items: &BTreeMap<String, String>,
@@ -255,7 +255,7 @@ async fn merge(
     Path(id): Path<String>,
     Body(Items { items }): Body<Items>,
 ) -> Result<Json<Value>, Fault> {
-    let all = set_more(&cloud, (&cx, &caller, &id), &items).await?;
+    let all = merge_metadata(&cloud, (&cx, &caller, &id), &items).await?;
     Ok(Json(json!({ "metadata": all })))
 }
 
@@ -298,7 +298,7 @@ async fn set(
     Body(item): Body<Item>,
 ) -> Result<Json<Value>, Fault> {
     let items = item.named(&key)?;
-    set_more(&cloud, (&cx, &caller, &id), &items).await?;
+    merge_metadata(&cloud, (&cx, &caller, &id), &items).await?;
     Ok(Json(json!({ "meta": items })))
 }
 

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use ::servers::accept::keypairs;
-use ::servers::{KeyKind, KeyPair};
 use api::body::{Name, Text};
 use api::paging::{Page, fill};
 use api::time::iso_micro;
@@ -15,11 +13,12 @@ use auth::UserId;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use keypairs::{KeyPair, KeyType};
 use serde_json::{Value, json};
 use store::Record;
 
+use crate::body_types::{Choice, OneOf};
 use crate::common::{self, Cloud, LIMIT};
-use crate::kinds::{Choice, OneOf};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -97,10 +96,10 @@ async fn list(
     Ok(Json(body))
 }
 
-impl Choice for KeyKind {
+impl Choice for KeyType {
     const WORDS: &'static str = "^(ssh|x509)$";
-    fn of(word: &str) -> Option<KeyKind> {
-        KeyKind::named(word)
+    fn of(word: &str) -> Option<KeyType> {
+        KeyType::named(word)
     }
 }
 
@@ -111,7 +110,7 @@ api::body! {
         /// An OpenSSH public key, or a PEM certificate. Required since 2.92; before, a pair is generated if it is
         /// omitted.
         "public_key" => public_key: Option<Text<1, 16_384>>,
-        "type" => kind: Option<OneOf<KeyKind>> = since(2, 2),
+        "type" => kind: Option<OneOf<KeyType>> = since(2, 2),
         /// The user that is to own it. For administrators.
         "user_id" => user: Option<Text<1, 255>> = since(2, 10),
     }
@@ -125,7 +124,7 @@ async fn create(
     Body(NewKeyPairBody { name, public_key, kind, user }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
     let version = cx.microversion;
-    let kind = kind.unwrap_or(KeyKind::Ssh);
+    let kind = kind.unwrap_or(KeyType::Ssh);
     let more = version.at_least(2, 92);
     let plain = |char: char| {
         char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | ' ') || (more && matches!(char, '@' | '.'))
@@ -134,17 +133,17 @@ async fn create(
         return Err(Fault::bad_request("Keypair data is invalid: Keypair name contains unsafe characters"));
     }
     let user = owner(&caller, version, user.as_deref())?;
-    let whose = (&user, caller.project.as_ref().map(|scope| &scope.id));
+    let owners = (&user, caller.project.as_ref().map(|scope| &scope.id));
     let (call, mut span) = cloud.open(&cx, "POST /os-keypairs", None);
     let (pair, private_key) = match public_key {
         Some(text) => {
-            let imported = cloud.servers.import_key(&call, whose, &name, kind, &text).await;
-            (span.note(imported).map_err(fault::accept)?, None)
+            let imported = cloud.key_pairs.import(&call, owners, &name, kind, &text).await;
+            (span.note(imported).map_err(fault::key_pair)?, None)
         }
         None if more => return Err(Fault::bad_request("'public_key' is a required property")),
         None => {
-            let generated = cloud.servers.generate_key(&call, whose, &name, kind).await;
-            let generated = span.note(generated).map_err(fault::accept)?;
+            let generated = cloud.key_pairs.generate(&call, owners, &name, kind).await;
+            let generated = span.note(generated).map_err(fault::key_pair)?;
             (generated.pair, Some(generated.private_key))
         }
     };
@@ -161,7 +160,7 @@ async fn replay(
     let version = cx.microversion;
     let user = owner(&caller, version, user.as_deref())?;
     let found = cloud.view.read(|reader| keypairs::required(reader, &user, &name)).await?;
-    let (pair, _) = found.map_err(fault::accept)?;
+    let (pair, _) = found.map_err(fault::key_pair)?;
     Ok(created_response(&pair, version, None))
 }
 
@@ -186,7 +185,7 @@ async fn show(
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let found = cloud.view.read(|reader| keypairs::required(reader, &user, &name)).await?;
-    let (pair, _) = found.map_err(fault::accept)?;
+    let (pair, _) = found.map_err(fault::key_pair)?;
     let mut out = shown(&pair, cx.microversion);
     out["user_id"] = Value::from(pair.user.as_str());
     out["created_at"] = Value::from(iso_micro(pair.created));
@@ -209,6 +208,6 @@ async fn delete(
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-keypairs/{name}", None);
-    span.note(cloud.servers.delete_key(&call, &user, &name).await).map_err(fault::accept)?;
+    span.note(cloud.key_pairs.delete(&call, &user, &name).await).map_err(fault::key_pair)?;
     Ok(if cx.microversion.at_least(2, 2) { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
 }

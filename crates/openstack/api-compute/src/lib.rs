@@ -12,6 +12,7 @@
 
 mod aggregates;
 mod audit_log;
+mod body_types;
 mod common;
 mod extensions;
 mod fault;
@@ -21,7 +22,6 @@ mod groups;
 mod hypervisors;
 mod images_proxy;
 mod keypairs;
-mod kinds;
 mod metadata;
 mod networks_proxy;
 mod presence;
@@ -39,10 +39,12 @@ mod tests;
 
 use std::sync::Arc;
 
+use ::keypairs::KeyPairs;
 use ::servers::Servers;
 use api::{Dialect, Microversion, Routes};
 use identity::Identity;
 use images::Images;
+use migration::Migrations;
 use names::Directory;
 use networks::Networks;
 use nodes::Hosts;
@@ -61,6 +63,10 @@ pub const VERSION_MAX: Microversion = Microversion(2, 96);
 pub struct Compute {
     /// Servers and their related resources.
     pub servers: Servers,
+    /// Migrations and resizes.
+    pub migrations: Migrations,
+    /// Key pairs.
+    pub key_pairs: KeyPairs,
     /// Hosts and aggregates.
     pub hosts: Hosts,
     /// Images, for snapshots.
@@ -89,6 +95,8 @@ impl Hookable for Compute {
     fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Compute {
         Compute {
             servers: self.servers.with_commit_hook(commit_hook),
+            migrations: self.migrations.with_commit_hook(commit_hook),
+            key_pairs: self.key_pairs.with_commit_hook(commit_hook),
             hosts: self.hosts.with_commit_hook(commit_hook),
             images: self.images.with_commit_hook(commit_hook),
             networks: self.networks.with_commit_hook(commit_hook),

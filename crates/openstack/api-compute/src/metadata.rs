@@ -6,7 +6,7 @@ use ::servers::accept::limits;
 use api::{Caller, Fault};
 use placement::quota;
 
-use crate::kinds::Metadata;
+use crate::body_types::Metadata;
 use crate::{Compute, fault};
 
 api::body! {

@@ -26,7 +26,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
 const NULL_ATTRIBUTES: [&str; 9] =
     ["cidr", "netmask", "gateway", "broadcast", "dns1", "dns2", "cidr_v6", "gateway_v6", "netmask_v6"];
 
-fn whole(network: &Network) -> Value {
+fn detailed(network: &Network) -> Value {
     let mut out = json!({ "id": network.id.to_string(), "label": network.standard.name });
     for name in NULL_ATTRIBUTES {
         out[name] = Value::Null;
@@ -77,7 +77,7 @@ async fn one(
 
 /// `GET /os-networks`
 async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
-    visible(&cloud, &cx, &caller, whole).await
+    visible(&cloud, &cx, &caller, detailed).await
 }
 
 /// `GET /os-networks/{id}`
@@ -87,7 +87,7 @@ async fn show(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    one(&cloud, &cx, &caller, &id, whole).await
+    one(&cloud, &cx, &caller, &id, detailed).await
 }
 
 /// `GET /os-tenant-networks`

@@ -16,8 +16,8 @@ use networks::{GroupId, NetError, Remote, Requester, RuleDirection, SecurityGrou
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
+use crate::body_types::{Id, text_of};
 use crate::common::{self, Cloud, until};
-use crate::kinds::{Id, text_of};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -103,7 +103,7 @@ fn shown_rule(reader: &Reader<'_>, group: &SecurityGroup, rule: &SecurityRule) -
     }))
 }
 
-async fn answer(cloud: &Compute, group: &SecurityGroup) -> Result<Json<Value>, Fault> {
+async fn respond(cloud: &Compute, group: &SecurityGroup) -> Result<Json<Value>, Fault> {
     let shown = cloud.view.read(|reader| shown(reader, group)).await??;
     Ok(Json(json!({ "security_group": shown })))
 }
@@ -166,7 +166,7 @@ async fn show(
     until(cx.microversion, UNTIL)?;
     let (requester, id) = (requester(&caller)?, id_of::<GroupId>(&id)?);
     let found = cloud.networks.read(|reader| plan::visible::<SecurityGroup>(reader, &requester, &id)).await;
-    answer(&cloud, &found.map_err(to_fault)?.0).await
+    respond(&cloud, &found.map_err(to_fault)?.0).await
 }
 
 api::body! {
@@ -188,7 +188,7 @@ async fn create(
     let requester = editor(&cx, &caller)?;
     let created =
         cloud.networks.decide(&requester, |plan| group::create(plan, name.clone(), description.clone(), None));
-    answer(&cloud, &created.await.map_err(to_fault)?).await
+    respond(&cloud, &created.await.map_err(to_fault)?).await
 }
 
 /// `PUT /os-security-groups/{id}`
@@ -201,7 +201,7 @@ async fn update(
 ) -> Result<Json<Value>, Fault> {
     let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
     let update = |plan: &mut plan::Plan<'_>| group::update(plan, id, Some(name.clone()), Some(description.clone()));
-    answer(&cloud, &cloud.networks.decide(&requester, update).await.map_err(to_fault)?).await
+    respond(&cloud, &cloud.networks.decide(&requester, update).await.map_err(to_fault)?).await
 }
 
 /// `DELETE /os-security-groups/{id}`

@@ -12,8 +12,8 @@ use placement::Node;
 use serde_json::{Value, json};
 use world::ids::uuid::Uuid;
 
+use crate::body_types::{Choice, OneOf};
 use crate::common::{self, Cloud, number_of};
-use crate::kinds::{Choice, OneOf};
 use crate::presence::{presence, updated_at};
 use crate::{Compute, fault};
 

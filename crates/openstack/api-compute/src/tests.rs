@@ -367,7 +367,7 @@ async fn key_pairs_are_deleted_with_their_user() {
         cloud.send(ADMIN, "2.10", "POST", "/os-keypairs", pair).await.is(201);
     }
     assert_eq!(cloud.keys_with(user.as_str()), 102, "the user, the pairs, and their counter");
-    let part = cloud.view.read(|reader| ::servers::keypair::remove_of_user(reader, &user, 50)).await.unwrap().unwrap();
+    let part = cloud.view.read(|reader| ::keypairs::remove_of_user(reader, &user, 50)).await.unwrap().unwrap();
     cloud.view.store().commit(part).await.unwrap();
     let counted =
         cloud.view.read(|reader| ::servers::accept::limits::used(reader, user.as_str(), "key_pairs")).await.unwrap();

@@ -10,10 +10,12 @@ use axum::extract::State;
 use http::StatusCode;
 use nodes::DEFAULT_ZONE;
 use serde_json::{Value, json};
-use servers::accept::{NewCopy, NewSnapshot};
-use servers::{AcceptError, VolumeStatus};
+use servers::AcceptError;
 use store::{DecodeError, Reader, Record};
-use volumes::{Attachment, CopyOf, GIB_MAX, NewVolume, Phase, ResourceKind, Volume, volume_type};
+use volumes::{
+    Attachment, CopyOf, GIB_MAX, NewCopy, NewSnapshot, NewVolume, Phase, ResourceKind, VolumeRecord, VolumeStatus,
+    volume_type,
+};
 
 use crate::common::{self, Cloud, LIMIT, until};
 use crate::{Compute, fault};
@@ -25,12 +27,12 @@ const PAGE_ENTRIES_MAX: usize = 1000;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-volumes", list::<Disks>)
-        .post("/os-volumes", create, Repeat::creates(Volume::TABLE, StatusCode::OK))
+        .post("/os-volumes", create, Repeat::creates(VolumeRecord::TABLE, StatusCode::OK))
         .get("/os-volumes/detail", list::<Disks>)
         .get("/os-volumes/{id}", show::<Disks>)
         .delete("/os-volumes/{id}", delete::<Disks>)
         .get("/os-snapshots", list::<Snapshots>)
-        .post("/os-snapshots", snapshot, Repeat::creates(Volume::TABLE, StatusCode::OK))
+        .post("/os-snapshots", snapshot, Repeat::creates(VolumeRecord::TABLE, StatusCode::OK))
         .get("/os-snapshots/detail", list::<Snapshots>)
         .get("/os-snapshots/{id}", show::<Snapshots>)
         .delete("/os-snapshots/{id}", delete::<Snapshots>)
@@ -41,7 +43,7 @@ trait ProxyResource: Send + Sync + 'static {
     const RESOURCE_KIND: ResourceKind;
     const ONE: &'static str;
     const MANY: &'static str;
-    fn shown(reader: &Reader<'_>, volume: &Volume) -> Result<Value, DecodeError>;
+    fn shown(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<Value, DecodeError>;
 }
 
 struct Disks;
@@ -52,7 +54,7 @@ impl ProxyResource for Disks {
     const ONE: &'static str = "volume";
     const MANY: &'static str = "volumes";
 
-    fn shown(reader: &Reader<'_>, volume: &Volume) -> Result<Value, DecodeError> {
+    fn shown(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<Value, DecodeError> {
         let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
         let status = VolumeStatus::of(reader, volume, attachment.as_ref());
         let attached = attachment.filter(|attachment| attachment.phase != Phase::Attaching);
@@ -64,10 +66,7 @@ impl ProxyResource for Disks {
                 json!([{ "id": volume, "volumeId": volume, "serverId": server, "device": attachment.device }])
             },
         );
-        let snapshot = volume.copy_of.and_then(|of| match of {
-            CopyOf::Snapshot(id) => Some(id.to_string()),
-            CopyOf::Volume(_) => None,
-        });
+        let snapshot = volume.copy_of().and_then(CopyOf::snapshot).map(|id| id.to_string());
         Ok(json!({
             "id": volume.id.to_string(),
             "status": status.as_str(),
@@ -89,10 +88,10 @@ impl ProxyResource for Snapshots {
     const ONE: &'static str = "snapshot";
     const MANY: &'static str = "snapshots";
 
-    fn shown(reader: &Reader<'_>, snapshot: &Volume) -> Result<Value, DecodeError> {
+    fn shown(reader: &Reader<'_>, snapshot: &VolumeRecord) -> Result<Value, DecodeError> {
         Ok(json!({
             "id": snapshot.id.to_string(),
-            "volumeId": snapshot.snapshot_of.map(|volume| volume.to_string()),
+            "volumeId": snapshot.snapshot_of().map(|volume| volume.to_string()),
             "status": VolumeStatus::of(reader, snapshot, None).as_str(),
             "size": snapshot.gib,
             "createdAt": rfc3339(snapshot.created),
@@ -160,7 +159,7 @@ async fn delete<S: ProxyResource>(
 ) -> Result<StatusCode, Fault> {
     until(cx.microversion, UNTIL)?;
     let (call, mut span) = cloud.open(&cx, "delete a volume", Some(&id));
-    span.note(cloud.servers.delete_volume(&call, &caller, (S::RESOURCE_KIND, &id)).await).map_err(to_fault)?;
+    span.note(cloud.volumes.delete_volume(&call, &caller, (S::RESOURCE_KIND, &id)).await).map_err(to_fault)?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -200,7 +199,7 @@ async fn create(
         Some(snapshot) => {
             let new = NewCopy { id: None, name, description, gib: Some(gib), volume_type: kind, metadata, zone };
             let (call, mut span) = cloud.open(&cx, "create a volume", Some(snapshot));
-            let created = cloud.servers.copy_volume(&call, &caller, (ResourceKind::Snapshots, snapshot), &new).await;
+            let created = cloud.volumes.copy_volume(&call, &caller, (ResourceKind::Snapshots, snapshot), &new).await;
             span.note(created).map_err(to_fault)?
         }
     };
@@ -235,6 +234,6 @@ async fn snapshot(
         ..NewSnapshot::default()
     };
     let (call, mut span) = cloud.open(&cx, "snapshot a volume", Some(&request.volume));
-    let created = span.note(cloud.servers.snapshot(&call, &caller, &request.volume, &new).await).map_err(to_fault)?;
+    let created = span.note(cloud.volumes.snapshot(&call, &caller, &request.volume, &new).await).map_err(to_fault)?;
     show_response::<Snapshots>(&cloud, &caller, &created.id.to_string()).await
 }

@@ -9,7 +9,7 @@ use axum::extract::State;
 use serde_json::{Value, json};
 use store::{Reader, Source};
 
-use super::{named, whole};
+use super::{detailed, named};
 use crate::Compute;
 use crate::common::{self, Cloud, LIMIT, MARKER};
 
@@ -37,7 +37,7 @@ pub(super) async fn brief(
     caller: Caller,
     query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    answer(&cloud, &cx, &caller, &query.pairs, "flavors", named).await
+    respond(&cloud, &cx, &caller, &query.pairs, "flavors", named).await
 }
 
 /// `GET /flavors/detail`
@@ -47,10 +47,10 @@ pub(super) async fn detail(
     caller: Caller,
     query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    answer(&cloud, &cx, &caller, &query.pairs, "flavors/detail", whole).await
+    respond(&cloud, &cx, &caller, &query.pairs, "flavors/detail", detailed).await
 }
 
-async fn answer(
+async fn respond(
     cloud: &Compute,
     cx: &RequestCx,
     caller: &Caller,
@@ -129,7 +129,7 @@ impl<'a> Filter<'a> {
             (true, Some(word)) if word.eq_ignore_ascii_case("none") => None,
             (true, Some(word)) => {
                 let wrong = || Fault::bad_request(format!("Invalid is_public filter [{word}]"));
-                Some(common::truth(word).ok_or_else(wrong)?)
+                Some(common::parse_flag(word).ok_or_else(wrong)?)
             }
         };
         Ok(Filter { caller, public, min_ram_mib: number("minRam")?, min_disk_gib: number("minDisk")? })

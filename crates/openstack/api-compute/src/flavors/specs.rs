@@ -9,9 +9,9 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::visible;
+use crate::body_types::{ExtraSpecs, text_of};
 use crate::common::{self, Cloud};
 use crate::fault;
-use crate::kinds::{ExtraSpecs, text_of};
 
 /// The maximum number of characters in a value.
 const VALUE_CHARS_MAX: usize = 255;

@@ -9,8 +9,8 @@ use placement::Node;
 use serde_json::{Value, json};
 
 use super::Hypervisor;
+use crate::body_types::{Choice, OneOf};
 use crate::common::{self, Cloud, until};
-use crate::kinds::{Choice, OneOf};
 use crate::presence::Presence;
 use crate::services::{INTERNAL_ZONE, central_processes};
 use crate::{Compute, fault};

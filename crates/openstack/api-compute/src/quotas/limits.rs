@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::body::{LenientBool, OrNull, Text};
 
-use crate::kinds::Amount;
+use crate::body_types::Amount;
 
 /// Declares a body that sets limits. There are two, and one has the networking resources up to a later microversion.
 macro_rules! limits {

@@ -21,13 +21,12 @@ use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 use images::ImageId;
 use serde_json::{Value, json};
-use servers::accept::{ServerAction, ServerChange};
-use servers::{AcceptError, Server, VmState};
+use servers::{AcceptError, Server, ServerAction, ServerChange, VmState};
 
 use super::consoles;
 use super::records::with_server;
+use crate::body_types::{Anything, Choice, OneOf};
 use crate::common::{self, Cloud};
-use crate::kinds::{Anything, Choice, OneOf};
 use crate::{Compute, fault};
 use address::{AddFixedIp, AddFloatingIp, RemoveAddress};
 use changes::{NewPassword, RebuildBody};

@@ -21,7 +21,7 @@ fn visible_actions(
     version: Microversion,
     text: &str,
 ) -> Result<(Option<Server>, Vec<Action>), Fault> {
-    let visible = servers::accept::visible(reader, caller, text);
+    let visible = servers::visible(reader, caller, text);
     let id: Option<ServerId> = text.parse().ok();
     let server = match (visible, id) {
         (Ok((server, _)), _) => Some(server),

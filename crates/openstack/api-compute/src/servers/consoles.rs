@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use servers::ConsoleType;
 
 use super::records::with_server;
+use crate::body_types::{Choice, OneOf};
 use crate::common::{Cloud, member, since};
-use crate::kinds::{Choice, OneOf};
 use crate::{Compute, fault};
 
 /// A remote console type.
@@ -121,6 +121,6 @@ fn console_response(kind: RemoteConsoleType, url: &str) -> Json<Value> {
 
 /// Replays `POST /servers/{id}/remote-consoles` after a lost response. The ticket cannot be recovered: the page
 /// explains how to get another.
-pub(crate) async fn again(cx: RequestCx, Body(request): Body<One<ConsoleRequest>>) -> Json<Value> {
+pub(crate) async fn replay(cx: RequestCx, Body(request): Body<One<ConsoleRequest>>) -> Json<Value> {
     console_response(request.kind, &format!("{}/console", cx.platform.public_url))
 }

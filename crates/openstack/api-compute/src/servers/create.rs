@@ -45,7 +45,7 @@ pub(crate) async fn create(
 }
 
 /// Replays `POST /servers` and completes a partial creation.
-pub(crate) async fn again(
+pub(crate) async fn replay(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,

@@ -12,7 +12,7 @@ use world::Wall;
 
 use super::order::{Field, SortOrder, TimeField};
 use super::params::{Effect, PARAMS};
-use crate::common::{self, every};
+use crate::common::{self, all_values};
 use crate::fault;
 
 /// Limits on a pattern's length and on its compiled size in bytes.
@@ -48,7 +48,7 @@ pub(super) struct ServerQuery {
     /// Only this project.
     pub(super) project: Option<String>,
     /// Existing servers, deleted ones, or both.
-    pub(super) which: Existence,
+    pub(super) existence: Existence,
     /// Only this server.
     pub(super) id: Option<ServerId>,
     /// Nothing can match.
@@ -85,7 +85,7 @@ impl ServerQuery {
         let all = match common::last(pairs, "all_tenants") {
             None => false,
             Some("") => true,
-            Some(word) => common::truth(word)
+            Some(word) => common::parse_flag(word)
                 .ok_or_else(|| Fault::bad_request(format!("Unrecognized value '{word}' for all_tenants")))?,
         };
         if all && !admin {
@@ -103,9 +103,9 @@ impl ServerQuery {
         };
         let confined = (!admin).then_some(own);
         let order = SortOrder::from_query(pairs, cx.microversion, admin)?;
-        let which = which(cx, admin, pairs)?;
+        let existence = existence(cx, admin, pairs)?;
         let mut query =
-            ServerQuery { project, which, id: None, matches_nothing: false, confined, filters: Vec::new(), order };
+            ServerQuery { project, existence, id: None, matches_nothing: false, confined, filters: Vec::new(), order };
         for pair in pairs {
             query.add(cx, admin, pair, pairs)?;
         }
@@ -146,14 +146,14 @@ impl ServerQuery {
             Effect::Description => Filter::Description(pattern(value)?),
             Effect::Address { v6 } => Filter::Address(pattern(value)?, v6),
             Effect::Status => {
-                let wanted: Vec<String> = every(pairs, name).map(str::to_ascii_uppercase).collect();
+                let wanted: Vec<String> = all_values(pairs, name).map(str::to_ascii_uppercase).collect();
                 if version.at_least(2, 38) && wanted.iter().any(|word| !STATUSES.contains(&word.as_str())) {
                     return Err(Fault::bad_request(format!("Invalid status value: {value}")));
                 }
                 Filter::Status(wanted)
             }
-            Effect::Since => Filter::Since(moment(name, value)?),
-            Effect::Before => Filter::Before(moment(name, value)?),
+            Effect::Since => Filter::Since(parse_time(name, value)?),
+            Effect::Before => Filter::Before(parse_time(name, value)?),
             Effect::Locked => Filter::Locked(parse_bool(name, value)?),
             Effect::Tags { any, not } => Filter::Tags(value.split(',').map(str::to_owned).collect(), any, not),
             Effect::ConfigDrive => Filter::ConfigDrive(parse_bool(name, value)?),
@@ -163,7 +163,7 @@ impl ServerQuery {
                 "MANUAL" => Filter::DiskConfig(false),
                 other => Filter::DiskConfig(parse_bool(name, other)?),
             },
-            Effect::Is(field) => Filter::Is(field, every(pairs, name).map(str::to_owned).collect()),
+            Effect::Is(field) => Filter::Is(field, all_values(pairs, name).map(str::to_owned).collect()),
         };
         self.filters.push(filter);
         Ok(())
@@ -274,9 +274,9 @@ impl Filter {
 }
 
 /// Selects existing or deleted servers. Deleted ones are listed on explicit request and in queries by time of change.
-fn which(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<Existence, Fault> {
+fn existence(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<Existence, Fault> {
     let has = |name: &str| pairs.iter().any(|(key, _)| key == name);
-    let mut statuses = every(pairs, "status").peekable();
+    let mut statuses = all_values(pairs, "status").peekable();
     if statuses.peek().is_some() && statuses.all(|status| status.eq_ignore_ascii_case("DELETED")) {
         let refused = || Fault::forbidden("Only administrators may list deleted instances");
         return admin.then_some(Existence::Deleted).ok_or_else(refused);
@@ -284,7 +284,7 @@ fn which(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<Exis
     let changes = has("changes-since") || (cx.microversion.at_least(2, 66) && has("changes-before"));
     Ok(match common::last(pairs, "deleted").filter(|_| admin) {
         // As in Nova, any other value means false.
-        Some(word) if common::truth(word) == Some(true) => Existence::Deleted,
+        Some(word) if common::parse_flag(word) == Some(true) => Existence::Deleted,
         Some(_) => Existence::Present,
         None if changes => Existence::All,
         None => Existence::Present,
@@ -300,16 +300,16 @@ struct TimePattern {
 impl TimePattern {
     fn parse(text: &str) -> TimePattern {
         // An unescaped plus in a query arrives as a space.
-        let whole = api::time::parse(text).or_else(|| api::time::parse(&text.replace(' ', "+")));
-        TimePattern { full: whole, prefix: text.trim().replacen(' ', "T", 1) }
+        let full = api::time::parse(text).or_else(|| api::time::parse(&text.replace(' ', "+")));
+        TimePattern { full, prefix: text.trim().replacen(' ', "T", 1) }
     }
 
     /// Whether the time matches, at the precision of the pattern.
     fn matches(&self, moment: Wall) -> bool {
         let is_fine = self.prefix.contains('.');
         match self.full {
-            Some(whole) if is_fine => whole == moment,
-            Some(whole) => whole.as_secs() == moment.as_secs(),
+            Some(full) if is_fine => full == moment,
+            Some(full) => full.as_secs() == moment.as_secs(),
             None => iso_micro(moment).starts_with(&self.prefix),
         }
     }
@@ -324,7 +324,7 @@ fn pattern(text: &str) -> Result<Regex, Fault> {
     RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES_MAX).build().map_err(|_| invalid())
 }
 
-fn moment(name: &str, text: &str) -> Result<Wall, Fault> {
+fn parse_time(name: &str, text: &str) -> Result<Wall, Fault> {
     // An unescaped plus in a query arrives as a space.
     let unescaped = text.replace(' ', "+");
     api::time::parse(text)
@@ -333,5 +333,5 @@ fn moment(name: &str, text: &str) -> Result<Wall, Fault> {
 }
 
 fn parse_bool(name: &str, text: &str) -> Result<bool, Fault> {
-    common::truth(text).ok_or_else(|| Fault::bad_request(format!("Unrecognized value '{text}' for {name}")))
+    common::parse_flag(text).ok_or_else(|| Fault::bad_request(format!("Unrecognized value '{text}' for {name}")))
 }

@@ -11,14 +11,13 @@ use axum::extract::State;
 use http::StatusCode;
 use networks::{NetworkId, Port, PortId, PortRequest};
 use serde_json::{Value, json};
-use servers::accept::{NewNic, is_attaching};
-use servers::{AcceptError, Action, VmState};
+use servers::{AcceptError, Action, NewNic, VmState, is_attaching};
 use store::{Reader, Record};
 
 use super::records::{gather, with_server};
 use super::render::{Depth, Renderer};
+use crate::body_types::{Id, Ip, Tag};
 use crate::common::{self, Cloud};
-use crate::kinds::{Id, Ip, Tag};
 use crate::{Compute, fault};
 
 /// How long the response waits for the NIC to be attached.
@@ -172,7 +171,7 @@ fn attach_fault(error: AcceptError) -> Fault {
 }
 
 /// Replays `POST /servers/{id}/os-interface`: returns the requested NIC, or the newest on the same network.
-pub(crate) async fn again(
+pub(crate) async fn replay(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,

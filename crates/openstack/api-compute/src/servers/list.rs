@@ -77,9 +77,9 @@ fn find(reader: &Reader<'_>, query: &ServerQuery, page: &Page, now: Wall) -> Res
         return Ok(ResultPage { entries: Vec::new(), more: false });
     }
     // Deleted servers are on no host.
-    match (&query.id, query.hosts().filter(|_| query.which == Existence::Present)) {
+    match (&query.id, query.hosts().filter(|_| query.existence == Existence::Present)) {
         (Some(id), _) => {
-            let found = list::find_with_deleted(reader, id)?.filter(|server| match query.which {
+            let found = list::find_with_deleted(reader, id)?.filter(|server| match query.existence {
                 Existence::Present => server.terminated.is_none(),
                 Existence::Deleted => server.terminated.is_some(),
                 Existence::All => true,
@@ -101,14 +101,14 @@ fn newest_first<'r>(
     after: Option<&Server>,
     now: Wall,
 ) -> Box<dyn Iterator<Item = Result<Server, DecodeError>> + 'r> {
-    if let Some(status) = query.status().filter(|_| query.which == Existence::Present)
+    if let Some(status) = query.status().filter(|_| query.existence == Existence::Present)
         && let Some(few) =
             list::with_status(reader, (status, query.project.as_deref()), after, |it| query.may_match(it))
     {
         return Box::new(few);
     }
     let owner = query.project.as_deref().map_or(ListScope::All, ListScope::Project);
-    Box::new(list::in_order(reader, query.which, owner, after, now, |listed| query.may_match(listed)))
+    Box::new(list::in_order(reader, query.existence, owner, after, now, |listed| query.may_match(listed)))
 }
 
 /// Pages in index order: reads only the servers of the page, and those rejected by a filter other than `name` and

@@ -10,8 +10,8 @@ use servers::Migration;
 use servers::migration::MigrationType;
 
 use super::records::with_server;
+use crate::body_types::Anything;
 use crate::common::{self, Cloud, LIMIT, since};
-use crate::kinds::Anything;
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -190,7 +190,8 @@ async fn abort_or_force(
 ) -> Result<StatusCode, Fault> {
     let number = number.parse().map_err(|_| missing(&id, &number))?;
     let (call, mut span) = cloud.open(cx, "abort or force a migration", Some(&id));
-    span.note(cloud.servers.control_migration(&call, caller, (&id, number), options).await).map_err(fault::accept)?;
+    span.note(cloud.migrations.control_migration(&call, caller, (&id, number), options).await)
+        .map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }
 

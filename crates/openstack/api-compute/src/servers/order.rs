@@ -6,7 +6,7 @@ use api::{Fault, Microversion};
 use servers::{Server, Task};
 use world::Wall;
 
-use crate::common::every;
+use crate::common::all_values;
 
 /// A field that can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,14 +174,14 @@ impl SortOrder {
         version: Microversion,
         admin: bool,
     ) -> Result<SortOrder, Fault> {
-        let mut directions = every(pairs, "sort_dir").map(|direction| match direction {
+        let mut directions = all_values(pairs, "sort_dir").map(|direction| match direction {
             "asc" => Ok(false),
             "desc" => Ok(true),
             other => Err(Fault::bad_request(format!("Invalid sort direction: {other}"))),
         });
         let mut order = Vec::new();
         let mut last = true;
-        for key in every(pairs, "sort_key") {
+        for key in all_values(pairs, "sort_key") {
             last = directions.next().transpose()?.unwrap_or(last);
             match Field::named(key, version) {
                 Some(Field::Host) if !admin => {

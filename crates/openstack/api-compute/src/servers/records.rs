@@ -10,8 +10,8 @@ use servers::{AcceptError, Access, Server};
 use store::Reader;
 
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
+use crate::body_types::{AccessV4, AccessV6, Choice, OneOf};
 use crate::common::{self, Cloud};
-use crate::kinds::{AccessV4, AccessV6, Choice, OneOf};
 use crate::presence::presence;
 use crate::{Compute, fault};
 
@@ -35,7 +35,7 @@ pub(super) async fn gather(
     id: &str,
 ) -> Result<ServerDetails, Fault> {
     let read = |reader: &Reader<'_>| {
-        let (server, _) = servers::accept::visible(reader, caller, id).map_err(fault::accept)?;
+        let (server, _) = servers::visible(reader, caller, id).map_err(fault::accept)?;
         let mut updated = renderer.clone();
         Ok::<_, Fault>((updated.gather(reader, server)?, updated))
     };
@@ -54,7 +54,7 @@ pub(super) async fn with_server<T>(
     cloud
         .view
         .read(|reader| {
-            let (server, _) = servers::accept::visible(reader, caller, id).map_err(fault::accept)?;
+            let (server, _) = servers::visible(reader, caller, id).map_err(fault::accept)?;
             read(reader, server)
         })
         .await?

@@ -9,14 +9,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use networks::{NetworkId, PortId, PortRequest};
 use serde_json::Value;
-use servers::accept::NicRequest;
-use servers::{Access, File, NewServer, Nic};
+use servers::{Access, File, NewServer, Nic, NicRequest};
 
 use super::records::{DiskConfig, checked_host_name};
 use super::tags::distinct;
+use crate::body_types::{AccessV4, AccessV6, Id, Ip, Metadata, OneOf, Tag, text_of};
 use crate::common;
 use crate::fault::invalid;
-use crate::kinds::{AccessV4, AccessV6, Id, Ip, Metadata, OneOf, Tag, text_of};
 use disks::{Disk, Disks};
 use hints::{Hints, ParsedHints};
 

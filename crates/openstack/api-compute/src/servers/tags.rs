@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use servers::{AcceptError, Server};
 
 use super::records::with_server;
+use crate::body_types::{TAG_CHARS_MAX, Tag};
 use crate::common::{Cloud, since};
-use crate::kinds::{TAG_CHARS_MAX, Tag};
 use crate::{Compute, fault};
 
 const TAGS_MAX: usize = 50;

@@ -6,12 +6,12 @@ use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path,
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
-use servers::accept::NewAttachment;
+use servers::NewAttachment;
 use volumes::Attachment;
 
+use crate::body_types::{Anything, Tag};
 use crate::common::{self, Cloud, LIMIT};
 use crate::fault;
-use crate::kinds::{Anything, Tag};
 
 api::body! {
     /// A volume to attach.
@@ -130,9 +130,9 @@ pub(crate) async fn update(
     Body(request): Body<One<AttachmentUpdate>>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
-    if request.volume != volume {
+    if !request.volume.eq_ignore_ascii_case(&volume) {
         let attached = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
-        if attached.iter().all(|attached| attached.volume.to_string() != volume) {
+        if attached.iter().all(|attached| !attached.volume.to_string().eq_ignore_ascii_case(&volume)) {
             return Err(Fault::not_found(format!("Volume {volume:.64} could not be found.")));
         }
         return Err(fault::not_yet("swap a server's volume for another one"));

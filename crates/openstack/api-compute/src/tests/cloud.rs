@@ -173,7 +173,7 @@ impl Cloud {
 
     /// The same cloud in a process that has just started.
     pub(super) async fn restarted(&self) -> Cloud {
-        let dir = self.dir.join("anew");
+        let dir = self.dir.join("reopened");
         std::fs::create_dir_all(&dir).unwrap();
         let (world, store) = (self.world.clone(), Arc::clone(&self.store));
         let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
@@ -193,16 +193,19 @@ impl Cloud {
             Arc::clone(&view),
             passwords,
             (identity::Signer::in_memory(&world), secrets::Vault::in_memory(&world)),
-            &[::servers::keypair::remove_of_user],
+            &[::keypairs::remove_of_user],
             &config::Settings::defaults(),
         );
         let directory = names::Directory::new();
+        let owners: dispatch::Owners = Arc::new(|| vec!["main".to_owned()]);
         let compute = Arc::new(Compute {
-            servers: Servers::new(&view, &(Arc::new(|| vec!["main".to_owned()]) as servers::Owners)),
+            servers: Servers::new(&view, &owners),
+            migrations: migration::Migrations::new(&view, &owners),
+            key_pairs: ::keypairs::KeyPairs::new(&view),
             hosts: Hosts::new(&view, ::servers::location::has_servers),
             images: Images::open(&world, Arc::clone(&view), &dir.join("images"), Limits::default()).await.unwrap(),
             networks: Networks::new(&world, Arc::clone(&view)),
-            volumes: Volumes::new(&world, &view),
+            volumes: Volumes::new(&world, &view, &owners, Arc::new(::servers::ServerRecords)),
             identity: Arc::clone(&identity),
             view: Arc::clone(&view),
             world: world.clone(),
@@ -293,7 +296,7 @@ impl Cloud {
     /// Creates a volume of `blue` with this many GiB. Returns its id.
     pub(super) async fn volume(&self, gib: u64) -> String {
         let now = self.world.wall();
-        let volume = ::volumes::Volume {
+        let volume = ::volumes::VolumeRecord {
             id: ::volumes::VolumeId::random(&self.world),
             project: "blue".parse().unwrap(),
             user: "someone-blue".parse().unwrap(),
@@ -307,15 +310,10 @@ impl Cloud {
             metadata: BTreeMap::new(),
             bootable: false,
             fault: None,
-            snapshot_of: None,
-            backup_of: None,
-            source_metadata: BTreeMap::new(),
-            copy_of: None,
-            pending_snapshot: None,
+            resource: ::volumes::Resource::Volume(<_>::default()),
             is_failed_copy: false,
             volume_type: None,
             encryption: None,
-            is_read_only: None,
             failed_migration: None,
             properties: None,
             created: now,

@@ -48,6 +48,9 @@ async fn volume_attaches_to_one_server_and_is_listed() {
     cloud.send(BLUE, "2.85", "PUT", &one, update).await.is(202);
     let shown = cloud.get(BLUE, "2.89", &one).await.is(200)["volumeAttachment"].clone();
     assert_eq!((&shown["delete_on_termination"], &shown["id"]), (&json!(true), &Value::Null));
+    let upper = volume.to_uppercase();
+    cloud.send(BLUE, "2.85", "PUT", &one, body(&upper, json!({}))).await.is(202);
+    cloud.send(BLUE, "2.85", "PUT", &format!("{}/{upper}", path(0)), body(&further, json!({}))).await.is(501);
     cloud.send(BLUE, "2.85", "PUT", &one, body(&further, json!({}))).await.is(501);
     cloud.send(BLUE, "2.1", "DELETE", &one, Value::Null).await.is(409);
     cloud.send(BLUE, "2.1", "DELETE", &format!("{}/{further}", path(1)), Value::Null).await.is(404);

@@ -1,7 +1,7 @@
 //! Requests for servers that could never be built, or never finish, are rejected with the reason.
 
 use images::{Image, Status};
-use servers::accept::NICS_MAX;
+use servers::NICS_MAX;
 use store::{Record, Txn};
 
 use super::*;

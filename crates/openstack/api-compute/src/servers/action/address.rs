@@ -12,8 +12,8 @@ use networks::port::{self, IpRequest};
 use networks::{NetError, NetworkId, Port, Requester, RoutingError};
 
 use super::ActionContext;
+use crate::body_types::{Id, Ip};
 use crate::floating_proxy::to_fault;
-use crate::kinds::{Id, Ip};
 use crate::servers::records::with_server;
 
 api::body! {

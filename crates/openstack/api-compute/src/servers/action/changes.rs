@@ -9,12 +9,11 @@ use proto::coordinator::v1::SetPasswordRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use rpc::Verdict;
 use serde_json::{Value, json};
-use servers::accept::{Rebuild, ServerChange};
-use servers::{AcceptError, Access, Server, VmState};
+use servers::{AcceptError, Access, Rebuild, Server, ServerChange, VmState};
 
 use super::{ActionContext, with_password};
+use crate::body_types::{AccessV4, AccessV6, Metadata, OneOf};
 use crate::fault;
-use crate::kinds::{AccessV4, AccessV6, Metadata, OneOf};
 use crate::presence::presence;
 use crate::servers::create::password;
 use crate::servers::records::{DiskConfig, checked_host_name, gather, with_server};

@@ -9,7 +9,7 @@ use rpc::Verdict;
 use serde_json::json;
 
 use super::ActionContext;
-use crate::kinds::Amount;
+use crate::body_types::Amount;
 use crate::servers::records::with_server;
 
 /// Maximum bytes of console output to read: this fits comfortably in an RPC response.

@@ -4,13 +4,13 @@ use api::Fault;
 use api::body::{Any, LenientBool, Nullable, OrNull, Text};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use migration::NewMigration;
 use serde_json::Value;
-use servers::accept::{NewMigration, ServerChange};
 use servers::migration::MigrationType;
-use servers::{AcceptError, Fence};
+use servers::{AcceptError, Fence, ServerChange};
 
 use super::{ActionContext, with_password};
-use crate::kinds::{Anything, OneOf};
+use crate::body_types::{Anything, OneOf};
 use crate::presence::{is_up, presence};
 use crate::servers::records::{DiskConfig, with_server};
 use crate::servers::request::flavor;
@@ -72,7 +72,8 @@ api::body! {
 impl ActionContext<'_> {
     async fn start_migration(&self, new: NewMigration) -> Result<Response, Fault> {
         let (call, mut span) = self.cloud.open(self.cx, new.migration_type.action(), Some(self.id));
-        span.note(self.cloud.servers.migrate_server(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
+        span.note(self.cloud.migrations.migrate_server(&call, self.caller, self.id, &new).await)
+            .map_err(fault::accept)?;
         Ok(StatusCode::ACCEPTED.into_response())
     }
 
@@ -92,7 +93,7 @@ impl ActionContext<'_> {
 
     pub(super) async fn revert_resize(&self) -> Result<Response, Fault> {
         let (call, mut span) = self.cloud.open(self.cx, "revertResize", Some(self.id));
-        span.note(self.cloud.servers.revert_resize(&call, self.caller, self.id).await).map_err(fault::accept)?;
+        span.note(self.cloud.migrations.revert_resize(&call, self.caller, self.id).await).map_err(fault::accept)?;
         Ok(StatusCode::ACCEPTED.into_response())
     }
 

@@ -4,12 +4,12 @@ use api::Fault;
 use api::body::{Name, Text};
 use axum::response::Response;
 use images::{Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Status, Viewer};
-use servers::accept::ServerAction;
+use servers::ServerAction;
 use store::Hookable;
 
 use super::{ActionContext, image_response};
+use crate::body_types::{Amount, Metadata};
 use crate::fault;
-use crate::kinds::{Amount, Metadata};
 use crate::metadata::check_items;
 use crate::servers::records::with_server;
 

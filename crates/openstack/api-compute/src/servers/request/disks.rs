@@ -2,11 +2,11 @@
 
 use api::body::{Any, Count, LenientBool, OrBlank, OrNull, Text};
 use api::{Fault, Microversion};
-use servers::accept::{DiskRequest, VolumeRequest, VolumeSource};
+use servers::{DiskRequest, VolumeRequest, VolumeSource};
 use volumes::GIB_MAX;
 
+use crate::body_types::Tag;
 use crate::fault::invalid;
-use crate::kinds::Tag;
 
 api::body! {
     /// A block device mapping: the boot image on local disk, or a volume.

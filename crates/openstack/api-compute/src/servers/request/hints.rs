@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use servers::ServerId;
 use servers::server::hints::NAMED_MAX;
 
+use crate::body_types::{Id, Ip};
 use crate::fault::invalid;
-use crate::kinds::{Id, Ip};
 
 /// The default prefix length for `build_near_host_ip`: for both IP versions, as in Nova.
 const DEFAULT_CIDR: &str = "/24";
