@@ -108,7 +108,7 @@ mod tests {
         let policies = Policies::of(&settings);
         assert_eq!(&*policies.get(None).text, "pack=1 of 64 hosts");
         assert_eq!(&*policies.get(Some("y")).text, "pack=1 of 64 hosts");
-        let own = "spread=1, holes=0.25 of 64 hosts, whatever their aggregates, tenants, traits";
+        let own = "spread=1, holes=0.25 of 64 hosts, ignoring aggregates, tenants, traits";
         assert_eq!(&*policies.get(Some("z")).text, own);
     }
 }
