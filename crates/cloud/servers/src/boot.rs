@@ -83,9 +83,7 @@ impl UndoableStep<ServerOperationState> for Claim {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((server, _)) = step::server(cx).await? else {
-            return Err(StepError::refused("the server no longer exists"));
-        };
+        let (server, _) = step::required_server(cx).await?;
         if cx.restored {
             return Err(StepError::refused(RESTORED));
         }
@@ -373,9 +371,8 @@ impl Step<ServerOperationState> for Activate {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((mut server, revision)) = step::server(cx).await? else {
-            return Err(StepError::fatal("the server no longer exists"));
-        };
+        let (mut server, revision) =
+            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
         let now = cx.cx.world().wall();
         // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {

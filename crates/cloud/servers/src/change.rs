@@ -80,12 +80,6 @@ fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Re
     Ok(root.map(|root| VolumeRecord { image: Some(origin), properties: None, ..root.without_pending_snapshot() }))
 }
 
-async fn placed(cx: &StepCx) -> Result<(Server, String), StepError> {
-    let (server, _) = step::server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))?;
-    let node = server.node.clone().ok_or_else(|| StepError::refused("the server is on no node"))?;
-    Ok((server, node))
-}
-
 /// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
 struct Change(Context);
 
@@ -95,7 +89,7 @@ impl Step<ServerOperationState> for Change {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let ((server, node), input) = (placed(cx).await?, step::input(cx)?);
+        let ((server, node), input) = (step::placed_server(cx).await?, step::input(cx)?);
         let kind = ChangeKind::of(&input)?;
         let (next, restart) = (
             kind.next(&server, &input),
@@ -156,7 +150,7 @@ impl Step<ServerOperationState> for RollBack {
         if state.last_error.is_empty() {
             return Ok(Advance::nothing());
         }
-        let (server, node) = placed(cx).await?;
+        let (server, node) = step::placed_server(cx).await?;
         let options = Reconfigure { starts: step::input(cx)?.runs, ..Reconfigure::default() };
         let outcome = step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?;
         if let Ok(response) = step::unless_fenced(cx, &node, outcome).await?.answered()? {
@@ -199,11 +193,8 @@ impl Step<ServerOperationState> for RecordState {
             }
             if let Some((resize, seen_revision)) = Migration::open(reader, id)?.filter(|_| kind == ChangeKind::Confirm)
             {
-                Migration { stage: MigrationStage::Confirmed, ..resize }.write(
-                    reader,
-                    (seen_revision, now),
-                    &mut txn,
-                )?;
+                let confirmed = Migration { stage: MigrationStage::Confirmed, ..resize };
+                confirmed.write(reader, (seen_revision, now), &mut txn)?;
             }
             (server.task, server.updated) = (server.task.filter(|task| *task == Task::Deleting), now);
             txn.replace(server.key(), revision, server.encode());

@@ -66,23 +66,18 @@ impl Step<ServerOperationState> for OnNode {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((server, _)) = step::server(cx).await? else {
-            return Err(StepError::refused("the server no longer exists"));
-        };
-        let Some(node) = &server.node else {
-            return Err(StepError::refused("the server is on no node"));
-        };
+        let (server, node) = step::placed_server(cx).await?;
         let volumes = cx.view.read(|reader| step::attached(reader, server.id)).await??;
         // A failed evacuation has given its volumes attachment epochs that its node does not know.
         let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
         let action = PowerAction::from_stored(&step::input(cx)?)?;
         let outcome = if has_new_epochs && action == PowerAction::Start {
-            step::reconfigure(&self.0, cx, node, (&server, ""), Reconfigure { starts: true, ..Reconfigure::default() })
-                .await?
+            let options = Reconfigure { starts: true, ..Reconfigure::default() };
+            step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?
         } else {
-            step::send_command(&self.0, cx, node, command(action)).await?
+            step::send_command(&self.0, cx, &node, command(action)).await?
         };
-        let response = step::unless_fenced(cx, node, outcome).await?.done_or_fail(cx)?;
+        let response = step::unless_fenced(cx, &node, outcome).await?.done_or_fail(cx)?;
         step::record_response(state, &response);
         Ok(Advance::nothing())
     }
@@ -96,9 +91,8 @@ impl Step<ServerOperationState> for RecordState {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((mut server, revision)) = step::server(cx).await? else {
-            return Err(StepError::fatal("the server no longer exists"));
-        };
+        let (mut server, revision) =
+            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
         step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
         server.task = None;
         server.updated = cx.cx.world().wall();

@@ -83,6 +83,18 @@ pub async fn server(cx: &StepCx) -> Result<Option<(Server, Revision)>, StepError
     Ok(cx.view.read(|reader| reader.get::<Server>(&id)).await??)
 }
 
+/// The same, but a missing record fails the step, which has had no effect.
+pub(crate) async fn required_server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
+    server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))
+}
+
+/// The server and its node.
+pub(crate) async fn placed_server(cx: &StepCx) -> Result<(Server, String), StepError> {
+    let (server, _) = required_server(cx).await?;
+    let node = server.node.clone().ok_or_else(|| StepError::refused("the server is on no node"))?;
+    Ok((server, node))
+}
+
 /// Sends `action` for the operation's server to `node`, and waits for the outcome.
 pub async fn send_command(
     context: &Context,

@@ -35,13 +35,8 @@ impl Migrations {
                 found.disabled = Some(DRAINED.to_owned());
                 txn.replace(found.key(), revision, found.encode());
             }
-            self.on_node(
-                cx,
-                reader,
-                txn,
-                NODE_DRAIN,
-                NodeOperation { node: node.to_owned(), concurrency, ..NodeOperation::default() },
-            )
+            let input = NodeOperation { node: node.to_owned(), concurrency, ..<_>::default() };
+            self.on_node(cx, reader, txn, NODE_DRAIN, input)
         })
         .await
     }
@@ -55,12 +50,7 @@ impl Migrations {
                 txn.replace(found.key(), revision, found.encode());
             }
             if let Some(concurrency) = migrate_back {
-                let input = NodeOperation {
-                    node: node.to_owned(),
-                    concurrency,
-                    migrate_back: true,
-                    ..NodeOperation::default()
-                };
+                let input = NodeOperation { node: node.to_owned(), concurrency, migrate_back: true, ..<_>::default() };
                 return self.on_node(cx, reader, txn, NODE_DRAIN, input);
             }
             if let Some((operation, revision)) = running(reader, &on_node(NODE_DRAIN, node)) {
@@ -85,21 +75,9 @@ impl Migrations {
         self.decide(cx, |reader, txn| {
             let (found, revision) = required(reader, node)?;
             txn.unchanged(found.key(), revision);
-            let (node, by) = (found.name, by.unwrap_or_default().to_owned());
-            self.on_node(
-                cx,
-                reader,
-                txn,
-                NODE_FENCE,
-                NodeOperation {
-                    node,
-                    by,
-                    rebuild,
-                    concurrency,
-                    incarnation: found.incarnation,
-                    ..NodeOperation::default()
-                },
-            )
+            let (node, incarnation, by) = (found.name, found.incarnation, by.unwrap_or_default().to_owned());
+            let input = NodeOperation { node, by, rebuild, concurrency, incarnation, ..<_>::default() };
+            self.on_node(cx, reader, txn, NODE_FENCE, input)
         })
         .await
     }

@@ -13,7 +13,7 @@ use images::Image;
 use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
-use store::{Record, Revision, Txn};
+use store::{Record, Txn};
 
 use crate::operation::SHELVE;
 use crate::server::{Server, Task, VmState};
@@ -33,12 +33,8 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
         .build(ShelveConclusion)
 }
 
-async fn server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
-    step::server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))
-}
-
 async fn send_command(context: &Context, cx: &StepCx, action: Action) -> Result<CommandOutcome, StepError> {
-    let node = server(cx).await?.0.node.unwrap_or_default();
+    let node = step::required_server(cx).await?.0.node.unwrap_or_default();
     step::send_unless_fenced(context, cx, &node, action).await
 }
 
@@ -57,7 +53,7 @@ impl UndoableStep<ServerOperationState> for Stop {
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         if step::input(cx)?.runs
-            && server(cx).await?.0.task != Some(Task::Deleting)
+            && step::required_server(cx).await?.0.task != Some(Task::Deleting)
             && let Ok(started) = send_command(&self.0, cx, Action::Start(wire::Start {})).await?.answered()?
         {
             step::record_response(state, &started);
@@ -91,7 +87,7 @@ impl Step<ServerOperationState> for RecordImage {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let (mut server, revision) = server(cx).await?;
+        let (mut server, revision) = step::required_server(cx).await?;
         if let Some(image) = server.shelved_image {
             let image = cx.view.read(|reader| reader.get::<Image>(&image)).await??;
             let content = image.and_then(|(image, _)| server.content.with_data_of(&image));
@@ -112,7 +108,7 @@ impl Step<ServerOperationState> for Destroy {
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let destroy = wire::Destroy { volumes: Vec::new(), ..step::destroy(cx).await? };
-        let Some(node) = server(cx).await?.0.node else { return Ok(Advance::nothing()) };
+        let Some(node) = step::required_server(cx).await?.0.node else { return Ok(Advance::nothing()) };
         step::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
@@ -126,7 +122,7 @@ impl Step<ServerOperationState> for Release {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let ((server, revision), now) = (server(cx).await?, cx.cx.world().wall());
+        let ((server, revision), now) = (step::required_server(cx).await?, cx.cx.world().wall());
         let released = cx.view.read(|reader| {
             let ops_max = STEP_OPS_MAX - OVERHEAD_OPS;
             let mut txn = networks::bind_ports(reader, server.id.guest(), (None, ""), (ops_max, now))

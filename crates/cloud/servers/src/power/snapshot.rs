@@ -32,12 +32,7 @@ impl Step<ServerOperationState> for Upload {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((server, _)) = step::server(cx).await? else {
-            return Err(StepError::refused("the server no longer exists"));
-        };
-        let Some(node) = server.node.clone() else {
-            return Err(StepError::refused("the server is on no node"));
-        };
+        let (server, node) = step::placed_server(cx).await?;
         let (image, id) = (step::input(cx)?.image, server.id);
         let root = match server.boots_from_volume() {
             true => cx.view.read(|reader| step::attached(reader, id)).await??,
@@ -86,9 +81,8 @@ impl Step<ServerOperationState> for ClearTask {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some((mut server, revision)) = step::server(cx).await? else {
-            return Err(StepError::fatal("the server no longer exists"));
-        };
+        let (mut server, revision) =
+            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
         (server.task, server.updated) = (None, cx.cx.world().wall());
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());
