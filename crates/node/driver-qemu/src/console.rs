@@ -3,34 +3,30 @@
 mod guest_agent;
 mod session;
 
-use driver::{DriverError, GuestId};
+use driver::GuestId;
 use qemu::commands::Getfd;
-use qemu::files::io_error;
-use qemu::monitor::qmp_error;
-use qemu::running::Running;
-use qemu::tail::console_log;
+use qemu::{Context, Result, Running, console_log, io_error};
 use tokio::net::UnixStream;
 
 use crate::guest::guests::Guests;
 
 impl Guests {
-    pub(crate) async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
+    pub(crate) async fn console(&self, guest: GuestId, bytes: usize) -> Result<String> {
         if let Some(running) = self.tracked(guest) {
             // If the monitor does not answer, return the output read earlier.
             let _may_be_older = running.console.pull(&running.monitor).await;
         }
         let last = console_log(self.layout.guest(guest).path()).last(bytes);
-        last.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-            .map_err(|error| io_error("cannot read the guest's console", &error))
+        last.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).context("cannot read the guest's console")
     }
 }
 
 /// Passes QEMU one end of a new socket pair under this name, and returns the other.
-pub(crate) async fn pass_socket(running: &Running, fdname: &str) -> Result<UnixStream, DriverError> {
+pub(crate) async fn pass_socket(running: &Running, fdname: &str) -> Result<UnixStream> {
     let cannot = |error: std::io::Error| io_error("cannot connect to the guest", &error);
     let (own, its) = std::os::unix::net::UnixStream::pair().map_err(cannot)?;
     own.set_nonblocking(true).map_err(cannot)?;
-    running.pass(Getfd { fdname }, its).await.map_err(|error| qmp_error("cannot connect to the guest", error))?;
+    running.pass(Getfd { fdname }, its).await.context("cannot connect to the guest")?;
     UnixStream::from_std(own).map_err(cannot)
 }
 
@@ -39,7 +35,7 @@ mod tests {
     use crate::guest::argv;
     use crate::guest::prepare::USERS_FIRST;
     use qemu::accel::Accel;
-    use qemu::probe::boot_sector;
+    use qemu::boot_sector;
 
     use crate::tests_support;
 

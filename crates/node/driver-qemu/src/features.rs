@@ -9,13 +9,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use driver::{DriverError, Part};
+use driver::Part;
 use qemu::accel::Accel;
 use qemu::commands::{CpuExpansion, CpuModel, QmpCapabilities, QueryCpuModelExpansion, Quit};
-use qemu::files::{io_error, spawn_error};
-use qemu::qmp;
 use qemu::qmp::Line;
 use qemu::tools::Tools;
+use qemu::{Result, io_error, qmp, refused, spawn_error};
 use serde_json::Value;
 
 use crate::guest::hardware::{HOST_CPU_MODEL, has_uefi, model};
@@ -104,12 +103,7 @@ const CPU_TRAITS: [(&str, &str); 45] = [
 ///
 /// # Errors
 /// If QEMU does not report the guest CPU model.
-pub(crate) async fn query(
-    tools: &Tools,
-    accel: Accel,
-    processor: &str,
-    disks: &Path,
-) -> Result<BTreeSet<String>, DriverError> {
+pub(crate) async fn query(tools: &Tools, accel: Accel, processor: &str, disks: &Path) -> Result<BTreeSet<String>> {
     let mut traits: BTreeSet<String> = ALWAYS.iter().map(|name| (*name).to_owned()).collect();
     if std::env::consts::ARCH == "x86_64" {
         traits.extend(["HW_ARCH_X86_64", "COMPUTE_ARCH_X86_64"].map(str::to_owned));
@@ -130,7 +124,7 @@ pub(crate) async fn query(
 }
 
 /// QEMU's description of the CPU that it would present to a guest.
-async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, DriverError> {
+async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value> {
     let cannot = |error: std::io::Error| io_error("cannot query QEMU for the guest CPU model", &error);
     let model = model(accel, processor);
     let query = QueryCpuModelExpansion { r#type: "full", model: CpuModel { name: model } };
@@ -145,7 +139,7 @@ async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Resul
     let qemu = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&tools.qemu, &error))?;
     let output = qemu.wait_with_output().await.map_err(cannot)?;
     let answers = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| qmp::parse(line).ok());
-    let refused = |reason: &str| DriverError::Refused(format!("QEMU does not report the guest CPU model: {reason}"));
+    let refused = |reason: &str| refused!("QEMU does not report the guest CPU model: {reason}");
     for answer in answers {
         match answer {
             Line::Return(QUERY_ID, value) => {

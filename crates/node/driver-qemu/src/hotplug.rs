@@ -6,8 +6,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use driver::DriverError;
-use qemu::running::Running;
+use qemu::{Result, Running, refused};
 
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
 use crate::layout::GuestDir;
@@ -16,25 +15,20 @@ use crate::layout::GuestDir;
 pub(crate) const FAILED_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The hardware record of a running guest, or the refusal to hot-plug `devices` into it.
-pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord, DriverError> {
+pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord> {
     let recorded = HardwareRecord::read(dir)?.filter(|it| !it.is_q35() || it.slots.contains_key(BRIDGE));
     recorded.ok_or_else(|| {
-        DriverError::Refused(format!(
+        refused!(
             "the server was started by an earlier release and cannot hot-plug {devices} until its next start: \
              restart it"
-        ))
+        )
     })
 }
 
 /// Waits for the guest OS to release a device, which the error calls `noun`.
-pub(crate) async fn unplug_within(
-    running: &Running,
-    device: &str,
-    noun: &str,
-    grace: Duration,
-) -> Result<(), DriverError> {
+pub(crate) async fn unplug_within(running: &Running, device: &str, noun: &str, grace: Duration) -> Result<()> {
     if running.hot_unplug(device, grace).await? {
         return Ok(());
     }
-    Err(DriverError::Refused(format!("the guest OS has not released the {noun} within {} seconds", grace.as_secs())))
+    Err(refused!("the guest OS has not released the {noun} within {} seconds", grace.as_secs()))
 }

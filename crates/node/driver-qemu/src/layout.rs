@@ -1,4 +1,4 @@
-//! The files of guests in the state directory, beside those of [`node_storage::layout`]. File names are fixed for
+//! The files of guests in the state directory, beside those of [`node_storage::Layout`]. File names are fixed for
 //! compatibility.
 //!
 //! ```text
@@ -22,20 +22,20 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use driver::{DriverError, GuestId};
-use qemu::files;
-use qemu::files::{ids_in, io_error};
+use driver::GuestId;
+use qemu::files::ids_in;
+use qemu::{Context, Result, files};
 use serde::{Deserialize, Serialize};
 
 /// The driver's directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
-    pub(crate) storage: node_storage::layout::Layout,
+    pub(crate) storage: node_storage::Layout,
 }
 
 impl Layout {
     pub(crate) fn create(root: &Path) -> std::io::Result<Layout> {
-        let layout = Layout { storage: node_storage::layout::Layout::create(root)? };
+        let layout = Layout { storage: node_storage::Layout::create(root)? };
         std::fs::create_dir_all(layout.guests())?;
         std::fs::create_dir_all(layout.probes())?;
         Ok(layout)
@@ -43,7 +43,7 @@ impl Layout {
 
     /// The layout of a directory that may exist, without creating anything.
     pub(crate) fn at(root: &Path) -> std::io::Result<Layout> {
-        Ok(Layout { storage: node_storage::layout::Layout::at(root)? })
+        Ok(Layout { storage: node_storage::Layout::at(root)? })
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -83,8 +83,8 @@ impl Layout {
     }
 
     /// The hashes of the guests' base images.
-    pub(crate) fn images_in_use(&self) -> Result<BTreeSet<String>, DriverError> {
-        let guests = self.all_guests().map_err(|error| io_error("cannot list the guests", &error))?;
+    pub(crate) fn images_in_use(&self) -> Result<BTreeSet<String>> {
+        let guests = self.all_guests().context("cannot list the guests")?;
         let mut used = BTreeSet::new();
         for guest in guests {
             used.extend(self.guest(guest).record()?.map(|record| record.image));
@@ -129,12 +129,12 @@ impl GuestDir {
     }
 
     /// The guest's record; `None` if there is none, in which case none of its ports was ever plugged.
-    pub(crate) fn record(&self) -> Result<Option<GuestRecord>, DriverError> {
+    pub(crate) fn record(&self) -> Result<Option<GuestRecord>> {
         files::read(&self.join("guest.json"))
     }
 
-    pub(crate) fn write_record(&self, record: &GuestRecord) -> Result<(), DriverError> {
-        files::write(&self.join("guest.json"), record).map_err(|error| io_error("cannot record the guest", &error))
+    pub(crate) fn write_record(&self, record: &GuestRecord) -> Result<()> {
+        files::write(&self.join("guest.json"), record).context("cannot record the guest")
     }
 
     /// Removes everything, the record last, so that an interrupted removal can be retried.

@@ -33,16 +33,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, FoundGuest, GuestId, GuestSpec, Hypervisor,
-    ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power, Progress,
-    Run, Storage, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
+    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, FoundGuest, GuestId, GuestSpec, Hypervisor, ImageFormat,
+    ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power, Progress, Run, Storage,
+    Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
-use node_storage::Ceph;
-use node_storage::space::check_exported;
+use node_storage::{Ceph, check_exported};
 use qemu::accel::Acceleration;
-use qemu::files::{io_error, remove_synced};
-use qemu::host;
+use qemu::files::remove_synced;
 use qemu::tools::Tools;
+use qemu::{Context, Result, host};
 use world::World;
 
 use crate::guest::guests::Guests;
@@ -89,12 +88,11 @@ impl QemuDriver {
     ///
     /// # Errors
     /// If QEMU is missing or the directory cannot be used; the message says which.
-    pub async fn open(world: World, mut config: Config) -> Result<QemuDriver, DriverError> {
+    pub async fn open(world: World, mut config: Config) -> Result<QemuDriver> {
         config.tools = config.tools.resolved();
         let version = config.tools.version().await?;
         let net = net::open(&world, &config.networking)?;
-        let mut guests = Guests::open(world, config, net, version)
-            .map_err(|error| io_error("cannot open the state directory", &error))?;
+        let mut guests = Guests::open(world, config, net, version).context("cannot open the state directory")?;
         guests.storage.ceph = Ceph::find(&guests.tools).await;
         guests.kvm.check()?;
         guests.remove_old_probes().await?;
@@ -113,12 +111,12 @@ impl QemuDriver {
 
     /// Removes the cgroups of a stopped guest; its next run creates them again. For shutting down a cell: otherwise
     /// they exist as long as the guest, and are removed with it.
-    pub async fn remove_groups(&self, guest: GuestId) -> Result<(), DriverError> {
+    pub async fn remove_groups(&self, guest: GuestId) -> Result<()> {
         self.guests.cgroups.remove(&self.guests.world, guest).await
     }
 
     /// Ends the processes that export volumes to other nodes. The next agent starts them again.
-    pub async fn stop_exports(&self) -> Result<(), DriverError> {
+    pub async fn stop_exports(&self) -> Result<()> {
         self.guests.storage.exports.stop_exports().await
     }
 }
@@ -138,16 +136,16 @@ impl Hypervisor for QemuDriver {
             hypervisor: "QEMU".into(),
             hypervisor_version: major * 1_000_000 + minor * 1_000 + micro,
             facts,
-            traits: self.guests.features(),
+            traits: self.guests.features.lock().clone(),
             parts: features::cells(),
         }
     }
 
-    async fn find(&self) -> Result<Vec<FoundGuest>, DriverError> {
+    async fn find(&self) -> Result<Vec<FoundGuest>> {
         self.guests.find().await
     }
 
-    async fn inventory(&self) -> Result<Inventory, DriverError> {
+    async fn inventory(&self) -> Result<Inventory> {
         self.guests.inventory().await
     }
 
@@ -157,126 +155,106 @@ impl Hypervisor for QemuDriver {
         self.guests.storage.exports.resume_exports();
     }
 
-    async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
         self.guests.prepare(guest, images).await
     }
 
-    async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError> {
+    async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<()> {
         self.guests.run(guest, run).await
     }
 
-    async fn ensure_stopped(&self, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
+    async fn ensure_stopped(&self, guest: GuestId, graceful: Option<Duration>) -> Result<()> {
         self.guests.stop(guest, graceful).await
     }
 
-    async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
+    async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<()> {
         self.guests.pause(guest, paused).await
     }
 
-    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<()> {
         self.guests.suspend(guest).await
     }
 
-    async fn ensure_reconfigured(
-        &self,
-        guest: &GuestSpec,
-        disk: &DiskChange,
-        images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    async fn ensure_reconfigured(&self, guest: &GuestSpec, disk: &DiskChange, images: &dyn ImageSource) -> Result<()> {
         self.guests.reconfigure(guest, disk, images).await
     }
 
-    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<()> {
         remove_synced(&self.guests.layout.guest(guest).pre_resize_disk())
     }
 
-    async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
+    async fn hardware(&self, guest: GuestId) -> Result<String> {
         self.guests.hardware(guest).await
     }
 
-    async fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError> {
+    async fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts> {
         self.guests.migration_ports(guest)
     }
 
-    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError> {
+    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<()> {
         self.guests.send(guest, outgoing).await
     }
 
     fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress {
-        self.guests.sending.control_migration(guest, placement_epoch, control)
+        self.guests.outgoing.control_migration(guest, placement_epoch, control)
     }
 
-    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<()> {
         self.guests.roll_back(guest, power).await
     }
 
-    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<()> {
         self.guests.activate(guest, power).await
     }
 
-    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError> {
+    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<()> {
         self.guests.set_password(guest, user, password).await
     }
 
-    async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
+    async fn ensure_absent(&self, guest: GuestId) -> Result<()> {
         self.guests.remove(guest).await
     }
 
-    async fn ensure_attached(
-        &self,
-        guest: &GuestSpec,
-        volume: &Volume,
-        images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    async fn ensure_attached(&self, guest: &GuestSpec, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         self.guests.attach(guest, volume, images).await
     }
 
-    async fn ensure_detached(
-        &self,
-        guest: GuestId,
-        volume: VolumeId,
-        grace: Option<Duration>,
-    ) -> Result<(), DriverError> {
+    async fn ensure_detached(&self, guest: GuestId, volume: VolumeId, grace: Option<Duration>) -> Result<()> {
         self.guests.detach(guest, volume, grace).await
     }
 
-    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
+    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<()> {
         self.guests.plug_nic(guest, nic).await
     }
 
-    async fn ensure_no_nic(&self, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<(), DriverError> {
+    async fn ensure_no_nic(&self, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<()> {
         self.guests.unplug_nic(guest, nic, grace).await
     }
 
-    async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
+    async fn console(&self, guest: GuestId, bytes: usize) -> Result<String> {
         self.guests.console(guest, bytes).await
     }
 
-    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError> {
+    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession> {
         self.guests.open_console(guest, console_type).await
     }
 
-    async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError> {
+    async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<()> {
         self.guests.export(guest, into).await
     }
 }
 
 #[async_trait]
 impl Storage for QemuDriver {
-    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>> {
         self.guests.storage.ceph()?.volumes(pool).await
     }
 
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<()> {
         self.guests.grow(guest, volume, gib).await
     }
 
-    async fn ensure_copied(
-        &self,
-        guest: Option<GuestId>,
-        from: &VolumeLocation,
-        to: &Volume,
-    ) -> Result<(), DriverError> {
+    async fn ensure_copied(&self, guest: Option<GuestId>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         self.guests.storage.backend(to).copy(self.guests.writer(guest), from, to).await
     }
 
@@ -286,7 +264,7 @@ impl Storage for QemuDriver {
         volume: &VolumeLocation,
         format: ImageFormat,
         into: &Path,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         self.guests.storage.at(volume).export(self.guests.writer(guest), volume.volume, format, into).await?;
         check_exported(into)
     }
@@ -297,23 +275,23 @@ impl Storage for QemuDriver {
         images: &dyn ImageSource,
         format: ImageFormat,
         into: &Path,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         self.guests.storage.export_unallocated(volume, images, format, into).await
     }
 
-    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<()> {
         self.guests.storage.keys.insert(volume, key)
     }
 
-    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<()> {
         self.guests.storage.exports.set_nbd_export(volume, export).await
     }
 
-    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
+    async fn export_port(&self, volume: VolumeId) -> Result<u16> {
         self.guests.storage.exports.export_port(volume)
     }
 
-    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<()> {
         self.guests.storage.at(volume).remove(volume.volume).await
     }
 }

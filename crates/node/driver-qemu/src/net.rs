@@ -7,14 +7,15 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{DriverError, Network, NetworkId, Nic, PortId, Watcher};
+use driver::{Network, NetworkId, Nic, PortId, Watcher};
 use node_net::NodeNetwork;
+use qemu::Result;
 use world::World;
 
 use crate::Networking;
 
 /// Opens the configured networking.
-pub(crate) fn open(world: &World, networking: &Networking) -> Result<Arc<dyn Net>, DriverError> {
+pub(crate) fn open(world: &World, networking: &Networking) -> Result<Arc<dyn Net>> {
     Ok(match networking {
         Networking::User => Arc::new(user::UserNet::default()),
         Networking::Node(config) => Arc::new(NodeNetwork::open(world, config)?),
@@ -52,17 +53,17 @@ pub(crate) trait Net: Network {
     fn watch(&self, _watcher: &Arc<dyn Watcher>) {}
 
     /// The backend for a port on a network that was ensured.
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError>;
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend>;
 
     /// The same for an incoming guest, whose port is bound when it is activated.
-    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend> {
         self.plug(nic).await
     }
 
-    async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError>;
+    async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()>;
 
     /// The existing networks and ports.
-    async fn inventory(&self) -> Result<NetInventory, DriverError>;
+    async fn inventory(&self) -> Result<NetInventory>;
 }
 
 #[async_trait]
@@ -83,19 +84,19 @@ impl Net for NodeNetwork {
         NodeNetwork::watch(self, watcher);
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend> {
         NodeNetwork::plug(self, nic).await.map(NicBackend::Tap)
     }
 
-    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend> {
         NodeNetwork::stand_by(self, nic).await.map(NicBackend::Tap)
     }
 
-    async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
+    async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()> {
         NodeNetwork::unplug(self, network, port).await
     }
 
-    async fn inventory(&self) -> Result<NetInventory, DriverError> {
+    async fn inventory(&self) -> Result<NetInventory> {
         let found = self.networks().await?;
         let networks = found.iter().map(|network| network.id).collect();
         Ok(NetInventory { networks, taps: Some(found.into_iter().flat_map(|network| network.taps).collect()) })

@@ -8,85 +8,83 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{DriverError, Exporter, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{Exporter, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
 use futures_util::future::BoxFuture;
-use qemu::block::VolumeData;
-use qemu::drive::Drive;
-use qemu::running::Running;
+use qemu::{Drive, Result, Running, VolumeData};
 
 use crate::qemu_img::lost;
 use crate::remote_volume::{RemoteLocation, RemoteVolume};
 use crate::storage::NodeStorage;
 
 /// Finds the local guest that may be writing to a volume. Awaited only by a backend that needs its QEMU.
-pub type Writer<'a> = BoxFuture<'a, Result<Option<Arc<Running>>, DriverError>>;
+pub type Writer<'a> = BoxFuture<'a, Result<Option<Arc<Running>>>>;
 
 /// One kind of volume data. Every method is idempotent. `guest_dir` identifies one copy of a guest to the backend.
 #[async_trait]
 pub trait Backend: Send + Sync {
     /// Creates the data of a fresh volume, and refuses a volume whose data is missing.
-    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError>;
+    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()>;
 
     /// Ensures that an unattached volume's data is intact and has the described size, and stores its limits.
-    async fn check(&self, volume: &Volume) -> Result<(), DriverError>;
+    async fn check(&self, volume: &Volume) -> Result<()>;
 
     /// Opens the data for a QEMU that runs as `user`.
-    fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData, DriverError>;
+    fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData>;
 
     /// Extends a volume that no local guest uses to at least this size.
-    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<(), DriverError>;
+    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<()>;
 
     /// Extends a volume of `bytes` through the QEMU that has it attached.
-    async fn grow_attached(&self, running: &Running, drive: Drive, bytes: u64, gib: u64) -> Result<(), DriverError> {
+    async fn grow_attached(&self, running: &Running, drive: Drive, bytes: u64, gib: u64) -> Result<()> {
         // QEMU would shrink it on request.
         if bytes >> 30 >= gib { Ok(()) } else { running.resize(drive, gib << 30).await }
     }
 
     /// Creates `to` as a point-in-time copy of `from`.
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<(), DriverError>;
+    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()>;
 
     /// Writes a point-in-time copy to `into`, as a qcow2 file without a backing file.
-    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, _into: &Path) -> Result<(), DriverError> {
+    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, _into: &Path) -> Result<()> {
         Err(lost(volume))
     }
 
     /// Writes a point-in-time copy to `into`, for upload as an image.
-    async fn export(&self, _: Writer<'_>, volume: VolumeId, _: ImageFormat, _into: &Path) -> Result<(), DriverError> {
+    async fn export(&self, _: Writer<'_>, volume: VolumeId, _: ImageFormat, _into: &Path) -> Result<()> {
         Err(lost(volume))
     }
 
     /// Removes the data, damaged or not, unless a local guest has it open.
-    async fn remove(&self, volume: VolumeId) -> Result<(), DriverError> {
+    async fn remove(&self, volume: VolumeId) -> Result<()> {
         Err(lost(volume))
     }
 
     /// The key with which QEMU authenticates to Ceph, in base64, if it needs one.
-    async fn ceph_key(&self) -> Result<Option<String>, DriverError> {
+    async fn ceph_key(&self) -> Result<Option<String>> {
         Ok(None)
     }
 
     /// Ends the export of a volume that a local guest is about to use.
-    async fn reclaim(&self, _: &Volume) -> Result<(), DriverError> {
+    async fn reclaim(&self, _: &Volume) -> Result<()> {
         Ok(())
     }
 
     /// Fences other clients of shared storage before QEMU opens the volume. Returns false if a later attachment owns it.
-    async fn acquire(&self, _: &Volume) -> Result<bool, DriverError> {
+    async fn acquire(&self, _: &Volume) -> Result<bool> {
         Ok(true)
     }
 
     /// Registers the present clients of a volume. The guest's QEMU has opened it, and has not written yet.
-    async fn register(&self, _guest_dir: &Path, _: VolumeId) -> Result<(), DriverError> {
+    async fn register(&self, _guest_dir: &Path, _: VolumeId) -> Result<()> {
         Ok(())
     }
 
     /// Confirms that the guest owns a volume that QEMU has opened, before the guest accesses it.
-    async fn confirm(&self, _guest_dir: &Path, _: &Running, _: VolumeId) -> Result<(), DriverError> {
+    async fn confirm(&self, _guest_dir: &Path, _: &Running, _: VolumeId) -> Result<()> {
         Ok(())
     }
 
     /// Removes the registration of a guest that has closed the volume.
-    async fn unregister(&self, _guest_dir: &Path, _: VolumeId) -> Result<(), DriverError> {
+    async fn unregister(&self, _guest_dir: &Path, _: VolumeId) -> Result<()> {
         Ok(())
     }
 }
@@ -98,7 +96,7 @@ impl NodeStorage {
     }
 
     /// The backend of a volume as it was recorded at its attachment.
-    pub fn recorded(&self, volume: VolumeId) -> Result<Box<dyn Backend + '_>, DriverError> {
+    pub fn recorded(&self, volume: VolumeId) -> Result<Box<dyn Backend + '_>> {
         Ok(self.select(self.layout.remote_volume(volume)?))
     }
 
@@ -113,7 +111,7 @@ impl NodeStorage {
     }
 
     /// The backend through which this node extends a volume: its export, if a local guest uses one.
-    pub fn for_growing(&self, location: &VolumeLocation) -> Result<Box<dyn Backend + '_>, DriverError> {
+    pub fn for_growing(&self, location: &VolumeLocation) -> Result<Box<dyn Backend + '_>> {
         if self.layout.is_on_another_node(location.volume)? {
             self.recorded(location.volume)
         } else {

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use driver::{DriverError, VolumeId};
-use qemu::drive::RbdImage;
-use qemu::files::spawn_error;
-use qemu::tools::Tools;
+use qemu::tools::{Tools, run_tool};
+use qemu::{RbdImage, Result, failed, refused};
 use serde::Deserialize;
+use tokio::process::Command;
 
 use crate::qemu_img::bytes_of;
 
@@ -119,9 +119,9 @@ pub(crate) fn unfinished(image: &str) -> String {
 impl Ceph {
     /// Detects Ceph: requires its tools and QEMU's RBD driver.
     pub async fn find(tools: &Tools) -> Option<Ceph> {
-        let output = tokio::process::Command::new("rbd").arg("--version").stdin(Stdio::null()).output().await.ok()?;
+        let output = Command::new("rbd").arg("--version").stdin(Stdio::null()).output().await.ok()?;
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
-        let formats = tokio::process::Command::new(&tools.qemu_img).arg("--help").stdin(Stdio::null()).output();
+        let formats = Command::new(&tools.qemu_img).arg("--help").stdin(Stdio::null()).output();
         let formats = String::from_utf8_lossy(&formats.await.ok()?.stdout).into_owned();
         let release = output.strip_prefix("ceph version ")?.split_whitespace().next()?.to_owned();
         formats.split_whitespace().any(|format| format == "rbd").then(|| {
@@ -131,7 +131,7 @@ impl Ceph {
     }
 
     /// The size of an image in bytes; `None` if it does not exist.
-    pub(crate) async fn bytes(&self, image: &str) -> Result<Option<u64>, DriverError> {
+    pub(crate) async fn bytes(&self, image: &str) -> Result<Option<u64>> {
         match self.rbd(&["info", "--format", "json", image]).await? {
             Ok(text) => Ok(Some(read::<Info>(&text)?.size)),
             Err(error) if error.is_missing() => Ok(None),
@@ -140,29 +140,30 @@ impl Ceph {
     }
 
     /// The volumes in a pool.
-    pub async fn volumes(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+    pub async fn volumes(&self, pool: &str) -> Result<Vec<VolumeId>> {
         let listed = self.rbd(&["ls", "--format", "json", pool]).await?;
         let names: Vec<String> = read(&listed.map_err(|error| error.into_driver_error("cannot list the pool"))?)?;
         Ok(names.iter().filter_map(|name| name.strip_prefix(VOLUME)?.parse().ok()).collect())
     }
 
     /// The pools that accept no writes, because of their quota or full disks.
-    pub(crate) async fn full_pools(&self) -> Result<BTreeSet<String>, DriverError> {
-        let asked =
+    pub(crate) async fn full_pools(&self) -> Result<BTreeSet<String>> {
+        let arguments =
             self.full_arguments(&["--connect-timeout", "30"], &["osd", "pool", "ls", "detail", "--format", "json"]);
-        let listed = run("ceph", &asked).await?.map_err(|error| error.into_driver_error("cannot list the pools"))?;
+        let listed =
+            run("ceph", &arguments).await?.map_err(|error| error.into_driver_error("cannot list the pools"))?;
         let is_full = |pool: &Pool| pool.flags_names.split(',').any(|flag| flag == "full");
         Ok(read::<Vec<Pool>>(&listed)?.into_iter().filter(is_full).map(|pool| pool.pool_name).collect())
     }
 
     /// Creates an empty image, unless it exists.
-    pub(crate) async fn create(&self, image: &str, gib: u64) -> Result<(), DriverError> {
+    pub(crate) async fn create(&self, image: &str, gib: u64) -> Result<()> {
         let size = format!("{gib}G");
         self.ensure("cannot create the volume", EXISTS, &["create", "--size", &size, image]).await
     }
 
     /// Ensures that an image has at least this size. Returns whether it exists.
-    pub(crate) async fn grow(&self, image: &str, gib: u64) -> Result<bool, DriverError> {
+    pub(crate) async fn grow(&self, image: &str, gib: u64) -> Result<bool> {
         let Some(bytes) = self.bytes(image).await? else { return Ok(false) };
         if bytes >= bytes_of(gib)? {
             return Ok(true);
@@ -173,39 +174,40 @@ impl Ceph {
     }
 
     /// Renames a completed image to its final name.
-    pub(crate) async fn finish(&self, image: &str) -> Result<(), DriverError> {
+    pub(crate) async fn finish(&self, image: &str) -> Result<()> {
         self.ensure("cannot create the volume", EXISTS, &["rename", &unfinished(image), image]).await
     }
 
     /// Removes an image with its snapshots.
-    pub(crate) async fn remove(&self, image: &str) -> Result<(), DriverError> {
+    pub(crate) async fn remove(&self, image: &str) -> Result<()> {
         let cannot = "cannot remove the volume";
         self.ensure(cannot, NOT_FOUND, &["snap", "purge", "--no-progress", image]).await?;
         self.ensure(cannot, NOT_FOUND, &["rm", "--no-progress", image]).await
     }
 
     /// Creates a snapshot of an image with this name.
-    pub(crate) async fn create_snapshot(&self, image: &str, snapshot_name: &str) -> Result<String, DriverError> {
+    pub(crate) async fn create_snapshot(&self, image: &str, snapshot_name: &str) -> Result<String> {
         let snapshot = format!("{image}@{snapshot_name}");
         self.ensure("cannot copy the volume", EXISTS, &["snap", "create", "--no-progress", &snapshot]).await?;
         Ok(snapshot)
     }
 
     /// Removes a snapshot.
-    pub(crate) async fn remove_snapshot(&self, snapshot: &str) -> Result<(), DriverError> {
+    pub(crate) async fn remove_snapshot(&self, snapshot: &str) -> Result<()> {
         self.ensure("cannot copy the volume", NOT_FOUND, &["snap", "rm", "--no-progress", snapshot]).await
     }
 
     /// Copies a snapshot to a new image.
-    pub(crate) async fn copy(&self, snapshot: &str, image: &str) -> Result<(), DriverError> {
+    pub(crate) async fn copy(&self, snapshot: &str, image: &str) -> Result<()> {
         let done = self.rbd(&["copy", "--no-progress", snapshot, image]).await?;
         done.map(drop).map_err(|error| error.into_driver_error("cannot copy the volume"))
     }
 
-    pub(crate) async fn attachment_epoch(&self, image: &str) -> Result<AttachmentEpoch, DriverError> {
+    pub(crate) async fn attachment_epoch(&self, image: &str) -> Result<AttachmentEpoch> {
         match self.rbd(&["image-meta", "get", image, EPOCH_KEY]).await? {
-            Ok(text) => parse_epoch(text.trim())
-                .ok_or_else(|| DriverError::Refused(format!("the volume {image} has an invalid attachment epoch"))),
+            Ok(text) => {
+                parse_epoch(text.trim()).ok_or_else(|| refused!("the volume {image} has an invalid attachment epoch"))
+            }
             Err(error) if error.text.contains("getting metadata failed") && error.code == Some(NOT_FOUND) => {
                 Ok(AttachmentEpoch::default())
             }
@@ -215,7 +217,7 @@ impl Ceph {
 
     /// Acquires the image for this attachment epoch, whose guest has not opened it yet, and fences all other writers.
     /// Returns false if a later attachment owns it.
-    pub(crate) async fn acquire(&self, image: &str, number: u64) -> Result<bool, DriverError> {
+    pub(crate) async fn acquire(&self, image: &str, number: u64) -> Result<bool> {
         let now = self.attachment_epoch(image).await?;
         if now.number > number || (now.number == number && now.is_fenced) {
             return Ok(now.number == number);
@@ -233,7 +235,7 @@ impl Ceph {
     }
 
     /// Blocklists every client of an image: watchers, lock holders and registered ones. Returns the keys of the last.
-    async fn fence(&self, image: &str) -> Result<Vec<String>, DriverError> {
+    async fn fence(&self, image: &str) -> Result<Vec<String>> {
         let listed = self.rbd(&["image-meta", "list", "--format", "json", image]).await?;
         let listed = listed.map_err(|error| error.into_driver_error("cannot list the clients of the volume"))?;
         let mut registered: BTreeMap<String, String> =
@@ -251,35 +253,35 @@ impl Ceph {
     }
 
     /// Stores the addresses of the present clients of an image under `name`.
-    pub(crate) async fn register(&self, image: &str, name: &str) -> Result<(), DriverError> {
+    pub(crate) async fn register(&self, image: &str, name: &str) -> Result<()> {
         let addresses = self.clients(image).await?.join(" ");
         let done = self.rbd(&["image-meta", "set", image, &client_key(image, name), &addresses]).await?;
         done.map(drop).map_err(|error| error.into_driver_error("cannot register the client of the volume"))
     }
 
-    pub(crate) async fn unregister(&self, image: &str, name: &str) -> Result<(), DriverError> {
+    pub(crate) async fn unregister(&self, image: &str, name: &str) -> Result<()> {
         self.remove_metadata(image, &client_key(image, name)).await
     }
 
-    async fn remove_metadata(&self, image: &str, key: &str) -> Result<(), DriverError> {
+    async fn remove_metadata(&self, image: &str, key: &str) -> Result<()> {
         self.ensure("cannot unregister a client of the volume", NOT_FOUND, &["image-meta", "remove", image, key]).await
     }
 
     /// An upper bound of the bytes that have been written to an image.
-    pub(crate) async fn used_bytes(&self, image: &str) -> Result<u64, DriverError> {
+    pub(crate) async fn used_bytes(&self, image: &str) -> Result<u64> {
         let listed = self.rbd(&["du", "--format", "json", image]).await?;
         let usage: Usage = read(&listed.map_err(|error| error.into_driver_error("cannot measure the volume"))?)?;
         Ok(usage.images.iter().map(|it| it.used_size).sum())
     }
 
-    async fn store_epoch(&self, image: &str, epoch: &str) -> Result<(), DriverError> {
+    async fn store_epoch(&self, image: &str, epoch: &str) -> Result<()> {
         let done = self.rbd(&["image-meta", "set", image, EPOCH_KEY, epoch]).await?;
         done.map(drop).map_err(|error| error.into_driver_error("cannot store the attachment epoch of the volume"))
     }
 
     /// The watchers and lock holders of an image. A partitioned client eventually drops out of the watchers, but
     /// remains a lock holder.
-    async fn clients(&self, image: &str) -> Result<Vec<String>, DriverError> {
+    async fn clients(&self, image: &str) -> Result<Vec<String>> {
         let cannot = |error: ToolError| error.into_driver_error("cannot list the watchers and locks of the volume");
         let watching = self.rbd(&["status", "--format", "json", image]).await?.map_err(cannot)?;
         let locking = self.rbd(&["lock", "ls", "--format", "json", image]).await?.map_err(cannot)?;
@@ -302,25 +304,22 @@ impl Ceph {
     }
 
     /// The key of our user, in base64.
-    pub(crate) async fn key(&self) -> Result<String, DriverError> {
+    pub(crate) async fn key(&self) -> Result<String> {
         let name = format!("client.{USER}");
         let cannot = |error: ToolError| error.into_driver_error("cannot read the key for Ceph");
-        let asked = ["-c", &self.conf, "-n", &name, "--show-config-value", "keyring"].map(str::to_owned);
-        let keyrings = run("ceph-conf", &asked).await?.map_err(cannot)?;
+        let arguments = ["-c", &self.conf, "-n", &name, "--show-config-value", "keyring"].map(str::to_owned);
+        let keyrings = run("ceph-conf", &arguments).await?.map_err(cannot)?;
         let keyrings = keyrings.trim().split([',', ' ']).filter(|keyring| Path::new(keyring).exists());
         for keyring in keyrings {
             if let Ok(key) = run("ceph-authtool", &[keyring, "-p", "-n", &name].map(str::to_owned)).await? {
                 return Ok(key.trim().to_owned());
             }
         }
-        Err(DriverError::Refused(format!(
-            "this node has no keyring for {name} at the paths that {} specifies",
-            self.conf
-        )))
+        Err(refused!("this node has no keyring for {name} at the paths that {} specifies", self.conf))
     }
 
     /// Runs `rbd` idempotently: the exit code `done` means that the change was already made.
-    async fn ensure(&self, cannot: &str, done: i32, arguments: &[&str]) -> Result<(), DriverError> {
+    async fn ensure(&self, cannot: &str, done: i32, arguments: &[&str]) -> Result<()> {
         match self.rbd(arguments).await? {
             Ok(_) => Ok(()),
             Err(error) if error.code == Some(done) && !error.is_about_the_cluster() => Ok(()),
@@ -328,7 +327,7 @@ impl Ceph {
         }
     }
 
-    async fn rbd(&self, arguments: &[&str]) -> Result<Result<String, ToolError>, DriverError> {
+    async fn rbd(&self, arguments: &[&str]) -> Result<Result<String, ToolError>> {
         run("rbd", &self.full_arguments(&TIMEOUT_OPTIONS, arguments)).await
     }
 
@@ -352,9 +351,9 @@ impl ToolError {
     fn into_driver_error(self, cannot: &str) -> DriverError {
         let last = self.text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error output");
         if self.text.contains("opening pool") && self.code == Some(NOT_FOUND) {
-            return DriverError::Refused(format!("{cannot}: {last}"));
+            return refused!("{cannot}: {last}");
         }
-        DriverError::Failed(format!("{cannot}: {last}"))
+        failed!("{cannot}: {last}")
     }
 }
 
@@ -366,15 +365,12 @@ fn parse_epoch(text: &str) -> Option<AttachmentEpoch> {
     Some(AttachmentEpoch { number: number.parse().ok()?, is_fenced })
 }
 
-fn read<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T, DriverError> {
-    serde_json::from_str(text)
-        .map_err(|error| DriverError::Failed(format!("cannot parse the output of the Ceph tool: {error}")))
+fn read<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T> {
+    serde_json::from_str(text).map_err(|error| failed!("cannot parse the output of the Ceph tool: {error}"))
 }
 
-async fn run(program: &str, arguments: &[String]) -> Result<Result<String, ToolError>, DriverError> {
-    let mut command = tokio::process::Command::new(program);
-    command.args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-    let output = command.output().await.map_err(|error| spawn_error(Path::new(program), &error))?;
+async fn run(program: &str, arguments: &[String]) -> Result<Result<String, ToolError>> {
+    let output = run_tool(Command::new(program).args(arguments).env("LC_ALL", "C")).await?;
     if output.status.success() {
         return Ok(Ok(String::from_utf8_lossy(&output.stdout).into_owned()));
     }

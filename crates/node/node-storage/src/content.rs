@@ -4,29 +4,21 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use driver::{DriverError, ImageFormat, ImageRef, ImageSource, Volume};
-use qemu::drive::format_name;
-use qemu::files::{io_error, spawn_error};
+use driver::{ImageFormat, ImageRef, ImageSource, Volume};
 use qemu::host::free_bytes;
+use qemu::tools::run_tool;
+use qemu::{Result, failed, format_name, io_error, refused};
+use tokio::process::Command;
 
 use crate::convert::convert;
 use crate::images::FREE_BYTES_MIN;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
 
-/// The program that copies files.
-const COPY: &str = "cp";
-
 impl NodeStorage {
     /// Writes the image's disk to `fresh`.
-    pub(crate) async fn copy_image(
-        &self,
-        image: &ImageRef,
-        images: &dyn ImageSource,
-        fresh: &Path,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn copy_image(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
         let cannot = |error: std::io::Error| io_error("cannot copy the image", &error);
         let base = self.images.ensure(image, images).await?;
         // The cache may evict the image once it is open, but must not evict it earlier to make space for this copy.
@@ -41,7 +33,7 @@ impl NodeStorage {
     }
 
     /// Encrypts a new volume's initial content in the qcow2 file `path`, if required.
-    pub(crate) async fn encrypt(&self, volume: &Volume, path: &Path, is_empty: bool) -> Result<(), DriverError> {
+    pub(crate) async fn encrypt(&self, volume: &Volume, path: &Path, is_empty: bool) -> Result<()> {
         let Some(encryption) = volume.encryption.filter(|encryption| encryption.encrypts_source) else { return Ok(()) };
         self.img.encrypt(path, bytes_of(volume.gib)?, (encryption, &self.keys.get(volume.id)?), is_empty).await
     }
@@ -53,7 +45,7 @@ impl NodeStorage {
         images: &dyn ImageSource,
         format: ImageFormat,
         into: &Path,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let bytes = bytes_of(volume.gib)?;
         let write = async |copy: &Path| {
             let Some(image) = &volume.image else { return self.img.create_empty(copy, bytes).await };
@@ -68,8 +60,8 @@ impl NodeStorage {
         &self,
         format: ImageFormat,
         into: &Path,
-        write: impl AsyncFnOnce(&Path) -> Result<(), DriverError>,
-    ) -> Result<(), DriverError> {
+        write: impl AsyncFnOnce(&Path) -> Result<()>,
+    ) -> Result<()> {
         let Some(arguments) = conversion(format) else { return write(into).await };
         let copy = into.with_extension("qcow2");
         let written = async {
@@ -83,19 +75,17 @@ impl NodeStorage {
     }
 
     /// Copies a file that has no writer. File systems with reflinks share the blocks.
-    pub async fn copy_idle_file(&self, from: &Path, into: &Path) -> Result<(), DriverError> {
-        let mut command = tokio::process::Command::new(COPY);
-        command.args(["--reflink=auto", "--sparse=auto", "--"]).args([from, into]);
-        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| spawn_error(Path::new(COPY), &error))?;
+    pub async fn copy_idle_file(&self, from: &Path, into: &Path) -> Result<()> {
+        let arguments = ["--reflink=auto", "--sparse=auto", "--"];
+        let output = run_tool(Command::new("cp").args(arguments).args([from, into]).env("LC_ALL", "C")).await?;
         if output.status.success() {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         if stderr.contains("No space left on device") {
-            return Err(DriverError::Refused("cannot copy the disk: no space left on the node's disk".into()));
+            return Err(refused!("cannot copy the disk: no space left on the node's disk"));
         }
-        Err(DriverError::Failed(format!("cannot copy the disk: {stderr}")))
+        Err(failed!("cannot copy the disk: {stderr}"))
     }
 }
 

@@ -10,11 +10,10 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use driver::{DriverError, ImageFormat, ImageRef};
+use driver::{ImageFormat, ImageRef};
 use qemu::accel::Accel;
-use qemu::files::{io_error, spawn_error};
-use qemu::launch::Launch;
-use qemu::process::{Exit, Process};
+use qemu::process::Exit;
+use qemu::{Launch, Process, Result, io_error, refused, spawn_error};
 
 /// The uid of the process; no guest uses it.
 const USER: u32 = 1_999_999_999;
@@ -54,7 +53,7 @@ pub(crate) async fn convert(
     from: &Path,
     into: &Path,
     max_bytes: u64,
-) -> Result<(), DriverError> {
+) -> Result<()> {
     let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
     let root = rustix::process::geteuid().is_root();
     let input = File::open(from).map_err(cannot)?;
@@ -103,7 +102,7 @@ pub(crate) async fn convert(
     let mut output = Vec::new();
     log.rewind().and_then(|()| log.read_to_end(&mut output)).map_err(cannot)?;
     let output = String::from_utf8_lossy(&output).trim().to_owned();
-    let refused = |why: &str| Err(DriverError::Refused(format!("cannot convert the image: {why}")));
+    let refused = |why: &str| Err(refused!("cannot convert the image: {why}"));
     match exit {
         Exit::Code(0) => Ok(()),
         Exit::Signal(TOO_LARGE) => refused("no space left on the node's disk"),

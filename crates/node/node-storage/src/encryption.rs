@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use driver::{DriverError, Encryption, VolumeId};
-use qemu::files::{io_error, private, spawn_error, write_atomic};
+use qemu::files::{private, write_atomic};
+use qemu::{Context, Result, refused, spawn_error};
 use tokio::io::AsyncWriteExt;
 
 use crate::qemu_img::QemuImg;
@@ -45,17 +46,17 @@ impl Keys {
     }
 
     /// Stores the key of a volume.
-    pub fn insert(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+    pub fn insert(&self, volume: VolumeId, key: &str) -> Result<()> {
         if self.known.lock().insert(volume, key.to_owned()).as_deref() == Some(key) {
             return Ok(());
         }
         let Some(dir) = &self.dir else { return Ok(()) };
-        let stored = write_atomic(&dir.join(volume.to_string()), key.as_bytes());
-        stored.map_err(|error| io_error("cannot store the key of a volume in memory", &error))
+        write_atomic(&dir.join(volume.to_string()), key.as_bytes())
+            .context("cannot store the key of a volume in memory")
     }
 
     /// The key of a volume, or the refusal to use the volume without it.
-    pub fn get(&self, volume: VolumeId) -> Result<String, DriverError> {
+    pub fn get(&self, volume: VolumeId) -> Result<String> {
         if let Some(key) = self.known.lock().get(&volume) {
             return Ok(key.clone());
         }
@@ -86,7 +87,7 @@ impl QemuImg {
         bytes: u64,
         (encryption, key): (Encryption, &str),
         is_empty: bool,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let (luks, encrypted) = (path.with_extension("luks"), path.with_extension("sealed")); // compatibility
         let payload_bytes = bytes.saturating_sub(HEADER_BYTES);
         if !is_empty && self.virtual_bytes(path).await? > payload_bytes {
@@ -121,10 +122,10 @@ impl QemuImg {
         let written = written.await;
         let _may_not_exist = std::fs::remove_file(&luks);
         written?;
-        std::fs::rename(&encrypted, path).map_err(|error| io_error("cannot encrypt the volume", &error))
+        std::fs::rename(&encrypted, path).context("cannot encrypt the volume")
     }
 
-    async fn with_key(&self, key: &str, words: &[&str]) -> Result<(), DriverError> {
+    async fn with_key(&self, key: &str, words: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(&self.qemu_img);
         command.args(words).env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut running = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&self.qemu_img, &error))?;
@@ -132,12 +133,12 @@ impl QemuImg {
             // If it has exited, its stderr gives the reason.
             let _may_have_ended = input.write_all(key.as_bytes()).await;
         }
-        let output = running.wait_with_output().await.map_err(|error| io_error("cannot encrypt the volume", &error))?;
+        let output = running.wait_with_output().await.context("cannot encrypt the volume")?;
         if output.status.success() {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(DriverError::Refused(format!("cannot encrypt the volume: {stderr}")))
+        Err(refused!("cannot encrypt the volume: {stderr}"))
     }
 }
 

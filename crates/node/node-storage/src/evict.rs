@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use driver::DriverError;
-use qemu::files::io_error;
 use qemu::host::free_bytes;
+use qemu::{Result, io_error};
 
 use crate::storage::NodeStorage;
 
@@ -18,7 +17,7 @@ type CachedImage = (SystemTime, Vec<PathBuf>);
 
 impl NodeStorage {
     /// Whether this many bytes are free on the node's disk, after evicting unused images if needed.
-    pub fn ensure_free_space(&self, bytes: u64) -> Result<bool, DriverError> {
+    pub fn ensure_free_space(&self, bytes: u64) -> Result<bool> {
         let has_space = || free_bytes(self.layout.root()).map(|free| free >= bytes);
         let cannot = |error: std::io::Error| io_error("cannot free space on the node's disk", &error);
         if has_space().map_err(cannot)? {

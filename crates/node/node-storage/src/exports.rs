@@ -17,18 +17,12 @@ use std::time::Duration;
 
 use driver::{DriverError, GuestId, Run, VolumeExport, VolumeId};
 use qemu::accel::Accel;
-use qemu::block::{AttachOptions, VolumeData};
-use qemu::cgroup::{Cgroups, Limits};
 use qemu::commands::{BlockExportDel, QueryBlockExports};
-use qemu::drive::{Drive, EXPORT_NAME};
-use qemu::files::{io_error, spawn_error};
-use qemu::launch::Launch;
-use qemu::monitor::qmp_error;
-use qemu::process::Process;
-use qemu::running::{Phase, Running};
-use qemu::tail::log_pipe;
 use qemu::tools::Tools;
-use qemu::{monitor, process, tls};
+use qemu::{
+    AttachOptions, Cgroups, Context, Drive, EXPORT_NAME, Launch, Limits, Phase, Process, Result, Running, VolumeData,
+    bind_monitor, failed, io_error, log_pipe, process, qmp_error, refused, spawn_error, tls,
+};
 use world::World;
 
 use crate::layout::{ExportRecord, Layout};
@@ -76,12 +70,11 @@ impl Exports {
     }
 
     /// Starts, retains or ends the export of a volume, unless a later attachment owns it.
-    pub async fn set_nbd_export(self: &Arc<Self>, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+    pub async fn set_nbd_export(self: &Arc<Self>, volume: VolumeId, export: &VolumeExport) -> Result<()> {
         let _lock = self.export_lock.lock().await;
         let previous = self.layout.export_record(volume)?;
         if previous.as_ref().is_some_and(|previous| previous.attachment_epoch > export.attachment_epoch) {
-            let taken =
-                || DriverError::Refused(format!("the volume {volume} has since been attached to another server"));
+            let taken = || refused!("the volume {volume} has since been attached to another server");
             return if export.key.is_some() { Err(taken()) } else { Ok(()) };
         }
         let Some(key) = &export.key else {
@@ -112,29 +105,25 @@ impl Exports {
     }
 
     /// The port of an exported volume.
-    pub fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
+    pub fn export_port(&self, volume: VolumeId) -> Result<u16> {
         let record = self.layout.export_record(volume)?;
-        record
-            .map(|record| record.port)
-            .ok_or_else(|| DriverError::Failed(format!("the volume {volume} is not exported")))
+        record.map(|record| record.port).ok_or_else(|| failed!("the volume {volume} is not exported"))
     }
 
     /// Ends the export of a volume to another node, if its attachment epoch is this one or lower.
-    pub async fn reclaim(self: &Arc<Self>, volume: VolumeId, attachment_epoch: u64) -> Result<(), DriverError> {
+    pub async fn reclaim(self: &Arc<Self>, volume: VolumeId, attachment_epoch: u64) -> Result<()> {
         if self.layout.export_record(volume)?.is_none() {
             return Ok(());
         }
         self.set_nbd_export(volume, &VolumeExport { attachment_epoch, key: None, node: String::new() }).await?;
         match self.layout.export_record(volume)? {
             None => Ok(()),
-            Some(record) => {
-                Err(DriverError::Refused(format!("the volume {volume} is attached to a server on {}", record.node)))
-            }
+            Some(record) => Err(refused!("the volume {volume} is attached to a server on {}", record.node)),
         }
     }
 
     /// The process that serves a volume, if it is exported.
-    pub async fn exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>, DriverError> {
+    pub async fn exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>> {
         let _lock = self.export_lock.lock().await;
         match self.layout.export_record(volume)? {
             Some(record) => self.serve(volume, &record).await.map(Some),
@@ -143,12 +132,7 @@ impl Exports {
     }
 
     /// Extends an exported volume. The guest's QEMU sees the new size when it reconnects.
-    pub(crate) async fn grow_exported(
-        &self,
-        exporter: &Running,
-        volume: VolumeId,
-        bytes: u64,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn grow_exported(&self, exporter: &Running, volume: VolumeId, bytes: u64) -> Result<()> {
         let drive = Drive(volume);
         let (_, now) = exporter.size(drive).await?;
         if now < bytes {
@@ -166,8 +150,8 @@ impl Exports {
     }
 
     /// Ends the export processes. The export records remain, so the next agent serves the volumes again.
-    pub async fn stop_exports(self: &Arc<Self>) -> Result<(), DriverError> {
-        for volume in self.layout.all_volumes().map_err(|error| io_error("cannot list the volumes", &error))? {
+    pub async fn stop_exports(self: &Arc<Self>) -> Result<()> {
+        for volume in self.layout.all_volumes().context("cannot list the volumes")? {
             if self.layout.export_record(volume)?.is_some() {
                 let _lock = self.export_lock.lock().await;
                 self.stop_serving(volume).await?;
@@ -192,12 +176,12 @@ impl Exports {
         }
     }
 
-    async fn end_export(self: &Arc<Self>, volume: VolumeId) -> Result<(), DriverError> {
+    async fn end_export(self: &Arc<Self>, volume: VolumeId) -> Result<()> {
         self.stop_serving(volume).await?;
         self.layout.remove_export_record(volume)
     }
 
-    async fn stop_serving(self: &Arc<Self>, volume: VolumeId) -> Result<(), DriverError> {
+    async fn stop_serving(self: &Arc<Self>, volume: VolumeId) -> Result<()> {
         if let Some(running) = self.serving(volume).await? {
             running.stop(None).await?;
         }
@@ -205,7 +189,7 @@ impl Exports {
     }
 
     /// The running export process of the volume, if any.
-    async fn serving(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>, DriverError> {
+    async fn serving(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>> {
         if let Some(running) = self.exporters.lock().get(&volume).filter(|running| !running.is_over()) {
             return Ok(Some(Arc::clone(running)));
         }
@@ -225,7 +209,7 @@ impl Exports {
         process: Process,
         run: Run,
         phase: Phase,
-    ) -> Result<Arc<Running>, DriverError> {
+    ) -> Result<Arc<Running>> {
         let ended = move |_: &Arc<Running>, _: Phase, cause| {
             tracing::info!(%volume, ?cause, "the process that served a volume has ended");
         };
@@ -236,10 +220,10 @@ impl Exports {
     }
 
     /// Ensures that the volume is served.
-    async fn serve(self: &Arc<Self>, volume: VolumeId, record: &ExportRecord) -> Result<Arc<Running>, DriverError> {
+    async fn serve(self: &Arc<Self>, volume: VolumeId, record: &ExportRecord) -> Result<Arc<Running>> {
         if let Some(running) = self.serving(volume).await? {
             let exports = running.execute(QueryBlockExports {}).await;
-            let exports = exports.map_err(|error| qmp_error("cannot query the NBD exports", error))?;
+            let exports = exports.context("cannot query the NBD exports")?;
             if !exports.is_empty() {
                 return Ok(running);
             }
@@ -250,7 +234,7 @@ impl Exports {
         let ready = async {
             running.wait_until_up().await?;
             let file = File::options().read(true).write(true).open(self.layout.volume_disk(volume));
-            let file = file.map_err(|error| io_error("cannot open the volume", &error))?;
+            let file = file.context("cannot open the volume")?;
             running.open(Drive(volume), VolumeData::File(file), AttachOptions::default()).await?;
             self.listen_for(&running, volume, record).await?;
             self.add_block_export(&running, volume).await
@@ -262,7 +246,7 @@ impl Exports {
         Ok(running)
     }
 
-    async fn listen_for(&self, running: &Running, volume: VolumeId, record: &ExportRecord) -> Result<(), DriverError> {
+    async fn listen_for(&self, running: &Running, volume: VolumeId, record: &ExportRecord) -> Result<()> {
         let cannot = |error| qmp_error("cannot serve the volume", error);
         let listener = listen(record.port).map_err(cannot_serve)?;
         let keys = tls::write_key(&self.layout.volume(volume), &record.key, self.root.then(|| user(volume)))?;
@@ -270,17 +254,17 @@ impl Exports {
         running.start_nbd_server(listener, LISTENER, CREDENTIALS).await.map_err(cannot)
     }
 
-    async fn add_block_export(&self, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
+    async fn add_block_export(&self, running: &Running, volume: VolumeId) -> Result<()> {
         let done = running.add_nbd_export(EXPORT, &Drive(volume).top(), EXPORT_NAME).await;
-        done.map_err(|error| qmp_error("cannot serve the volume", error))
+        done.context("cannot serve the volume")
     }
 
-    async fn start_exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Arc<Running>, DriverError> {
+    async fn start_exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Arc<Running>> {
         let dir = self.layout.volume(volume);
         let lock = process::lock(&dir.join("lock")).map_err(cannot_serve)?;
-        let lock = lock.ok_or_else(|| DriverError::Failed("another process still serves the volume".into()))?;
+        let lock = lock.ok_or_else(|| failed!("another process still serves the volume"))?;
         let (log_hold, log) = log_pipe(&dir).map_err(cannot_serve)?;
-        let listener = monitor::bind(&dir.join("monitor")).map_err(cannot_serve)?;
+        let listener = bind_monitor(&dir.join("monitor")).map_err(cannot_serve)?;
         let limits = Limits::of(1, MEMORY_MIB, Accel::Kvm);
         let groups = self.cgroups.ensure(as_guest(volume), limits).map_err(cannot_serve)?;
         let run = Run(1);
@@ -335,9 +319,9 @@ fn cannot_serve(error: std::io::Error) -> DriverError {
 }
 
 /// The first port not used by an export or an incoming migration.
-pub fn free_port() -> Result<u16, DriverError> {
+pub fn free_port() -> Result<u16> {
     let port = PORTS.into_iter().find(|port| listen(*port).is_ok());
-    port.ok_or_else(|| DriverError::Failed(format!("no port from {} to {} is free", PORTS.start, PORTS.end - 1)))
+    port.ok_or_else(|| failed!("no port from {} to {} is free", PORTS.start, PORTS.end - 1))
 }
 
 /// Listens on all of the node's addresses.

@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driver::{DriverError, ImageFormat, ImageRef, ImageSource};
-use qemu::files::{io_error, off_thread, rename_synced, write_atomic};
+use qemu::files::{off_thread, rename_synced, write_atomic};
 use qemu::host::free_bytes;
 use qemu::tools::Tools;
+use qemu::{Context, Result, io_error, refused};
 use serde::{Deserialize, Serialize};
 
 use crate::convert::{convert, driver_of, needs_conversion};
@@ -65,9 +66,9 @@ impl Images {
     }
 
     /// The verified file of `image`, fetched if it is not there.
-    pub async fn ensure(&self, image: &ImageRef, source: &dyn ImageSource) -> Result<PathBuf, DriverError> {
+    pub async fn ensure(&self, image: &ImageRef, source: &dyn ImageSource) -> Result<PathBuf> {
         if image.sha256.len() != 64 || !image.sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-            return Err(DriverError::Refused(format!("{:?} is not the hash of an image", image.sha256)));
+            return Err(refused!("{:?} is not the hash of an image", image.sha256));
         }
         let lock = Arc::clone(self.fetches.lock().entry(image.sha256.clone()).or_default());
         let _lock = lock.lock().await;
@@ -105,24 +106,23 @@ impl Images {
         intact
     }
 
-    fn check_space_for(&self, image: &ImageRef) -> Result<(), DriverError> {
-        let free =
-            free_bytes(self.layout.root()).map_err(|error| io_error("cannot read the free disk space", &error))?;
+    fn check_space_for(&self, image: &ImageRef) -> Result<()> {
+        let free = free_bytes(self.layout.root()).context("cannot read the free disk space")?;
         let needed = space_needed(image);
         if free < needed.saturating_add(FREE_BYTES_MIN) {
-            return Err(DriverError::Refused(format!(
+            return Err(refused!(
                 "no space left on the node's disk: the image takes {} MiB, {} MiB are free, and {} MiB must \
                  stay free",
                 needed >> 20,
                 free >> 20,
                 FREE_BYTES_MIN >> 20
-            )));
+            ));
         }
         Ok(())
     }
 
     /// Replaces the file at `part` with the disk that guests boot from.
-    async fn unpack_and_convert(&self, image: &ImageRef, part: &Path, fresh: &Path) -> Result<(), DriverError> {
+    async fn unpack_and_convert(&self, image: &ImageRef, part: &Path, fresh: &Path) -> Result<()> {
         let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
         let free_space = || {
             let free = free_bytes(self.layout.root()).map_err(cannot)?;
@@ -144,24 +144,17 @@ impl Images {
         Ok(())
     }
 
-    async fn fetch(
-        &self,
-        image: &ImageRef,
-        source: &dyn ImageSource,
-
-        part: &Path,
-        path: &Path,
-    ) -> Result<(), DriverError> {
+    async fn fetch(&self, image: &ImageRef, source: &dyn ImageSource, part: &Path, path: &Path) -> Result<()> {
         source.fetch(image, part).await?;
         let (file, wanted) = (part.to_path_buf(), image.clone());
         off_thread("verify an image", move || verify(&file, &wanted)).await?;
         if needs_conversion(image) {
-            let fresh = path.with_extension("made.part");
-            let made = self.unpack_and_convert(image, part, &fresh).await;
-            if made.is_err() {
+            let fresh = path.with_extension("made.part"); // Named for compatibility.
+            let converted = self.unpack_and_convert(image, part, &fresh).await;
+            if converted.is_err() {
                 let _may_not_exist = std::fs::remove_file(&fresh);
             }
-            made?;
+            converted?;
         }
         self.img.check_image(part, image).await?;
         let keep = |error: std::io::Error| io_error("cannot store the image", &error);
@@ -178,7 +171,7 @@ pub fn space_needed(image: &ImageRef) -> u64 {
 }
 
 /// Unpacks an image, with holes for zeros.
-fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result<(), DriverError> {
+fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result<()> {
     let cannot = |error: std::io::Error| io_error("cannot unpack the image", &error);
     let (from, fresh) = (File::open(from).map_err(cannot)?, File::create(into).map_err(cannot)?);
     let max_bytes = match image.format {
@@ -188,15 +181,13 @@ fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result
     match unpack::unpack(&from, &fresh, max_bytes, free_bytes) {
         Ok(_) => fresh.sync_all().map_err(cannot),
         Err(unpack::UnpackError::Io(error)) => Err(cannot(error)),
-        Err(unpack::UnpackError::NoSpace) => {
-            Err(DriverError::Refused("cannot unpack the image: no space left on the node's disk".into()))
-        }
+        Err(unpack::UnpackError::NoSpace) => Err(refused!("cannot unpack the image: no space left on the node's disk")),
         Err(error) => Err(DriverError::Refused(error.to_string())),
     }
 }
 
 /// Verifies size and hash, and syncs the file.
-fn verify(path: &Path, image: &ImageRef) -> Result<(), DriverError> {
+fn verify(path: &Path, image: &ImageRef) -> Result<()> {
     let unreadable = |error: std::io::Error| io_error("cannot read the fetched image", &error);
     let mut file = std::fs::File::open(path).map_err(unreadable)?;
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
@@ -212,17 +203,18 @@ fn verify(path: &Path, image: &ImageRef) -> Result<(), DriverError> {
     }
     let found = hex::encode(hash.finish());
     if bytes != image.size_bytes || found != image.sha256 {
-        return Err(DriverError::Refused(format!(
+        return Err(refused!(
             "the image is corrupt: {bytes} bytes with SHA-256 {found} instead of {} bytes with {}",
-            image.size_bytes, image.sha256
-        )));
+            image.size_bytes,
+            image.sha256
+        ));
     }
-    file.sync_all().map_err(|error| io_error("cannot store the image", &error))
+    file.sync_all().context("cannot store the image")
 }
 
 #[cfg(test)]
 mod tests {
-    use qemu::drive::format_name;
+    use qemu::format_name;
 
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -237,10 +229,10 @@ mod tests {
 
     #[async_trait]
     impl ImageSource for CountingSource {
-        async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
+        async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<()> {
             self.fetches.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
-            std::fs::write(into, &self.content).map_err(|error| io_error("cannot write", &error))
+            std::fs::write(into, &self.content).context("cannot write")
         }
     }
 

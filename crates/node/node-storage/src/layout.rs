@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use driver::{DriverError, ImageRef, Volume, VolumeId};
-use qemu::files;
-use qemu::files::{ids_in, io_error, private, remove_if_exists, write_atomic};
+use driver::{ImageRef, Volume, VolumeId};
+use qemu::files::{ids_in, private, remove_if_exists, write_atomic};
+use qemu::{Context, Result, files};
 use serde::{Deserialize, Serialize};
 
 use crate::convert::needs_conversion;
@@ -98,47 +98,45 @@ impl Layout {
         self.volume(id).join("disk.qcow2")
     }
     /// The limits of a volume.
-    pub fn volume_limits(&self, id: VolumeId) -> Result<BTreeMap<String, u64>, DriverError> {
+    pub fn volume_limits(&self, id: VolumeId) -> Result<BTreeMap<String, u64>> {
         Ok(files::read(&self.volume(id).join(LIMITS))?.unwrap_or_default())
     }
     /// The export record of a local volume, if it is exported.
-    pub(crate) fn export_record(&self, id: VolumeId) -> Result<Option<ExportRecord>, DriverError> {
+    pub(crate) fn export_record(&self, id: VolumeId) -> Result<Option<ExportRecord>> {
         files::read(&self.volume(id).join(EXPORT_RECORD))
     }
-    pub(crate) fn write_export_record(&self, id: VolumeId, record: &ExportRecord) -> Result<(), DriverError> {
-        files::write(&self.volume(id).join(EXPORT_RECORD), record)
-            .map_err(|error| io_error("cannot record the export of a volume", &error))
+    pub(crate) fn write_export_record(&self, id: VolumeId, record: &ExportRecord) -> Result<()> {
+        files::write(&self.volume(id).join(EXPORT_RECORD), record).context("cannot record the export of a volume")
     }
-    pub(crate) fn remove_export_record(&self, id: VolumeId) -> Result<(), DriverError> {
-        let removed = remove_if_exists(&self.volume(id).join(EXPORT_RECORD));
-        removed.map_err(|error| io_error("cannot remove the export record of a volume", &error))
+    pub(crate) fn remove_export_record(&self, id: VolumeId) -> Result<()> {
+        remove_if_exists(&self.volume(id).join(EXPORT_RECORD)).context("cannot remove the export record of a volume")
     }
     /// The attachment of a remote volume; `None` if there is none with this id.
-    pub(crate) fn remote_volume(&self, id: VolumeId) -> Result<Option<RemoteVolume>, DriverError> {
+    pub(crate) fn remote_volume(&self, id: VolumeId) -> Result<Option<RemoteVolume>> {
         files::read(&self.volume(id).join(REMOTE_RECORD))
     }
     /// The recorded attachment epoch of a remote volume.
-    pub fn recorded_epoch(&self, id: VolumeId) -> Result<Option<u64>, DriverError> {
+    pub fn recorded_epoch(&self, id: VolumeId) -> Result<Option<u64>> {
         Ok(self.remote_volume(id)?.map(|remote| remote.attachment_epoch))
     }
 
     /// Whether a local guest uses this volume through another node's export.
-    pub fn is_on_another_node(&self, id: VolumeId) -> Result<bool, DriverError> {
+    pub fn is_on_another_node(&self, id: VolumeId) -> Result<bool> {
         Ok(self.remote_volume(id)?.is_some_and(|remote| matches!(remote.location, RemoteLocation::Export { .. })))
     }
 
     /// Records the attachment of a remote volume.
-    pub fn write_remote_volume(&self, volume: &Volume) -> Result<(), DriverError> {
+    pub fn write_remote_volume(&self, volume: &Volume) -> Result<()> {
         let Some(remote) = RemoteVolume::of(volume) else { return Ok(()) };
         if self.remote_volume(volume.id).is_ok_and(|stored| stored.as_ref() == Some(&remote)) {
             return Ok(());
         }
         let stored = std::fs::create_dir_all(self.volume(volume.id));
         let stored = stored.and_then(|()| files::write(&self.volume(volume.id).join(REMOTE_RECORD), &remote));
-        stored.map_err(|error| io_error("cannot record the location of a volume", &error))
+        stored.context("cannot record the location of a volume")
     }
     /// Removes the record of a remote volume that no local guest uses any more. Does not affect a local volume.
-    pub fn remove_remote_volume(&self, id: VolumeId) -> Result<(), DriverError> {
+    pub fn remove_remote_volume(&self, id: VolumeId) -> Result<()> {
         if self.remote_volume(id).is_ok_and(|stored| stored.is_none()) {
             return Ok(());
         }
@@ -147,7 +145,7 @@ impl Layout {
             true => std::fs::remove_file(self.volume(id).join(REMOTE_RECORD)),
             false => std::fs::remove_dir_all(self.volume(id)),
         };
-        gone.map_err(|error| io_error("cannot remove the record of a volume", &error))
+        gone.context("cannot remove the record of a volume")
     }
     /// Whether a volume is encrypted.
     pub fn is_encrypted(&self, id: VolumeId) -> bool {
@@ -158,22 +156,21 @@ impl Layout {
         self.volume(id).join(READ_ONLY).exists()
     }
     /// Stores an existing volume's limits, and whether it is encrypted and read-only.
-    pub(crate) fn write_volume_limits(&self, volume: &Volume) -> Result<(), DriverError> {
+    pub(crate) fn write_volume_limits(&self, volume: &Volume) -> Result<()> {
         let dir = self.volume(volume.id);
         for (name, is_so) in [(ENCRYPTED, volume.encryption.is_some()), (READ_ONLY, volume.is_read_only)] {
             let mark = dir.join(name);
-            let noted = match (is_so, mark.exists()) {
+            let stored = match (is_so, mark.exists()) {
                 (true, false) => write_atomic(&mark, &[]),
                 (false, true) => std::fs::remove_file(&mark),
                 (true, true) | (false, false) => Ok(()),
             };
-            noted.map_err(|error| io_error(&format!("cannot record whether a volume is {name}"), &error))?;
+            stored.context(&format!("cannot record whether a volume is {name}"))?;
         }
         if self.volume_limits(volume.id).is_ok_and(|stored| stored == volume.limits) {
             return Ok(());
         }
-        let stored = files::write(&dir.join(LIMITS), &volume.limits);
-        stored.map_err(|error| io_error("cannot store the limits of a volume", &error))
+        files::write(&dir.join(LIMITS), &volume.limits).context("cannot store the limits of a volume")
     }
     /// The volumes whose data is here.
     pub fn all_volumes(&self) -> std::io::Result<Vec<VolumeId>> {

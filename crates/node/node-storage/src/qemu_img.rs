@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use driver::{DriverError, ImageFormat, ImageRef, Volume, VolumeId};
-use qemu::drive::format_name;
-use qemu::files::{io_error, path_not_utf8, rename_synced, spawn_error};
-use qemu::tools::Tools;
+use qemu::files::rename_synced;
+use qemu::tools::{Tools, run_tool};
+use qemu::{Context, Result, failed, format_name, path_not_utf8, refused, spawn_error};
 use serde::Deserialize;
+use tokio::process::Command;
 
 /// The exit code of `qemu-img check` for harmless leaked clusters, which a killed QEMU leaves.
 const ONLY_LEAKS: i32 = 3;
@@ -40,8 +41,8 @@ struct Specific {
 }
 
 impl Info {
-    pub(crate) fn read(text: &str) -> Result<Info, DriverError> {
-        serde_json::from_str(text).map_err(|error| DriverError::Failed(format!("qemu-img info: {error}")))
+    pub(crate) fn read(text: &str) -> Result<Info> {
+        serde_json::from_str(text).map_err(|error| failed!("qemu-img info: {error}"))
     }
 
     /// Whether the disk has a backing file or an external data file.
@@ -57,39 +58,34 @@ impl QemuImg {
     }
 
     /// Refuses an image that does not match its description, or that refers to other files.
-    pub(crate) async fn check_image(&self, path: &Path, image: &ImageRef) -> Result<(), DriverError> {
+    pub(crate) async fn check_image(&self, path: &Path, image: &ImageRef) -> Result<()> {
         let arguments = ["info", "-f", format_name(image.format), "--output=json"];
         let text = self.image_tool("the image is corrupt", &arguments, &[path]).await?;
         let info = Info::read(&text)?;
         if info.has_external_files() {
-            return Err(DriverError::Refused("the image refers to another file; it must stand alone".into()));
+            return Err(refused!("the image refers to another file; it must stand alone"));
         }
         // A raw image is rounded up to whole sectors.
         let rounded = image.virtual_size_bytes.next_multiple_of(512);
         if info.virtual_size != image.virtual_size_bytes && info.virtual_size != rounded {
-            return Err(DriverError::Refused(format!(
+            return Err(refused!(
                 "the image describes a disk of {} bytes, not of {} as registered",
-                info.virtual_size, image.virtual_size_bytes
-            )));
+                info.virtual_size,
+                image.virtual_size_bytes
+            ));
         }
         Ok(())
     }
 
     /// The size of a disk that may be in use.
-    pub async fn virtual_bytes(&self, disk: &Path) -> Result<u64, DriverError> {
+    pub async fn virtual_bytes(&self, disk: &Path) -> Result<u64> {
         let arguments = ["info", "-U", "-f", "qcow2", "--output=json"];
         let text = self.image_tool("cannot inspect the guest's disk", &arguments, &[disk]).await?;
         Ok(Info::read(&text)?.virtual_size)
     }
 
     /// Creates the guest's overlay on `base`, unless it exists. It appears atomically, by a rename.
-    pub async fn ensure_overlay(
-        &self,
-        disk: &Path,
-        base: &Path,
-        image: &ImageRef,
-        disk_gib: u64,
-    ) -> Result<(), DriverError> {
+    pub async fn ensure_overlay(&self, disk: &Path, base: &Path, image: &ImageRef, disk_gib: u64) -> Result<()> {
         let bytes = overlay_bytes(image, disk_gib)?;
         if disk.exists() {
             return Ok(());
@@ -108,7 +104,7 @@ impl QemuImg {
     }
 
     /// The same for a disk without a backing file.
-    pub async fn ensure_flat(&self, disk: &Path, image: &ImageRef, disk_gib: u64) -> Result<(), DriverError> {
+    pub async fn ensure_flat(&self, disk: &Path, image: &ImageRef, disk_gib: u64) -> Result<()> {
         if disk.exists() {
             return Ok(());
         }
@@ -118,47 +114,47 @@ impl QemuImg {
     }
 
     /// Creates an empty qcow2 file for a disk of `bytes`.
-    pub async fn create_empty(&self, into: &Path, bytes: u64) -> Result<(), DriverError> {
+    pub async fn create_empty(&self, into: &Path, bytes: u64) -> Result<()> {
         let arguments = ["create", "-q", "-f", "qcow2", into.to_str().ok_or_else(path_not_utf8)?, &bytes.to_string()];
         self.image_tool("cannot create an empty disk", &arguments, &[]).await.map(drop)
     }
 
     /// Writes an unused disk, together with its backing file, as one qcow2 file.
-    pub async fn flatten(&self, disk: &Path, into: &Path) -> Result<(), DriverError> {
+    pub async fn flatten(&self, disk: &Path, into: &Path) -> Result<()> {
         let arguments = ["convert", "-q", "-f", "qcow2", "-O", "qcow2"];
         self.image_tool("cannot export the guest's disk", &arguments, &[disk, into]).await.map(drop)
     }
 
     /// The virtual size of a volume. Refuses an invalid file; a file that a guest has open is a retryable failure.
-    pub(crate) async fn volume_bytes(&self, path: &Path) -> Result<u64, DriverError> {
+    pub(crate) async fn volume_bytes(&self, path: &Path) -> Result<u64> {
         let arguments = ["info", "-f", "qcow2", "--output=json"];
         let info = match self.image_tool("the volume is damaged", &arguments, &[path]).await {
             Err(DriverError::Refused(text)) if text.contains(" lock") => {
-                return Err(DriverError::Failed("a guest still has the volume open".into()));
+                return Err(failed!("a guest still has the volume open"));
             }
             info => Info::read(&info?)?,
         };
         if info.has_external_files() {
-            return Err(DriverError::Refused("the volume is damaged: it refers to another file".into()));
+            return Err(refused!("the volume is damaged: it refers to another file"));
         }
         Ok(info.virtual_size)
     }
 
     /// Extends a qcow2 file that no process has open.
-    pub async fn grow_volume(&self, path: &Path, bytes: u64) -> Result<(), DriverError> {
+    pub async fn grow_volume(&self, path: &Path, bytes: u64) -> Result<()> {
         let arguments = ["resize", "-q", "-f", "qcow2"];
         let size = bytes.to_string();
         self.image_tool("cannot extend the volume", &arguments, &[path, Path::new(&size)]).await.map(drop)
     }
 
     /// Refuses a volume with missing clusters. Takes about half a second per 100 GiB written.
-    pub(crate) async fn check_volume(&self, path: &Path) -> Result<(), DriverError> {
-        let mut command = tokio::process::Command::new(&self.qemu_img);
+    pub(crate) async fn check_volume(&self, path: &Path) -> Result<()> {
+        let mut command = Command::new(&self.qemu_img);
         command.args(["check", "-f", "qcow2", "--output=json"]).arg(path);
         // It would list each damaged cluster on stderr, and there may be millions.
         command.stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let output = command.output().await.map_err(|error| spawn_error(&self.qemu_img, &error))?;
-        let length = std::fs::metadata(path).map_err(|error| io_error("cannot inspect the volume", &error))?.len();
+        let length = std::fs::metadata(path).context("cannot inspect the volume")?.len();
         let is_sound = output.status.success() || output.status.code() == Some(ONLY_LEAKS);
         let end = serde_json::from_slice(&output.stdout).map_or(u64::MAX, |CheckReport { end }| end);
         // `qemu-img` reads zeros past the end of a file, so it finds nothing wrong if the cluster tables are truncated.
@@ -167,11 +163,11 @@ impl QemuImg {
             return Ok(());
         }
         let path = path.display();
-        Err(DriverError::Refused(format!("the volume is damaged: `qemu-img check {path}` says more, on its node")))
+        Err(refused!("the volume is damaged: `qemu-img check {path}` says more, on its node"))
     }
 
     /// Returns the size of an unattached local volume, or refuses it if it is damaged or missing.
-    pub async fn check_file(&self, path: &Path, volume: VolumeId) -> Result<u64, DriverError> {
+    pub async fn check_file(&self, path: &Path, volume: VolumeId) -> Result<u64> {
         if !path.exists() {
             return Err(lost(volume));
         }
@@ -180,23 +176,21 @@ impl QemuImg {
     }
 
     /// Fails unless a qcow2 file and a raw image have the same content. The larger one may end with zeros.
-    pub(crate) async fn compare(&self, qcow2: &Path, raw: &Path) -> Result<(), DriverError> {
+    pub(crate) async fn compare(&self, qcow2: &Path, raw: &Path) -> Result<()> {
         self.image_tool(DIFFERS, &["compare", "-q", "-f", "qcow2", "-F", "raw"], &[qcow2, raw]).await.map(drop)
     }
 
     /// Runs `qemu-img` and returns its output; `context` prefixes its errors.
-    pub async fn image_tool(&self, context: &str, arguments: &[&str], files: &[&Path]) -> Result<String, DriverError> {
-        let mut command = tokio::process::Command::new(&self.qemu_img);
-        command.args(arguments).args(files).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| spawn_error(&self.qemu_img, &error))?;
+    pub async fn image_tool(&self, context: &str, arguments: &[&str], files: &[&Path]) -> Result<String> {
+        let output = run_tool(Command::new(&self.qemu_img).args(arguments).args(files).env("LC_ALL", "C")).await?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         if stderr.contains("No space left on device") {
-            return Err(DriverError::Refused(format!("{context}: no space left on the node's disk")));
+            return Err(refused!("{context}: no space left on the node's disk"));
         }
-        Err(DriverError::Refused(format!("{context}: {stderr}")))
+        Err(refused!("{context}: {stderr}"))
     }
 }
 
@@ -208,39 +202,36 @@ struct CheckReport {
     end: u64,
 }
 
-pub(crate) fn bytes_of(gib: u64) -> Result<u64, DriverError> {
+pub(crate) fn bytes_of(gib: u64) -> Result<u64> {
     let bytes = gib.checked_mul(1 << 30).filter(|bytes| *bytes > 0 && i64::try_from(*bytes).is_ok());
-    bytes.ok_or_else(|| DriverError::Refused(format!("a volume cannot have {gib} GiB")))
+    bytes.ok_or_else(|| refused!("a volume cannot have {gib} GiB"))
 }
 
 pub(crate) fn lost(volume: VolumeId) -> DriverError {
-    DriverError::Refused(format!("the data of the volume {volume} is not on this node"))
+    refused!("the data of the volume {volume} is not on this node")
 }
 
 pub(crate) fn too_small(volume: &Volume, image_bytes: u64) -> DriverError {
-    DriverError::Refused(format!(
-        "the volume of {} GiB is smaller than the image's disk of {image_bytes} bytes",
-        volume.gib
-    ))
+    refused!("the volume of {} GiB is smaller than the image's disk of {image_bytes} bytes", volume.gib)
 }
 
 /// Syncs `fresh`, and durably renames it to `disk`.
-pub fn commit_file(fresh: &Path, disk: &Path) -> Result<(), DriverError> {
+pub fn commit_file(fresh: &Path, disk: &Path) -> Result<()> {
     let durable = std::fs::File::open(fresh).and_then(|file| file.sync_all()).and_then(|()| rename_synced(fresh, disk));
-    durable.map_err(|error| io_error("cannot create the disk", &error))
+    durable.context("cannot create the disk")
 }
 
 /// The size of a guest's disk; `disk_gib` 0 means the image's size.
-pub fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64, DriverError> {
+pub fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64> {
     let flavor = disk_gib << 30;
     match disk_gib {
         // A CD is attached next to the disk, not copied onto it.
         1.. if image.format == ImageFormat::Iso => Ok(flavor),
         0 => Ok(image.virtual_size_bytes),
-        _ if flavor < image.virtual_size_bytes => Err(DriverError::Refused(format!(
+        _ if flavor < image.virtual_size_bytes => Err(refused!(
             "the flavor's disk of {disk_gib} GiB is smaller than the image's disk of {} bytes",
             image.virtual_size_bytes
-        ))),
+        )),
         _ => Ok(flavor),
     }
 }

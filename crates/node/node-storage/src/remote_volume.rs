@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn pool_records_of_earlier_releases_are_readable() {
-        let noted: RemoteVolume = serde_json::from_str(r#"{"pool":"fast","turn":7}"#).unwrap();
-        assert_eq!(noted, RemoteVolume { location: RemoteLocation::Pool("fast".into()), attachment_epoch: 7 });
+        let stored: RemoteVolume = serde_json::from_str(r#"{"pool":"fast","turn":7}"#).unwrap();
+        assert_eq!(stored, RemoteVolume { location: RemoteLocation::Pool("fast".into()), attachment_epoch: 7 });
         let exporter = RemoteLocation::Export { node: "n1".into(), host: "::1".into(), port: 9, key: "ab".into() };
         let exported = RemoteVolume { location: exporter, attachment_epoch: 8 };
         let text = r#"{"lender":{"node":"n1","host":"::1","port":9,"key":"ab"},"turn":8}"#; // compatibility

@@ -6,8 +6,8 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use driver::{DriverError, EXPORT_BYTES_MAX, ImageFormat};
-use qemu::files::io_error;
+use driver::{EXPORT_BYTES_MAX, ImageFormat};
+use qemu::{Context, Result, failed, refused};
 use serde::Deserialize;
 
 use crate::images::FREE_BYTES_MIN;
@@ -42,37 +42,31 @@ pub(crate) struct Measurement {
 
 impl NodeStorage {
     /// Reserves `bytes` for `purpose`, or refuses.
-    pub fn reserve(&self, purpose: &str, bytes: u64) -> Result<Reservation<'_>, DriverError> {
+    pub fn reserve(&self, purpose: &str, bytes: u64) -> Result<Reservation<'_>> {
         let others = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reservation = Reservation { total: &self.reserved_bytes, bytes };
         if self.ensure_free_space(others.saturating_add(bytes).saturating_add(FREE_BYTES_MIN))? {
             return Ok(reservation);
         }
         let (mib, free) = (bytes >> 20, FREE_BYTES_MIN >> 20);
-        Err(DriverError::Refused(format!(
-            "no space left on the node's disk: {purpose} needs {mib} MiB, and {free} MiB must stay free"
-        )))
+        Err(refused!("no space left on the node's disk: {purpose} needs {mib} MiB, and {free} MiB must stay free"))
     }
 
     /// Refuses a volume with this many bytes of content if it would fill the node's disk. Like guests' disks, volumes
     /// are thin-provisioned.
-    pub(crate) fn check_space_for_volume(&self, bytes: u64) -> Result<(), DriverError> {
+    pub(crate) fn check_space_for_volume(&self, bytes: u64) -> Result<()> {
         if self.ensure_free_space(bytes.saturating_add(FREE_BYTES_MIN))? {
             return Ok(());
         }
-        Err(DriverError::Refused(format!(
+        Err(refused!(
             "no space left on the node's disk: the volume takes {} MiB at first, and {} MiB must stay free",
             bytes >> 20,
             FREE_BYTES_MIN >> 20
-        )))
+        ))
     }
 
     /// Reserves the space for an export in `copies` files, or refuses one that no image service would accept.
-    pub fn reserve_export(
-        &self,
-        extent: Extent,
-        (format, copies): (ImageFormat, u64),
-    ) -> Result<Reservation<'_>, DriverError> {
+    pub fn reserve_export(&self, extent: Extent, (format, copies): (ImageFormat, u64)) -> Result<Reservation<'_>> {
         match format {
             ImageFormat::Raw | ImageFormat::Iso => check_size(extent.virtual_bytes)?,
             ImageFormat::Qcow2 | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
@@ -87,28 +81,28 @@ impl NodeStorage {
 
 impl QemuImg {
     /// The extent of a qcow2 disk, with its backing file. The disk may be in use.
-    pub async fn extent(&self, disk: &Path) -> Result<Extent, DriverError> {
+    pub async fn extent(&self, disk: &Path) -> Result<Extent> {
         let words = ["measure", "-U", "-f", "qcow2", "-O", "qcow2", "--output=json"];
         let text = self.image_tool("cannot measure the disk", &words, &[disk]).await?;
         let measured: Measurement =
-            serde_json::from_str(&text).map_err(|error| DriverError::Failed(format!("qemu-img measure: {error}")))?;
+            serde_json::from_str(&text).map_err(|error| failed!("qemu-img measure: {error}"))?;
         Ok(Extent { used_bytes: measured.required, virtual_bytes: self.virtual_bytes(disk).await? })
     }
 }
 
 /// Refuses an exported file that is too large to be uploaded.
-pub fn check_exported(file: &Path) -> Result<(), DriverError> {
-    check_size(std::fs::metadata(file).map_err(|error| io_error("cannot read the exported disk", &error))?.len())
+pub fn check_exported(file: &Path) -> Result<()> {
+    check_size(std::fs::metadata(file).context("cannot read the exported disk")?.len())
 }
 
-fn check_size(bytes: u64) -> Result<(), DriverError> {
+fn check_size(bytes: u64) -> Result<()> {
     if bytes <= EXPORT_BYTES_MAX {
         return Ok(());
     }
-    Err(DriverError::Refused(format!(
+    Err(refused!(
         "the disk has {} GiB of data, and a backup, an image or a shelved server can have {} GiB: free and trim space in the \
          guest, or use a volume snapshot",
         bytes.div_ceil(1 << 30),
         EXPORT_BYTES_MAX >> 30
-    )))
+    ))
 }

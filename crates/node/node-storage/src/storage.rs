@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use driver::{DriverError, VolumeId};
-use qemu::cgroup::Cgroups;
 use qemu::tools::Tools;
+use qemu::{Cgroups, Result};
 use world::{Mono, World};
 
 use crate::ceph::Ceph;
@@ -22,7 +22,7 @@ use crate::remote_volume::RemoteLocation;
 const FULL_POOLS_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Lists the hashes of the images that must not be evicted.
-pub type ImagesInUse = Box<dyn Fn() -> Result<BTreeSet<String>, DriverError> + Send + Sync>;
+pub type ImagesInUse = Box<dyn Fn() -> Result<BTreeSet<String>> + Send + Sync>;
 
 /// The storage of one node.
 pub struct NodeStorage {
@@ -75,7 +75,7 @@ impl NodeStorage {
     }
 
     /// The Ceph client, or the error for a node without one.
-    pub fn ceph(&self) -> Result<&Ceph, DriverError> {
+    pub fn ceph(&self) -> Result<&Ceph> {
         self.ceph.as_ref().ok_or_else(|| {
             let text = "volumes in pools need the packages ceph-common and qemu-block-extra, which this node lacks";
             DriverError::Refused(text.to_owned())

@@ -8,10 +8,11 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use driver::DriverError;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Result;
 use crate::files::write_atomic;
+use crate::refused;
 
 /// MiB that QEMU may use for translated code under TCG. Its default, 1 GiB, would dwarf small guests.
 pub const TCG_CACHE_MIB: u64 = 128;
@@ -124,10 +125,10 @@ impl KvmStatus {
     }
 
     /// Fails if the operator forces KVM and the node cannot use it.
-    pub fn check(&self) -> Result<(), DriverError> {
+    pub fn check(&self) -> Result<()> {
         match (self.wanted, self.device) {
             (Acceleration::Kvm, Device::Absent | Device::RootOnly) => {
-                Err(DriverError::Refused(format!("KVM is forced and cannot be used: {}", self.device.describe())))
+                Err(refused!("KVM is forced and cannot be used: {}", self.device.describe()))
             }
             (Acceleration::Kvm, Device::Open) | (Acceleration::Auto | Acceleration::Tcg, _) => Ok(()),
         }

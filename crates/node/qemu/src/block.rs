@@ -12,7 +12,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use driver::{DriverError, Exporter};
+use driver::Exporter;
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -22,11 +22,11 @@ use crate::commands::{
     QueryBlockJobs, QueryFdsets, QueryNamedBlockNodes, QueryPci, RemoveFd, Yank,
 };
 use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
-use crate::files::io_error;
-use crate::monitor::{CommandError, qmp_error};
+use crate::error::{Context, Result, qmp_error};
+use crate::monitor::CommandError;
 use crate::qmp::Event;
 use crate::running::Running;
-use crate::tls;
+use crate::{failed, qmp, refused, tls};
 
 /// A guest that is still booting misses the unplug request, so it is repeated.
 const UNPLUG_RETRY: Duration = Duration::from_secs(3);
@@ -67,7 +67,7 @@ pub struct AttachOptions {
 
 impl Running {
     /// The state of a volume in this guest.
-    pub async fn attach_state(&self, drive: Drive) -> Result<AttachState, DriverError> {
+    pub async fn attach_state(&self, drive: Drive) -> Result<AttachState> {
         let cannot = |error| qmp_error("cannot query the guest's disks", error);
         let disks = self.execute(QueryBlock).await.map_err(cannot)?;
         let mut inserted = disks.into_iter().filter_map(|disk| disk.inserted);
@@ -79,22 +79,21 @@ impl Running {
     }
 
     /// The PCI slots that are in use.
-    pub async fn busy_slots(&self) -> Result<BTreeSet<u8>, DriverError> {
+    pub async fn busy_slots(&self) -> Result<BTreeSet<u8>> {
         fn collect(devices: &[PciDeviceInfo], busy: &mut BTreeSet<u8>) {
             for device in devices {
                 busy.insert(device.slot);
                 device.bridge.iter().flat_map(|bridge| &bridge.devices).for_each(|behind| collect(behind, busy));
             }
         }
-        let found = self.execute(QueryPci).await;
-        let found = found.map_err(|error| qmp_error("cannot query the guest's PCI slots", error))?;
+        let found = self.execute(QueryPci).await.context("cannot query the guest's PCI slots")?;
         let mut busy = BTreeSet::new();
         found.iter().for_each(|bus| collect(&bus.devices, &mut busy));
         Ok(busy)
     }
 
     /// Opens the data of an unattached volume in QEMU. The guest does not see it yet.
-    pub async fn open(&self, drive: Drive, data: VolumeData, options: AttachOptions) -> Result<(), DriverError> {
+    pub async fn open(&self, drive: Drive, data: VolumeData, options: AttachOptions) -> Result<()> {
         let AttachOptions { secret, ceph_key, limits, is_read_only } = options;
         let filters = Filters { is_encrypted: secret.is_some(), is_limited: limits.is_some(), is_read_only };
         let opened = async {
@@ -126,41 +125,39 @@ impl Running {
             for layer in drive.layers(&source, filters) {
                 self.execute(BlockdevAdd(layer)).await?;
             }
-            Ok(())
+            Ok::<_, CommandError>(())
         };
-        opened.await.map_err(|error| qmp_error("cannot open the volume", error))
+        opened.await.context("cannot open the volume")
     }
 
     /// Plugs in a volume that QEMU has opened.
-    pub async fn insert(&self, drive: Drive, address: &str) -> Result<(), DriverError> {
-        let done = self.execute(DeviceAdd(drive.disk_arguments(address))).await;
-        done.map(drop).map_err(|error| qmp_error("cannot plug in the volume", error))
+    pub async fn insert(&self, drive: Drive, address: &str) -> Result<()> {
+        self.execute(DeviceAdd(qmp::device(&drive.disk(address)))).await.map(drop).context("cannot plug in the volume")
     }
 
     /// The name and size of the top block node of an open volume.
-    pub async fn size(&self, drive: Drive) -> Result<(String, u64), DriverError> {
+    pub async fn size(&self, drive: Drive) -> Result<(String, u64)> {
         self.size_of(|_| drive.top()).await
     }
 
     /// The name and size of the block node from which an open volume is copied. An encrypted volume is copied as
     /// ciphertext.
-    pub async fn stored(&self, drive: Drive) -> Result<(String, u64), DriverError> {
+    pub async fn stored(&self, drive: Drive) -> Result<(String, u64)> {
         let [_, clear, data, _] = drive.data();
         self.size_of(|names| if names.contains(&clear) { data } else { drive.top() }).await
     }
 
-    async fn size_of(&self, which: impl FnOnce(&BTreeSet<String>) -> String) -> Result<(String, u64), DriverError> {
+    async fn size_of(&self, which: impl FnOnce(&BTreeSet<String>) -> String) -> Result<(String, u64)> {
         let cannot = |error| qmp_error("cannot query the volume", error);
         let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await.map_err(cannot)?;
         let name = which(&nodes.iter().map(|node| node.node_name.clone()).collect());
         let bytes = nodes.iter().find(|node| node.node_name == name).map(|node| node.image.virtual_size);
-        let bytes =
-            bytes.ok_or_else(|| DriverError::Failed("the guest's QEMU does not have the volume open".into()))?;
+        let bytes = bytes.ok_or_else(|| failed!("the guest's QEMU does not have the volume open"))?;
         Ok((name, bytes))
     }
 
     /// Requests the guest OS to release a device, and waits. Returns whether it did.
-    pub async fn hot_unplug(&self, device: &str, grace: Duration) -> Result<bool, DriverError> {
+    pub async fn hot_unplug(&self, device: &str, grace: Duration) -> Result<bool> {
         let mut events = self.monitor.events();
         let deadline = self.world.now() + grace;
         loop {
@@ -195,13 +192,13 @@ impl Running {
     }
 
     /// Closes the data of a volume whose disk the guest no longer has.
-    pub async fn close(&self, drive: Drive) -> Result<(), DriverError> {
+    pub async fn close(&self, drive: Drive) -> Result<()> {
         self.remove(drive, &drive.nodes()).await
     }
 
     /// Replaces the volume with a failing disk immediately, without the guest's cooperation, and closes the data.
     /// In-flight writes complete first.
-    pub async fn force_detach(&self, drive: Drive) -> Result<(), DriverError> {
+    pub async fn force_detach(&self, drive: Drive) -> Result<()> {
         let cannot = |error| qmp_error("cannot force-detach the volume", error);
         for layer in drive.broken_layers() {
             match self.execute(BlockdevAdd(layer)).await {
@@ -226,24 +223,24 @@ impl Running {
     }
 
     /// Makes QEMU detect the current size of an NBD volume, by reading from it.
-    pub async fn refresh_size(&self, drive: Drive) -> Result<(), DriverError> {
+    pub async fn refresh_size(&self, drive: Drive) -> Result<()> {
         let command_line = format!("qemu-io {} \"read 0 512\"", drive.top());
         let read = self.execute(HumanMonitorCommand { command_line }).await;
-        read.map(drop).map_err(|error| qmp_error("cannot query the volume", error))
+        read.map(drop).context("cannot query the volume")
     }
 
     /// Resizes the guest's disk, less the LUKS header if it is encrypted.
-    pub async fn resize(&self, drive: Drive, bytes: u64) -> Result<(), DriverError> {
+    pub async fn resize(&self, drive: Drive, bytes: u64) -> Result<()> {
         let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await;
-        let nodes = nodes.map_err(|error| qmp_error("cannot extend the volume", error))?;
+        let nodes = nodes.context("cannot extend the volume")?;
         let clear = nodes.into_iter().find(|node| node.node_name == drive.clear());
         let header = clear.and_then(|clear| clear.image.format_specific?.data.payload_offset);
         let done = self.execute(BlockResize { node_name: &drive.top(), size: bytes - header.unwrap_or(0) }).await;
-        done.map(drop).map_err(|error| qmp_error("cannot extend the volume", error))
+        done.map(drop).context("cannot extend the volume")
     }
 
     /// Removes those of these block nodes that exist, and the data's descriptor.
-    async fn remove(&self, drive: Drive, nodes: &[String]) -> Result<(), DriverError> {
+    async fn remove(&self, drive: Drive, nodes: &[String]) -> Result<()> {
         let cannot = |error| qmp_error("cannot close the volume", error);
         for node in nodes {
             let _may_not_be_there = self.execute(BlockdevDel { node_name: node }).await;
@@ -258,7 +255,7 @@ impl Running {
             }
         }
         if self.nodes().await.map_err(cannot)?.contains(&drive.file()) {
-            return Err(DriverError::Failed("the guest's QEMU still has the volume open".into()));
+            return Err(failed!("the guest's QEMU still has the volume open"));
         }
         Ok(())
     }
@@ -274,19 +271,15 @@ impl Running {
     ///
     /// Uses a backup job: QEMU copies blocks before the guest overwrites them, so the guest keeps running. If the agent
     /// dies meanwhile, guest and job keep running, and the next export cancels the job.
-    pub async fn export(&self, disk: &str, into: &Path) -> Result<(), DriverError> {
-        let failed_to = |error: CommandError| DriverError::Failed(format!("cannot export the guest's disk: {error}"));
+    pub async fn export(&self, disk: &str, into: &Path) -> Result<()> {
+        let failed_to = |error: CommandError| failed!("cannot export the guest's disk: {error}");
         for job in self.execute(QueryBlockJobs).await.map_err(failed_to)? {
             let _it_may_end_by_itself = self.execute(BlockJobCancel { device: &job.device, force: true }).await;
         }
         let set = u64::from(u32::from_le_bytes(self.world.random()) >> 1);
         let (file_node, node) = (format!("export-file-{set:x}"), format!("export-{set:x}"));
-        let file = std::fs::File::options()
-            .read(true)
-            .write(true)
-            .open(into)
-            .map_err(|error| io_error("cannot open the export", &error))?;
-        let copy = file.try_clone().map_err(|error| io_error("cannot open the export", &error))?;
+        let file = std::fs::File::options().read(true).write(true).open(into).context("cannot open the export")?;
+        let copy = file.try_clone().context("cannot open the export")?;
         let mut events = self.monitor.events();
         self.pass(AddFdToSet { fdset_id: set }, copy).await.map_err(failed_to)?;
         let result = async {
@@ -322,9 +315,9 @@ impl Running {
         }
         let _it_may_not_be_there = self.execute(RemoveFd { fdset_id: set }).await;
         match result {
-            Ok(()) => file.sync_all().map_err(|error| io_error("cannot export the guest's disk", &error)),
+            Ok(()) => file.sync_all().context("cannot export the guest's disk"),
             Err(CommandError::Refused(text)) if text.contains("No space left on device") => {
-                Err(DriverError::Refused("cannot export the guest's disk: no space left on the node's disk".into()))
+                Err(refused!("cannot export the guest's disk: no space left on the node's disk"))
             }
             Err(error) => Err(failed_to(error)),
         }

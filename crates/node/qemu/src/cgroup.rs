@@ -7,11 +7,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use driver::{DriverError, GuestId};
+use driver::GuestId;
 use world::World;
 
 use crate::accel::{Accel, TCG_CACHE_MIB};
-use crate::files::io_error;
+use crate::error::{Result, io_error};
 
 const PARENT: &str = "mainstay";
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -148,7 +148,7 @@ impl Cgroups {
     }
 
     /// Removes the guest's groups, as soon as the kernel has taken its last process out of them.
-    pub async fn remove(&self, world: &World, guest: GuestId) -> Result<(), DriverError> {
+    pub async fn remove(&self, world: &World, guest: GuestId) -> Result<()> {
         let deadline = world.now() + REMOVE_TIMEOUT;
         while let Err(error) = self.try_remove(guest) {
             if world.now() >= deadline {

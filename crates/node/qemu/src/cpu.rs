@@ -6,7 +6,9 @@ use driver::DriverError;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{FeatureWord, QomGetFeatureWords, QomGetString, QomGetStrings, QueryCpusFast};
-use crate::monitor::{CommandError, qmp_error};
+use crate::error::{Result, qmp_error};
+use crate::failed;
+use crate::monitor::CommandError;
 use crate::running::Running;
 
 /// The CPU that a running QEMU presents to its guest.
@@ -33,7 +35,7 @@ impl Cpu {
 
 impl Running {
     /// The CPU that the guest sees.
-    pub async fn cpu(&self) -> Result<Cpu, DriverError> {
+    pub async fn cpu(&self) -> Result<Cpu> {
         let path = &self.cpu_path().await?;
         let vendor = self.execute(QomGetString { path, property: "vendor" }).await.map_err(cannot)?;
         let path = &self.cpu_path().await?;
@@ -43,7 +45,7 @@ impl Running {
 
     /// Refuses a guest whose CPU `source` has features missing here. Release 0.1.0 does not report the CPU; then the
     /// complete model is required.
-    pub async fn check_cpu(&self, source: Option<&Cpu>) -> Result<(), DriverError> {
+    pub async fn check_cpu(&self, source: Option<&Cpu>) -> Result<()> {
         let path = &self.cpu_path().await?;
         let unavailable =
             self.execute(QomGetStrings { path, property: "unavailable-features" }).await.map_err(cannot)?;
@@ -61,9 +63,9 @@ impl Running {
         Err(DriverError::Refused(text + "; choose another host, or migrate the server cold"))
     }
 
-    async fn cpu_path(&self) -> Result<String, DriverError> {
+    async fn cpu_path(&self) -> Result<String> {
         let first = self.execute(QueryCpusFast).await.map_err(cannot)?.into_iter().next();
-        first.map(|cpu| cpu.qom_path).ok_or_else(|| DriverError::Failed("QEMU reports no CPU".into()))
+        first.map(|cpu| cpu.qom_path).ok_or_else(|| failed!("QEMU reports no CPU"))
     }
 }
 

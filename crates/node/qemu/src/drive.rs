@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 use driver::{Exporter, ImageFormat, VolumeId};
 use serde_json::{Value, json};
 
-use crate::qmp;
-
 /// The length of a disk's serial number as guests see it. A block node name has at most 31 characters.
 const SERIAL_CHARS: usize = 20;
 const DEVICE: &str = "volume-";
@@ -219,11 +217,6 @@ impl Drive {
     pub fn disk(self, address: &str) -> String {
         format!("virtio-blk-pci,drive={},id={},serial={},{address}", self.top(), self.device(), self.0)
     }
-
-    /// The same as QMP arguments.
-    pub(crate) fn disk_arguments(self, address: &str) -> Value {
-        qmp::device(&self.disk(address))
-    }
 }
 
 /// QEMU's name for a Cinder limit: `iops-read-max` for `read_iops_sec_max`.
@@ -243,6 +236,8 @@ fn limit_name(name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use crate::qmp;
+
     use super::*;
 
     #[test]
@@ -257,7 +252,7 @@ mod tests {
             drive.layers(&Source::Set(1), Filters { is_encrypted: true, is_limited: true, is_read_only: true });
         assert_eq!((drive.limits(&BTreeMap::new()), layers.len(), &layers[4]["read-only"]), (None, 5, &json!(true)));
         assert_eq!(
-            drive.disk_arguments("bus=pci.0,addr=0x9"),
+            qmp::device(&drive.disk("bus=pci.0,addr=0x9")),
             json!({
                 "driver": "virtio-blk-pci",
                 "drive": "v6d1f3c58-5a1c-4c9b-8-top",

@@ -1,13 +1,15 @@
-//! Files that a crash leaves in either their old or their new version, and OS errors as driver errors.
+//! Files that a crash leaves in either their old or their new version.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::str::FromStr;
 
-use driver::DriverError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use crate::error::{Context, Result, io_error};
+use crate::failed;
 
 /// Makes `path` readable only by its owner: it contains guests' disks and user data.
 pub fn private(path: &Path) -> std::io::Result<()> {
@@ -16,11 +18,11 @@ pub fn private(path: &Path) -> std::io::Result<()> {
 }
 
 /// Reads a JSON file; `None` if it does not exist.
-pub fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DriverError> {
+pub fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|error| DriverError::Failed(format!("{} is damaged: {error}", path.display()))),
+        Ok(bytes) => {
+            serde_json::from_slice(&bytes).map(Some).map_err(|error| failed!("{} is damaged: {error}", path.display()))
+        }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(io_error(&format!("cannot read {}", path.display()), &error)),
     }
@@ -41,12 +43,12 @@ pub fn write_atomic(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 }
 
 /// Removes a file durably, if it exists.
-pub fn remove_synced(path: &Path) -> Result<(), DriverError> {
+pub fn remove_synced(path: &Path) -> Result<()> {
     let removed = match std::fs::remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         removed => removed.and_then(|()| path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())),
     };
-    removed.map_err(|error| io_error(&format!("cannot remove {}", path.display()), &error))
+    removed.context(&format!("cannot remove {}", path.display()))
 }
 
 /// Renames within one directory, durably.
@@ -58,25 +60,14 @@ pub fn rename_synced(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Converts an OS error to a driver error. A full disk is not retryable on this node.
-pub fn io_error(context: &str, error: &std::io::Error) -> DriverError {
-    if matches!(error.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
-        return DriverError::Refused(format!("{context}: no space left on the node's disk"));
-    }
-    DriverError::Failed(format!("{context}: {error}"))
-}
-
 /// Runs `work`, which blocks, on a thread of its own.
-pub async fn off_thread<T: Send + 'static>(
-    name: &str,
-    work: impl FnOnce() -> Result<T, DriverError> + Send + 'static,
-) -> Result<T, DriverError> {
+pub async fn off_thread<T: Send + 'static>(name: &str, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (done, answer) = tokio::sync::oneshot::channel();
     std::thread::Builder::new()
         .name(name.to_owned())
         .spawn(move || drop(done.send(work())))
-        .map_err(|error| io_error("cannot start a thread", &error))?;
-    answer.await.unwrap_or_else(|_| Err(DriverError::Failed(format!("the thread that should {name} has panicked"))))
+        .context("cannot start a thread")?;
+    answer.await.unwrap_or_else(|_| Err(failed!("the thread that should {name} has panicked")))
 }
 
 /// Removes a file, if it exists.
@@ -95,31 +86,4 @@ pub fn ids_in<Id: FromStr + Ord>(dir: &Path) -> std::io::Result<Vec<Id>> {
     }
     found.sort();
     Ok(found)
-}
-
-/// The error for a path that cannot be passed to QEMU.
-pub fn path_not_utf8() -> DriverError {
-    DriverError::Refused("the state directory's path is not UTF-8".into())
-}
-
-/// The error for a program that could not be started.
-pub fn spawn_error(program: &Path, error: &std::io::Error) -> DriverError {
-    if error.kind() == std::io::ErrorKind::NotFound {
-        return DriverError::Refused(format!("{} is not installed on this node", program.display()));
-    }
-    io_error(&format!("cannot start {}", program.display()), error)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_disk_is_named_and_not_tried_again() {
-        let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
-        assert_eq!(
-            io_error("cannot copy", &full),
-            DriverError::Refused("cannot copy: no space left on the node's disk".into())
-        );
-    }
 }

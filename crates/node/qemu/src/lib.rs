@@ -1,28 +1,43 @@
 //! QEMU processes and their monitor. A process has a directory, its own session, user and cgroups, and outlives its agent.
 //!
-//! - the process: [`launch`], [`process`], [`cgroup`], [`accel`] (KVM only when proven) and its [`probe`]
-//! - QMP: [`commands`] (typed), [`qmp`] (lines), [`monitor`] (the connection), [`running`] (a managed process)
-//! - sequences of commands: [`block`] with [`drive`] (pure), [`migration`] with [`tls`], [`cpu`], [`console`]
-//! - the node: [`host`], [`tools`], [`files`], [`tail`] (bounded logs)
+//! - the process: `launch`, `process`, `cgroup`, `accel` (KVM only when proven) and its `probe`
+//! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
+//! - sequences of commands: `block` with `drive` (pure), `migration` with `tls`, `cpu`, `console`
+//! - the node: `host`, `tools`, `files`, `tail` (bounded logs)
 //!
 //! Out of scope: the records of guests and volumes.
 
 pub mod accel;
-pub mod block;
-pub mod cgroup;
+mod block;
+mod cgroup;
 pub mod commands;
-pub mod console;
-pub mod cpu;
-pub mod drive;
+mod console;
+mod cpu;
+mod drive;
+mod error;
 pub mod files;
 pub mod host;
-pub mod launch;
-pub mod migration;
-pub mod monitor;
-pub mod probe;
+mod launch;
+mod migration;
+mod monitor;
+mod probe;
 pub mod process;
 pub mod qmp;
-pub mod running;
-pub mod tail;
+mod running;
+mod tail;
 pub mod tls;
 pub mod tools;
+
+pub use block::{AttachOptions, AttachState, VolumeData};
+pub use cgroup::{Cgroups, Limits};
+pub use console::{CONSOLE_BYTES, SerialSession, to_memory};
+pub use cpu::Cpu;
+pub use drive::{Drive, EXPORT_NAME, Filters, RbdImage, Source, format_name, key_at};
+pub use error::{Context, Result, io_error, path_not_utf8, qmp_error, spawn_error};
+pub use launch::Launch;
+pub use monitor::{CommandError, bind_monitor};
+pub use probe::boot_sector;
+pub use process::{MarkedProcess, Process};
+pub use qmp::Event;
+pub use running::{Phase, Running};
+pub use tail::{console_log, log_pipe};

@@ -12,7 +12,6 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use driver::DriverError;
 use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, Interest};
@@ -55,16 +54,6 @@ impl std::fmt::Display for CommandError {
             CommandError::Gone => write!(f, "QEMU has ended or closed its monitor"),
             CommandError::TimedOut => write!(f, "QEMU's monitor does not answer"),
             CommandError::BadReply(reason) => write!(f, "QEMU sent an unexpected reply to {reason}"),
-        }
-    }
-}
-
-/// Converts a QMP error. A refusal is final; without an answer the outcome is unknown, and the call may be retried.
-pub fn qmp_error(context: &str, error: CommandError) -> DriverError {
-    match error {
-        CommandError::Refused(_) => DriverError::Refused(format!("{context}: {error}")),
-        CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_) => {
-            DriverError::Failed(format!("{context}: {error}"))
         }
     }
 }
@@ -136,7 +125,7 @@ impl Monitor {
 }
 
 /// Binds the socket on which QEMU will listen, replacing any older one.
-pub fn bind(path: &Path) -> std::io::Result<std::os::unix::net::UnixListener> {
+pub fn bind_monitor(path: &Path) -> std::io::Result<std::os::unix::net::UnixListener> {
     remove_if_exists(path)?;
     let (_dir, short) = shortened(path)?;
     std::os::unix::net::UnixListener::bind(short)

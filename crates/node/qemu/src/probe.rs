@@ -8,10 +8,8 @@ use std::io::{Read, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-use driver::DriverError;
-
 use crate::accel::{Accel, KvmStatus};
-use crate::files::io_error;
+use crate::error::{Result, io_error};
 use crate::launch::Launch;
 use crate::process::Exit;
 use crate::tools::Tools;
@@ -50,7 +48,7 @@ pub async fn boot_sector(
     more: &[&str],
     accel: Accel,
     seconds_max: &str,
-) -> Result<(bool, String), DriverError> {
+) -> Result<(bool, String)> {
     let cannot = |error: std::io::Error| io_error("cannot test KVM", &error);
     let file = |name| rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC).map(File::from);
     let mut disk = file("kvm-test").map_err(|error| cannot(error.into()))?;

@@ -18,7 +18,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use world::World;
 
-use crate::files::io_error;
+use crate::error::{Result, io_error};
+use crate::failed;
 
 /// How long it may take to identify a process that holds a guest's lock: it may be between two of its first execs.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -129,7 +130,7 @@ pub async fn find_lock_holder(
     seen: &[MarkedProcess],
     (guest, uid): (GuestId, u32),
     lock_file: &Path,
-) -> Result<Option<(Process, Run)>, DriverError> {
+) -> Result<Option<(Process, Run)>> {
     let deadline = world.now() + IDENTIFY_TIMEOUT;
     loop {
         if let Some(free) = lock(lock_file).map_err(scan_error)? {
@@ -140,9 +141,7 @@ pub async fn find_lock_holder(
             return Ok(Some(found));
         }
         if world.now() >= deadline {
-            return Err(DriverError::Failed(
-                "a process holds the guest's lock, but is not recognized as the guest's QEMU".into(),
-            ));
+            return Err(failed!("a process holds the guest's lock, but is not recognized as the guest's QEMU"));
         }
         world.sleep(POLL_INTERVAL).await;
     }

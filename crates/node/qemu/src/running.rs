@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use driver::{DriverError, ObservedState, Run, StopCause};
+use driver::{ObservedState, Run, StopCause};
 use tokio::sync::watch;
 use world::World;
 
@@ -15,11 +15,12 @@ use crate::commands::{
     SystemPowerdown,
 };
 use crate::console::Console;
-use crate::files::io_error;
+use crate::error::{Context, Result, io_error};
 use crate::monitor::{CommandError, Monitor, RunEnd};
 use crate::process::{Exit, Process};
 use crate::qmp::Shutdown;
 use crate::tail::{console_log, qemu_log};
+use crate::{failed, refused};
 
 /// The timeout of a QMP command; commands answer in milliseconds unless the node is overloaded.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +77,7 @@ impl Running {
         phase: Phase,
         out_of_memory: impl Fn() -> bool + Send + 'static,
         ended: impl FnOnce(&Arc<Running>, Phase, StopCause) + Send + 'static,
-    ) -> Result<Arc<Running>, DriverError> {
+    ) -> Result<Arc<Running>> {
         let (console, log) = (console_log(dir), qemu_log(dir));
         let follow = |error: std::io::Error| io_error("cannot follow the guest's console", &error);
         // Only runs that an earlier release started have a pipe for the console.
@@ -131,8 +132,8 @@ impl Running {
     }
 
     /// Pauses or resumes the guest's vCPUs.
-    pub async fn pause(&self, paused: bool) -> Result<(), DriverError> {
-        let cannot = |command| move |error| DriverError::Failed(format!("cannot {command} the guest: {error}"));
+    pub async fn pause(&self, paused: bool) -> Result<()> {
+        let cannot = |command| move |error| failed!("cannot {command} the guest: {error}");
         if !paused {
             // It exists only if the guest was paused while out of disk space.
             let _may_not_be_there = self.execute(ChardevRemove { id: PAUSED_MARKER }).await;
@@ -149,9 +150,9 @@ impl Running {
     }
 
     /// Whether a guest that is out of disk space was also paused by command.
-    pub async fn has_pause_marker(&self) -> Result<bool, DriverError> {
+    pub async fn has_pause_marker(&self) -> Result<bool> {
         let all = self.execute(QueryChardev).await;
-        let all = all.map_err(|error| DriverError::Failed(format!("cannot query the guest: {error}")))?;
+        let all = all.map_err(|error| failed!("cannot query the guest: {error}"))?;
         Ok(all.iter().any(|one| one.label == PAUSED_MARKER))
     }
 
@@ -161,7 +162,7 @@ impl Running {
     }
 
     /// Waits until QEMU answers, which means that it has accepted its whole configuration.
-    pub async fn wait_until_up(&self) -> Result<(), DriverError> {
+    pub async fn wait_until_up(&self) -> Result<()> {
         let answer = self.monitor.execute(QueryStatus, Duration::from_secs(60)).await;
         if answer.is_ok() {
             let mut phase = self.phase.lock();
@@ -172,14 +173,14 @@ impl Running {
         }
         if let Err(error @ (CommandError::TimedOut | CommandError::Refused(_) | CommandError::BadReply(_))) = answer {
             self.kill().await?;
-            return Err(DriverError::Failed(format!("QEMU did not start: {error}")));
+            return Err(failed!("QEMU did not start: {error}"));
         }
         let text = match self.ended(KILL_TIMEOUT).await {
             Some(StopCause::Died(text)) => text,
             Some(StopCause::PoweredOff) => "it ended at once".to_owned(),
             None => "it closed its monitor".to_owned(),
         };
-        Err(DriverError::Refused(format!("QEMU did not start: {text}")))
+        Err(refused!("QEMU did not start: {text}"))
     }
 
     /// The guest's power state.
@@ -204,7 +205,7 @@ impl Running {
     }
 
     /// Stops the guest: tries an ACPI shutdown for as long as `graceful` allows, then `quit`, then SIGKILL.
-    pub async fn stop(&self, graceful: Option<Duration>) -> Result<(), DriverError> {
+    pub async fn stop(&self, graceful: Option<Duration>) -> Result<()> {
         {
             let mut phase = self.phase.lock();
             if *phase == Phase::Over {
@@ -240,13 +241,11 @@ impl Running {
         killed
     }
 
-    async fn kill(&self) -> Result<(), DriverError> {
-        self.process.kill().map_err(|error| io_error("cannot kill the guest's process", &error))?;
+    async fn kill(&self) -> Result<()> {
+        self.process.kill().context("cannot kill the guest's process")?;
         match self.ended(KILL_TIMEOUT).await {
             Some(_) => Ok(()),
-            None => Err(DriverError::Failed(
-                "the guest's process does not end although it was killed: it may wait for its disk".into(),
-            )),
+            None => Err(failed!("the guest's process does not end although it was killed: it may wait for its disk")),
         }
     }
 

@@ -248,8 +248,8 @@ mod tests {
         let size = |path: &Path| path.metadata().unwrap().len();
         assert!(size(&stream.log) + size(&older(&stream.log)) <= 2 * SEGMENT_BYTES);
         assert_eq!(stream.last(9).unwrap(), b"the end\n\n");
-        let kept = stream.last(1 << 20).unwrap().len();
-        assert!(kept >= SEGMENT_BYTES as usize - CHUNK_BYTES, "only {kept} bytes are kept");
+        let stored = stream.last(1 << 20).unwrap().len();
+        assert!(stored >= SEGMENT_BYTES as usize - CHUNK_BYTES, "only {stored} bytes are kept");
         assert!(stream.last_line().unwrap().ends_with("the end"));
     }
 }

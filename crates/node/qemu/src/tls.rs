@@ -6,11 +6,11 @@ use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use driver::DriverError;
 use rustix::fs::{Gid, Uid};
 use serde_json::{Value, json};
 
-use crate::files::{io_error, write_atomic};
+use crate::error::{Context, Result};
+use crate::files::write_atomic;
 
 const DIR: &str = "tls";
 const USER: &str = "mainstay";
@@ -38,7 +38,7 @@ pub enum End {
 }
 
 /// Writes `key` to a subdirectory of `dir` that only `user` can read, and opens that directory.
-pub fn write_key(dir: &Path, key: &str, user: Option<u32>) -> Result<File, DriverError> {
+pub fn write_key(dir: &Path, key: &str, user: Option<u32>) -> Result<File> {
     let dir = dir.join(DIR);
     let write = || {
         std::fs::create_dir_all(&dir)?;
@@ -54,7 +54,7 @@ pub fn write_key(dir: &Path, key: &str, user: Option<u32>) -> Result<File, Drive
         chown(&dir, user)?;
         File::open(&dir)
     };
-    write().map_err(|error| io_error("cannot store a key", &error))
+    write().context("cannot store a key")
 }
 
 fn chown(path: &Path, user: Option<u32>) -> std::io::Result<()> {

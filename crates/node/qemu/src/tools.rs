@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use driver::DriverError;
+use tokio::process::Command;
 
-use crate::files::spawn_error;
+use crate::error::{Result, spawn_error};
+use crate::refused;
 
 /// The programs that this driver starts.
 #[derive(Clone, Debug)]
@@ -37,27 +38,28 @@ impl Tools {
     }
 
     /// The emulator's list of machine types, a line each.
-    pub async fn machines(&self) -> Result<String, DriverError> {
-        let mut command = tokio::process::Command::new(&self.qemu);
-        command.args(["-machine", "help"]).stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| spawn_error(&self.qemu, &error))?;
+    pub async fn machines(&self) -> Result<String> {
+        let output = run_tool(Command::new(&self.qemu).args(["-machine", "help"])).await?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(DriverError::Refused(format!("QEMU did not start: {stderr}")));
+            return Err(refused!("QEMU did not start: {stderr}"));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// The emulator's version: major, minor, micro.
-    pub async fn version(&self) -> Result<(u64, u64, u64), DriverError> {
-        let mut command = tokio::process::Command::new(&self.qemu);
-        command.arg("--version").stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| spawn_error(&self.qemu, &error))?;
+    pub async fn version(&self) -> Result<(u64, u64, u64)> {
+        let output = run_tool(Command::new(&self.qemu).arg("--version")).await?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        parse_version(&text).ok_or_else(|| {
-            DriverError::Refused(format!("{} does not report its version: {}", self.qemu.display(), text.trim()))
-        })
+        parse_version(&text)
+            .ok_or_else(|| refused!("{} does not report its version: {}", self.qemu.display(), text.trim()))
     }
+}
+
+/// Runs a tool without input to its end. It is killed if the result is not awaited.
+pub async fn run_tool(command: &mut Command) -> Result<std::process::Output> {
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+    output.map_err(|error| spawn_error(Path::new(command.as_std().get_program()), &error))
 }
 
 fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
@@ -81,7 +83,7 @@ mod tests {
     #[tokio::test]
     async fn a_missing_program_is_named() {
         let tools = Tools { qemu: "no-such-qemu".into(), qemu_img: "no-such-img".into() };
-        let refused = DriverError::Refused("no-such-qemu is not installed on this node".into());
+        let refused = refused!("no-such-qemu is not installed on this node");
         assert_eq!(tools.version().await, Err(refused));
     }
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
-use driver::{DriverError, GuestId};
+use driver::GuestId;
 use qemu::commands::{ChardevBackend, ChardevChange, GuestSetUserPassword};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::qmp;
+use qemu::{CommandError, Result, qmp, qmp_error, refused};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -25,20 +24,14 @@ const ANSWER_BYTES_MAX: u64 = 16 << 10;
 const REASON_CHARS_MAX: usize = 200;
 
 impl Guests {
-    pub(crate) async fn set_password(
-        self: &Arc<Self>,
-        guest: GuestId,
-        user: &str,
-        password: &str,
-    ) -> Result<(), DriverError> {
-        let running =
-            self.find_running(guest).await?.ok_or_else(|| DriverError::Refused("the guest does not run".into()))?;
+    pub(crate) async fn set_password(self: &Arc<Self>, guest: GuestId, user: &str, password: &str) -> Result<()> {
+        let running = self.find_running(guest).await?.ok_or_else(|| refused!("the guest does not run"))?;
         let _lock = running.plugging.lock().await;
         let socket = pass_socket(&running, CHANNEL).await?;
         running.execute(ChardevChange::to_socket(CHANNEL, CHANNEL)).await.map_err(|error| match error {
-            CommandError::Refused(_) => DriverError::Refused(
-                "the server has no channel to a guest agent: its image needs hw_qemu_guest_agent=yes".into(),
-            ),
+            CommandError::Refused(_) => {
+                refused!("the server has no channel to a guest agent: its image needs hw_qemu_guest_agent=yes")
+            }
             CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_) => {
                 qmp_error("cannot reach the guest agent", error)
             }
@@ -48,12 +41,11 @@ impl Guests {
         let request = qmp::command(id, &GuestSetUserPassword { username: user, password: &password, crypted: false });
         let answer = self.world.timeout(ANSWER_TIMEOUT, call(socket, id, &request)).await;
         let _it_may_have_ended = running.execute(ChardevChange { id: CHANNEL, backend: ChardevBackend::Null {} }).await;
-        let silent =
-            || DriverError::Refused("no guest agent answers: install and start qemu-guest-agent in the server".into());
+        let silent = || refused!("no guest agent answers: install and start qemu-guest-agent in the server");
         match answer.ok().flatten().ok_or_else(silent)?["error"]["desc"].as_str() {
             Some(why) => {
                 let why: String = why.chars().take(REASON_CHARS_MAX).collect();
-                Err(DriverError::Refused(format!("the guest agent could not set the password: {why}")))
+                Err(refused!("the guest agent could not set the password: {why}"))
             }
             None => Ok(()),
         }

@@ -9,11 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use driver::{ConsoleSession, ConsoleType, DriverError, GuestId};
+use driver::{ConsoleSession, ConsoleType, GuestId};
 use qemu::commands::{AddClient, ChardevChange, Closefd};
-use qemu::console::{SerialSession, to_memory};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::running::Running;
+use qemu::{CommandError, Context, Result, Running, SerialSession, qmp_error, refused, to_memory};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::{broadcast, mpsc};
@@ -34,10 +32,8 @@ impl Guests {
         self: &Arc<Self>,
         guest: GuestId,
         console_type: ConsoleType,
-    ) -> Result<ConsoleSession, DriverError> {
-        let Some(running) = self.find_running(guest).await? else {
-            return Err(DriverError::Refused("the server does not run".into()));
-        };
+    ) -> Result<ConsoleSession> {
+        let running = self.find_running(guest).await?.ok_or_else(|| refused!("the server does not run"))?;
         match console_type {
             ConsoleType::Screen => screen(&running).await,
             ConsoleType::Serial => serial(&running).await,
@@ -45,16 +41,15 @@ impl Guests {
     }
 }
 
-async fn screen(running: &Running) -> Result<ConsoleSession, DriverError> {
+async fn screen(running: &Running) -> Result<ConsoleSession> {
     let name = format!("screen-{}", hex::encode(running.world.random::<8>()));
     let socket = pass_socket(running, &name).await?;
     let connected = running.execute(AddClient { protocol: "vnc", fdname: &name, skipauth: true }).await;
     if let Err(error) = connected {
         let _may_be_consumed = running.execute(Closefd { fdname: &name }).await;
         return Err(match error {
-            CommandError::Refused(_) => DriverError::Refused(
+            CommandError::Refused(_) => refused!(
                 "the server was started by an earlier release and shows its screen after its next start: restart it"
-                    .into(),
             ),
             error @ (CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_)) => {
                 qmp_error("cannot connect to the screen", error)
@@ -76,11 +71,11 @@ async fn screen(running: &Running) -> Result<ConsoleSession, DriverError> {
     Ok(ConsoleSession { input, output })
 }
 
-async fn serial(running: &Arc<Running>) -> Result<ConsoleSession, DriverError> {
+async fn serial(running: &Arc<Running>) -> Result<ConsoleSession> {
     let session = serial_session(running).await?;
     let (input, mut input_receiver) = mpsc::channel::<Bytes>(QUEUE_CHUNKS);
     let (output_sender, output) = mpsc::channel(QUEUE_CHUNKS);
-    let live_output = session.output.upgrade().ok_or_else(|| DriverError::Refused("the server does not run".into()))?;
+    let live_output = session.output.upgrade().ok_or_else(|| refused!("the server does not run"))?;
     let mut subscription = live_output.subscribe();
     drop(live_output);
     let before = Bytes::from(running.console.last(BACKLOG_BYTES));
@@ -112,7 +107,7 @@ async fn serial(running: &Arc<Running>) -> Result<ConsoleSession, DriverError> {
 }
 
 /// The shared serial session, created for the first user.
-async fn serial_session(running: &Arc<Running>) -> Result<Arc<SerialSession>, DriverError> {
+async fn serial_session(running: &Arc<Running>) -> Result<Arc<SerialSession>> {
     let mut known = running.console.session.lock().await;
     if let Some(session) = known.upgrade() {
         return Ok(session);
@@ -120,7 +115,7 @@ async fn serial_session(running: &Arc<Running>) -> Result<Arc<SerialSession>, Dr
     let name = format!("serial-{}", hex::encode(running.world.random::<8>()));
     let socket = pass_socket(running, &name).await?;
     let changed = running.execute(ChardevChange::to_socket("console", &name)).await;
-    changed.map_err(|error| qmp_error("cannot connect to the serial port", error))?;
+    changed.context("cannot connect to the serial port")?;
     let (input, input_receiver) = mpsc::channel(QUEUE_CHUNKS);
     let print = broadcast::channel(QUEUE_CHUNKS).0;
     let session = Arc::new(SerialSession { input, output: print.downgrade() });

@@ -9,10 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use driver::hardware::{Bus, Firmware, Hardware, NicModel, Screen, ScsiModel};
 use driver::{Exporter, GuestSpec, ImageFormat, Nic, PortId, Run, Volume};
 use qemu::accel::{Accel, TCG_CACHE_MIB};
-use qemu::console::CONSOLE_BYTES;
-use qemu::drive::{Drive, Filters, RbdImage, Source, format_name};
 use qemu::process::marker;
-use qemu::{drive, tls};
+use qemu::{CONSOLE_BYTES, Drive, Filters, RbdImage, Source, format_name, key_at, tls};
 use serde_json::json;
 
 use crate::guest::hardware::{BRIDGE, HardwareRecord, model};
@@ -103,7 +101,7 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
         line.pair("-incoming", "defer");
     }
     if let Some(key) = plan.key {
-        line.pair("-object", drive::key_at(key));
+        line.pair("-object", key_at(key));
     }
     disks(plan, recorded, &mut line);
     nics(plan, false, recorded, &mut line);
@@ -559,21 +557,7 @@ mod tests {
     fn volume_at_boot_matches_hotplugged_volume() {
         let mut spec = spec();
         let id = "7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50".parse().unwrap();
-        let (image, limits, pool) = (None, BTreeMap::new(), None);
-        spec.volumes = vec![Volume {
-            id,
-            gib: 1,
-            image,
-            fresh: false,
-            is_root: false,
-            limits,
-            pool,
-            attachment_epoch: 0,
-            copy_of: None,
-            exporter: None,
-            encryption: None,
-            is_read_only: false,
-        }];
+        spec.volumes = vec![crate::tests_support::volume(id)];
         let line = text(&Plan { volumes: vec![VolumeBackend::File(12)], ..plan(&spec) });
         let wanted = r#"
 -add-fd fd=12,set=16,opaque=volume-7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50
@@ -614,7 +598,7 @@ mod tests {
                 *word = word.replace(&format!("\"/dev/fdset/{set}\""), &format!("\"{path}\",\"locking\":\"off\""));
             }
         }
-        let mut asked = Vec::new();
+        let mut arguments = Vec::new();
         let mut words = line.into_iter().peekable();
         while let Some(word) = words.next() {
             match &*word {
@@ -623,13 +607,13 @@ mod tests {
                 {
                     drop(words.next())
                 }
-                _ => asked.push(word),
+                _ => arguments.push(word),
             }
         }
         let mut qemu = std::process::Command::new("qemu-system-x86_64");
         let (input, mut quit) = std::io::pipe().unwrap();
         std::io::Write::write_all(&mut quit, b"quit\n").unwrap();
-        let done = qemu.args(asked).args(["-S", "-monitor", "stdio"]).stdin(input).output().unwrap();
+        let done = qemu.args(arguments).args(["-S", "-monitor", "stdio"]).stdin(input).output().unwrap();
         String::from_utf8_lossy(&done.stderr).into_owned()
     }
 

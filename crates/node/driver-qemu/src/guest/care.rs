@@ -19,9 +19,7 @@ use std::time::Duration;
 
 use driver::{DriverError, GuestId, VolumeId};
 use qemu::commands::{Cont, QueryBlock, Quit, RunState};
-use qemu::drive::Drive;
-use qemu::qmp::Event;
-use qemu::running::Running;
+use qemu::{Drive, Event, Running};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use world::Mono;
@@ -163,7 +161,7 @@ impl Guests {
 
 #[cfg(test)]
 mod tests {
-    use qemu::cgroup::Cgroups;
+    use qemu::Cgroups;
 
     use std::path::Path;
     use std::process::Command;

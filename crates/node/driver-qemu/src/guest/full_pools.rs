@@ -7,7 +7,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use driver::GuestId;
-use qemu::running::Running;
+use qemu::Running;
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;

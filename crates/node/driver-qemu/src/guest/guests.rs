@@ -3,15 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use driver::{CEPH, DriverError, ENCRYPTION, FoundGuest, GuestId, Inventory, ObservedState, Run, StopCause};
+use driver::{CEPH, ENCRYPTION, FoundGuest, GuestId, Inventory, ObservedState, Run, StopCause};
 use node_storage::{NodeStorage, Writer};
 use qemu::accel::{Device, KvmStatus};
-use qemu::cgroup::Cgroups;
-use qemu::files::io_error;
-use qemu::process::{MarkedProcess, Process, scan_error};
-use qemu::running::{Phase, Running};
+use qemu::process::scan_error;
 use qemu::tools::Tools;
-use qemu::{accel, process};
+use qemu::{Cgroups, Context, MarkedProcess, Phase, Process, Result, Running, accel, failed, process};
 use world::World;
 
 use crate::guest::care::care;
@@ -38,12 +35,13 @@ pub(crate) struct Guests {
 
     /// The release of QEMU.
     pub(crate) version: (u64, u64, u64),
-    pub(crate) sending: OutgoingMigrations,
+    pub(crate) outgoing: OutgoingMigrations,
     pub(crate) root: bool,
 
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     pub(crate) reports: parking_lot::Mutex<Reports>,
-    features: parking_lot::Mutex<BTreeSet<String>>,
+    /// The features of guests on this node, as last determined.
+    pub(crate) features: parking_lot::Mutex<BTreeSet<String>>,
     /// Held while a user is chosen and recorded.
     pub(crate) users: tokio::sync::Mutex<()>,
 }
@@ -82,7 +80,7 @@ impl Guests {
             net,
 
             version,
-            sending: OutgoingMigrations::default(),
+            outgoing: OutgoingMigrations::default(),
             root,
 
             running: parking_lot::Mutex::default(),
@@ -106,16 +104,11 @@ impl Guests {
         facts.insert("users".into(), confined.into());
     }
 
-    /// The features of guests on this node, as last determined.
-    pub(crate) fn features(&self) -> BTreeSet<String> {
-        self.features.lock().clone()
-    }
-
     /// Queries QEMU for the guest features under the current accelerator, and notifies the watcher if they changed.
-    pub(crate) async fn refresh_features(&self) -> Result<(), DriverError> {
-        let asked = features::query(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
-        let late = |_| DriverError::Failed("QEMU does not report the guest CPU model".into());
-        let current = self.world.timeout(features::ANSWER_WAIT_MAX, asked).await.map_err(late)??;
+    pub(crate) async fn refresh_features(&self) -> Result<()> {
+        let query = features::query(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
+        let late = |_| failed!("QEMU does not report the guest CPU model");
+        let current = self.world.timeout(features::ANSWER_WAIT_MAX, query).await.map_err(late)??;
         let before = std::mem::replace(&mut *self.features.lock(), current.clone());
         let watcher = self.reports.lock().watcher.clone();
         if let Some(watcher) = watcher.filter(|_| before != current) {
@@ -124,13 +117,13 @@ impl Guests {
         Ok(())
     }
 
-    pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<FoundGuest>, DriverError> {
+    pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<FoundGuest>> {
         let mut found = Vec::new();
-        let guests = self.layout.all_guests().map_err(|error| io_error("cannot list the guests", &error))?;
+        let guests = self.layout.all_guests().context("cannot list the guests")?;
         let all = process::scan().map_err(scan_error)?;
         for guest in guests {
             let running = self.find_running_in(guest, &all).await;
-            let running = running.map_err(|error| DriverError::Failed(format!("guest {guest}: {error}")))?;
+            let running = running.map_err(|error| failed!("guest {guest}: {error}"))?;
             let observed = match running {
                 Some(running) => running.observe().await,
                 None => ObservedState::Stopped,
@@ -141,25 +134,21 @@ impl Guests {
     }
 
     /// The guests in the state directory, and the networks of the node.
-    pub(crate) async fn inventory(self: &Arc<Self>) -> Result<Inventory, DriverError> {
+    pub(crate) async fn inventory(self: &Arc<Self>) -> Result<Inventory> {
         let guests = self.find().await?;
         let plugged = self.net.inventory().await?;
         let disks = guests.iter().map(|found| found.guest).filter(|guest| self.layout.has_disk(*guest));
-        let volumes = self.storage.layout.all_volumes().map_err(|error| io_error("cannot list the volumes", &error))?;
+        let volumes = self.storage.layout.all_volumes().context("cannot list the volumes")?;
         Ok(Inventory { disks: disks.collect(), guests, taps: plugged.taps, networks: plugged.networks, volumes })
     }
 
     /// The guest's run, if it is running. Adopts the process if it is not tracked yet.
-    pub(crate) async fn find_running(self: &Arc<Self>, guest: GuestId) -> Result<Option<Arc<Running>>, DriverError> {
+    pub(crate) async fn find_running(self: &Arc<Self>, guest: GuestId) -> Result<Option<Arc<Running>>> {
         self.find_running_in(guest, &[]).await
     }
 
     /// The same, looking first among `seen`.
-    async fn find_running_in(
-        self: &Arc<Self>,
-        guest: GuestId,
-        seen: &[MarkedProcess],
-    ) -> Result<Option<Arc<Running>>, DriverError> {
+    async fn find_running_in(self: &Arc<Self>, guest: GuestId, seen: &[MarkedProcess]) -> Result<Option<Arc<Running>>> {
         if let Some(running) = self.tracked(guest) {
             return Ok(Some(running));
         }
@@ -190,7 +179,7 @@ impl Guests {
         process: Process,
         run: Run,
         phase: Phase,
-    ) -> Result<Arc<Running>, DriverError> {
+    ) -> Result<Arc<Running>> {
         let mut tracked = self.running.lock();
         if let Some(running) = tracked.get(&guest).filter(|running| running.run == run && !running.is_over()) {
             return Ok(Arc::clone(running));

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use driver::hardware::Hardware;
 use driver::{DriverError, GuestSpec, PortId, VolumeId};
 use qemu::accel::Accel;
-use qemu::files;
-use qemu::files::{io_error, write_atomic};
+use qemu::files::write_atomic;
 use qemu::tools::Tools;
+use qemu::{Context, Result, files, refused};
 use serde::{Deserialize, Serialize};
 
 use crate::layout::GuestDir;
@@ -48,15 +48,15 @@ pub(crate) fn has_uefi() -> bool {
 }
 
 /// Creates a guest's firmware variables, if it has none.
-pub(crate) fn ensure_nvram(dir: &GuestDir) -> Result<(), DriverError> {
+pub(crate) fn ensure_nvram(dir: &GuestDir) -> Result<()> {
     if !has_uefi() {
-        return Err(DriverError::Refused("hw_firmware_type uefi needs the package ovmf, which this node lacks".into()));
+        return Err(refused!("hw_firmware_type uefi needs the package ovmf, which this node lacks"));
     }
     if dir.nvram().exists() {
         return Ok(());
     }
     let created = std::fs::read(UEFI_VARIABLES).and_then(|bytes| write_atomic(&dir.nvram(), &bytes));
-    created.map_err(|error| io_error("cannot create the guest's firmware variables", &error))
+    created.context("cannot create the guest's firmware variables")
 }
 
 /// The recorded hardware.
@@ -128,9 +128,9 @@ impl HardwareRecord {
     }
 
     /// Refuses more devices than there are slots.
-    pub(crate) fn check(&self) -> Result<(), DriverError> {
+    pub(crate) fn check(&self) -> Result<()> {
         match self.slots.values().any(|slot| *slot >= SLOTS.end) {
-            true => Err(DriverError::Refused(format!("the server has more than {} disks and NICs", SLOTS.len()))),
+            true => Err(refused!("the server has more than {} disks and NICs", SLOTS.len())),
             false => Ok(()),
         }
     }
@@ -154,30 +154,25 @@ impl HardwareRecord {
     }
 
     /// The record in `dir`, if there is one.
-    pub(crate) fn read(dir: &GuestDir) -> Result<Option<HardwareRecord>, DriverError> {
+    pub(crate) fn read(dir: &GuestDir) -> Result<Option<HardwareRecord>> {
         files::read(&dir.hardware())
     }
 
     /// The volumes in the record in `dir`.
-    pub(crate) fn volumes_in(dir: &GuestDir) -> Result<Vec<VolumeId>, DriverError> {
+    pub(crate) fn volumes_in(dir: &GuestDir) -> Result<Vec<VolumeId>> {
         Ok(HardwareRecord::read(dir)?.map_or(Vec::new(), |recorded| recorded.volumes()))
     }
 
-    pub(crate) fn write(&self, dir: &GuestDir) -> Result<(), DriverError> {
-        files::write(&dir.hardware(), self).map_err(|error| io_error("cannot record the guest's hardware", &error))
+    pub(crate) fn write(&self, dir: &GuestDir) -> Result<()> {
+        files::write(&dir.hardware(), self).context("cannot record the guest's hardware")
     }
 
     /// The hardware of a guest without a record, with this CPU model.
-    pub(crate) async fn fresh(
-        tools: &Tools,
-        wanted: &Hardware,
-        processor: &str,
-    ) -> Result<HardwareRecord, DriverError> {
+    pub(crate) async fn fresh(tools: &Tools, wanted: &Hardware, processor: &str) -> Result<HardwareRecord> {
         let name = if wanted.machine.is_empty() { "pc" } else { &wanted.machine };
         let listed = tools.machines().await?;
-        let machine = machine_in(&listed, name).ok_or_else(|| {
-            DriverError::Refused(format!("hw_machine_type {name} is not available with the QEMU of this node"))
-        })?;
+        let machine = machine_in(&listed, name)
+            .ok_or_else(|| refused!("hw_machine_type {name} is not available with the QEMU of this node"))?;
         Ok(HardwareRecord { version: 1, machine, processor: processor.to_owned(), slots: BTreeMap::new() })
     }
 }
@@ -192,7 +187,7 @@ pub(crate) fn model(accel: Accel, processor: &str) -> &str {
 }
 
 /// The hardware that the guest's image and flavor request.
-pub(crate) fn wanted(spec: &GuestSpec) -> Result<Hardware, DriverError> {
+pub(crate) fn wanted(spec: &GuestSpec) -> Result<Hardware> {
     Hardware::from_properties(&spec.hardware).map_err(DriverError::Refused)
 }
 

@@ -4,11 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, GuestSpec, Run, Volume};
-use node_storage::space::check_exported;
-use qemu::files::{ids_in, io_error};
-use qemu::process;
-use qemu::running::{Phase, Running};
+use driver::{GuestId, GuestSpec, Run, Volume};
+use node_storage::check_exported;
+use qemu::files::ids_in;
+use qemu::{Context, Phase, Result, Running, failed, io_error, process, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
@@ -19,7 +18,7 @@ use crate::migration::incoming;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Guests {
-    pub(crate) async fn run(self: &Arc<Self>, spec: &GuestSpec, run: Run) -> Result<(), DriverError> {
+    pub(crate) async fn run(self: &Arc<Self>, spec: &GuestSpec, run: Run) -> Result<()> {
         let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
         let lock = loop {
             match self.find_running(spec.id).await? {
@@ -35,19 +34,16 @@ impl Guests {
                     return self.finish_start(spec, &running).await;
                 }
                 Some(running) if running.run > run => {
-                    return Err(DriverError::Refused(format!(
-                        "run {} of the guest has begun already, after {}",
-                        running.run.0, run.0
-                    )));
+                    return Err(refused!("run {} of the guest has begun already, after {}", running.run.0, run.0));
                 }
                 Some(earlier) => earlier.stop(None).await?,
                 None => {}
             }
             if !self.layout.has_disk(spec.id) && spec.incoming_migration().is_none() {
-                return Err(DriverError::Failed("the guest has no disk on this node: it was not prepared".into()));
+                return Err(failed!("the guest has no disk on this node: it was not prepared"));
             }
             // An agent that checks the guest holds its lock for a moment.
-            match process::lock(&dir.lock()).map_err(|error| io_error("cannot lock the guest", &error))? {
+            match process::lock(&dir.lock()).context("cannot lock the guest")? {
                 Some(lock) => break lock,
                 None => self.world.sleep(POLL_INTERVAL).await,
             }
@@ -84,26 +80,11 @@ impl Guests {
         }
         let key = |volume: &Volume| volume.encryption.map(|_| self.storage.keys.get(volume.id)).transpose();
         let secrets = spec.volumes.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-        let start = Start {
-            tools: &self.tools,
-            cgroups: &self.cgroups,
-            dir: &dir,
-            storage: &self.storage,
-            secrets,
-            ceph_key,
-            spec,
-            run,
-            accel: self.kvm.accel(),
-            wanted,
-            recorded,
-            config_drive: self.wants_config_drive(spec),
-            nic_backends,
-            user: self.root.then_some(record.uid),
-
-            lock,
-        };
+        let (dir, user) = (&dir, self.root.then_some(record.uid));
+        let start =
+            Start { guests: self, dir, secrets, ceph_key, spec, run, wanted, recorded, nic_backends, user, lock };
         let process = start.start()?;
-        let running = self.track(spec.id, &dir, process, run, Phase::Starting)?;
+        let running = self.track(spec.id, dir, process, run, Phase::Starting)?;
         running.wait_until_up().await?;
         let released = self.finish_start(spec, &running).await;
         if released.is_err() {
@@ -113,7 +94,7 @@ impl Guests {
     }
 
     /// Completes the start of a guest's process: receives, restores or resumes the guest.
-    async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<(), DriverError> {
+    async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<()> {
         if let Some(incoming) = spec.incoming_migration() {
             return self.receive(running, spec, incoming).await;
         }
@@ -121,23 +102,20 @@ impl Guests {
         self.resume_after_confirm(spec.id, running).await
     }
 
-    pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
+    pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<()> {
         if let Some(running) = self.find_running(guest).await? {
             running.stop(graceful).await?;
         }
         suspend::discard_memory(&self.layout.guest(guest), true)
     }
 
-    pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<(), DriverError> {
-        let Some(running) = self.find_running(guest).await? else {
-            return Err(DriverError::Failed("the guest does not run".into()));
-        };
-        running.pause(paused).await
+    pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<()> {
+        self.find_running(guest).await?.ok_or_else(|| failed!("the guest does not run"))?.pause(paused).await
     }
 
-    pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<(), DriverError> {
+    pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         self.stop(guest, None).await?;
-        self.sending.forget(guest);
+        self.outgoing.forget(guest);
         let dir = self.layout.guest(guest);
         for volume in HardwareRecord::volumes_in(&dir)? {
             self.unregister_client(guest, volume).await;
@@ -145,21 +123,18 @@ impl Guests {
         }
         for port in dir.record()?.map_or(Vec::new(), |record| record.ports) {
             let (Ok(network), Ok(port)) = (port.network.parse(), port.port.parse()) else {
-                return Err(DriverError::Failed(format!(
-                    "{}/guest.json is damaged: it names no port",
-                    dir.path().display()
-                )));
+                return Err(failed!("{}/guest.json is damaged: it names no port", dir.path().display()));
             };
             self.net.unplug(network, port).await?;
         }
         self.cgroups.remove(&self.world, guest).await?;
-        dir.remove().map_err(|error| io_error("cannot remove the guest's files", &error))
+        dir.remove().context("cannot remove the guest's files")
     }
 
-    pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<(), DriverError> {
+    pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<()> {
         let disk = self.layout.guest(guest).disk();
         if !disk.exists() {
-            return Err(DriverError::Failed("the guest has no disk on this node".into()));
+            return Err(failed!("the guest has no disk on this node"));
         }
         let extent = self.storage.img.extent(&disk).await?;
         let _space = self.storage.reserve_export(extent, (driver::ImageFormat::Qcow2, 1))?;
@@ -174,14 +149,14 @@ impl Guests {
     }
 
     /// Removes the test guests of an earlier release, which were booted from tenants' images.
-    pub(crate) async fn remove_old_probes(&self) -> Result<(), DriverError> {
-        for id in ids_in(&self.layout.probes()).map_err(|error| io_error("cannot list old tests of KVM", &error))? {
+    pub(crate) async fn remove_old_probes(&self) -> Result<()> {
+        for id in ids_in(&self.layout.probes()).context("cannot list old tests of KVM")? {
             self.remove_old_probe(id).await?;
         }
         Ok(())
     }
 
-    async fn remove_old_probe(&self, id: GuestId) -> Result<(), DriverError> {
+    async fn remove_old_probe(&self, id: GuestId) -> Result<()> {
         let cannot = |error: std::io::Error| io_error("cannot remove an old test of KVM", &error);
         for left in process::scan().map_err(cannot)?.into_iter().filter(|one| one.guest == id) {
             if let Some((process, _)) = process::find_in(&[left], id, left.uid).map_err(cannot)? {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Nic, content_path};
-use node_storage::images::{FREE_BYTES_MIN, space_needed};
-use qemu::files::{io_error, write_atomic};
+use node_storage::{FREE_BYTES_MIN, space_needed};
+use qemu::files::write_atomic;
+use qemu::{Result, failed, io_error};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
@@ -25,11 +26,7 @@ const CHOICE_WAIT_MAX: Duration = Duration::from_secs(5);
 const CHOOSE_AGAIN: Duration = Duration::from_millis(5);
 
 impl Guests {
-    pub(crate) async fn prepare(
-        self: &Arc<Self>,
-        spec: &GuestSpec,
-        images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn prepare(self: &Arc<Self>, spec: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
         let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
         let cannot = |error: std::io::Error| io_error("cannot prepare the guest", &error);
         std::fs::create_dir_all(dir.path()).map_err(cannot)?;
@@ -74,7 +71,7 @@ impl Guests {
     }
 
     /// The user of the guest's process, if it has its own.
-    pub(crate) fn user(&self, dir: &GuestDir) -> Result<Option<u32>, DriverError> {
+    pub(crate) fn user(&self, dir: &GuestDir) -> Result<Option<u32>> {
         Ok(dir.record()?.map(|record| record.uid).filter(|_| self.root))
     }
 
@@ -84,7 +81,7 @@ impl Guests {
     }
 
     /// Records everything needed to remove the guest, before any of its resources is created.
-    pub(crate) async fn record(&self, dir: &GuestDir, spec: &GuestSpec) -> Result<GuestRecord, DriverError> {
+    pub(crate) async fn record(&self, dir: &GuestDir, spec: &GuestSpec) -> Result<GuestRecord> {
         let _one_at_a_time = self.users.lock().await;
         let before = dir.record()?;
         // A guest keeps its uid. Until a new uid is recorded, no other agent on the host may choose the same.
@@ -114,7 +111,7 @@ impl Guests {
 
     /// Locks out the other agents on the host. An agent that was stopped while holding the lock delays this call until
     /// the timeout.
-    async fn lock_uid_allocation(&self) -> Result<Option<File>, DriverError> {
+    async fn lock_uid_allocation(&self) -> Result<Option<File>> {
         let cannot = |error: std::io::Error| io_error("cannot choose a user for the guest", &error);
         let deadline = self.world.now() + CHOICE_WAIT_MAX;
         loop {
@@ -122,15 +119,15 @@ impl Guests {
                 UidLock::Acquired(lock) => return Ok(lock),
                 UidLock::Busy if self.world.now() < deadline => self.world.sleep(CHOOSE_AGAIN).await,
                 UidLock::Busy => {
-                    return Err(DriverError::Failed(
-                        "another agent of this machine has been choosing a user for a guest for too long".into(),
+                    return Err(failed!(
+                        "another agent of this machine has been choosing a user for a guest for too long"
                     ));
                 }
             }
         }
     }
 
-    fn free_user(&self, guest: GuestId) -> Result<u32, DriverError> {
+    fn free_user(&self, guest: GuestId) -> Result<u32> {
         if !self.root {
             return Ok(rustix::process::geteuid().as_raw());
         }
@@ -191,9 +188,8 @@ mod tests {
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let open = |node: &str| {
             let share = crate::Share { among: Some(dir.path().to_path_buf()), ..crate::Share::default() };
-            let config = crate::Config { share, ..crate::tests_support::config(&dir.path().join(node)) };
-            let net = crate::net::open(&world, &config.networking).unwrap();
-            let mut guests = Guests::open(world.clone(), config, net, (0, 0, 0)).unwrap();
+            let mut guests = crate::tests_support::guests(&world, &dir.path().join(node));
+            guests.share = share;
             // Choose uids as root does; this test chowns nothing.
             guests.root = true;
             guests

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use driver::{DiskChange, DriverError, GuestSpec, ImageSource, Volume};
-use node_storage::qemu_img::{commit_file, overlay_bytes};
-use qemu::files::{io_error, remove_synced, rename_synced};
+use driver::{DiskChange, GuestSpec, ImageSource, Volume};
+use node_storage::{commit_file, overlay_bytes};
+use qemu::files::{remove_synced, rename_synced};
+use qemu::{Context, Result};
 
 use crate::guest::guests::Guests;
 
@@ -14,7 +15,7 @@ impl Guests {
         spec: &GuestSpec,
         change: &DiskChange,
         images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         // Each rescue begins with a fresh disk.
         remove_synced(&dir.rescue_disk())?;
@@ -22,8 +23,9 @@ impl Guests {
             DiskChange::Unchanged => Ok(()),
             DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), images).await,
             DiskChange::Grow if spec.has_disk() => self.grow_disk(spec).await,
-            DiskChange::Revert if dir.pre_resize_disk().exists() => rename_synced(&dir.pre_resize_disk(), &dir.disk())
-                .map_err(|error| io_error("cannot restore the guest's pre-resize disk", &error)),
+            DiskChange::Revert if dir.pre_resize_disk().exists() => {
+                rename_synced(&dir.pre_resize_disk(), &dir.disk()).context("cannot restore the guest's pre-resize disk")
+            }
             DiskChange::Grow | DiskChange::Revert => Ok(()),
         }
     }
@@ -33,7 +35,7 @@ impl Guests {
         spec: &GuestSpec,
         root: Option<&Volume>,
         images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         // Remove nothing before its replacement is on this node.
         let image = root.and_then(|root| root.image.as_ref()).or(spec.has_disk().then_some(&spec.image));
         if let Some(image) = image {
@@ -48,7 +50,7 @@ impl Guests {
         [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()].iter().try_for_each(|file| remove_synced(file))
     }
 
-    async fn grow_disk(&self, spec: &GuestSpec) -> Result<(), DriverError> {
+    async fn grow_disk(&self, spec: &GuestSpec) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         let bytes = overlay_bytes(&spec.image, spec.disk_gib)?;
         if self.storage.img.virtual_bytes(&dir.disk()).await? >= bytes {

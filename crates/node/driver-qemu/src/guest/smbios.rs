@@ -59,9 +59,9 @@ mod tests {
             std::fs::set_permissions(put(&format!("bin/{name}"), text), PermissionsExt::from_mode(0o755)).unwrap();
         }
         let path = format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", root.path().display());
-        let mut asked = Command::new("sh");
-        asked.arg(ds_identify()).arg("--force").env("PATH", path).env("PATH_ROOT", root.path());
-        asked.output().unwrap().status.success().then(|| {
+        let mut command = Command::new("sh");
+        command.arg(ds_identify()).arg("--force").env("PATH", path).env("PATH_ROOT", root.path());
+        command.output().unwrap().status.success().then(|| {
             let found = std::fs::read_to_string(root.path().join("run/cloud-init/cloud.cfg")).unwrap();
             found.trim().to_owned()
         })

@@ -6,19 +6,11 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use driver::hardware::{Firmware, Hardware};
-use driver::{DriverError, GuestSpec, Run};
-use node_storage::NodeStorage;
-use qemu::accel::Accel;
-use qemu::block::VolumeData;
-use qemu::cgroup::{Cgroups, Limits};
-use qemu::files::{io_error, spawn_error};
-use qemu::launch::Launch;
-use qemu::monitor;
-use qemu::process::Process;
-use qemu::tail::log_pipe;
-use qemu::tools::Tools;
+use driver::{GuestSpec, Run};
+use qemu::{Context, Launch, Limits, Process, Result, VolumeData, bind_monitor, log_pipe, spawn_error};
 
 use crate::guest::argv::{Netdev, Plan, VolumeBackend, fd};
+use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::{argv, hardware, suspend};
 use crate::layout::GuestDir;
@@ -26,22 +18,21 @@ use crate::net::NicBackend;
 
 /// The inputs of one start.
 pub(crate) struct Start<'a> {
-    pub(crate) tools: &'a Tools,
-    pub(crate) cgroups: &'a Cgroups,
+    pub(crate) guests: &'a Guests,
     pub(crate) dir: &'a GuestDir,
-    pub(crate) storage: &'a NodeStorage,
+
     /// The keys of its volumes, in order; `None` for unencrypted ones.
     pub(crate) secrets: Vec<Option<String>>,
     /// The Ceph key, if it has volumes in pools.
     pub(crate) ceph_key: Option<String>,
     pub(crate) spec: &'a GuestSpec,
     pub(crate) run: Run,
-    pub(crate) accel: Accel,
+
     /// The hardware that its image and flavor request.
     pub(crate) wanted: Hardware,
     /// The hardware recorded at its first start.
     pub(crate) recorded: HardwareRecord,
-    pub(crate) config_drive: bool,
+
     pub(crate) nic_backends: Vec<NicBackend>,
     pub(crate) user: Option<u32>,
 
@@ -51,26 +42,25 @@ pub(crate) struct Start<'a> {
 
 impl Start<'_> {
     /// Starts QEMU. If the agent is killed at any point, there is either no process or one that its marker identifies.
-    pub(crate) fn start(mut self) -> Result<Process, DriverError> {
-        let spec = self.spec;
+    pub(crate) fn start(mut self) -> Result<Process> {
+        let (spec, Guests { tools, cgroups, storage, kvm, .. }) = (self.spec, self.guests);
+        let (accel, config_drive) = (kvm.accel(), self.guests.wants_config_drive(spec));
         let mut descriptors: Vec<(OwnedFd, i32)> = vec![(self.lock.into(), fd::LOCK)];
-        let (log_hold, log_write) =
-            log_pipe(self.dir.path()).map_err(|error| io_error("cannot create the log of the guest's QEMU", &error))?;
+        let (log_hold, log) = log_pipe(self.dir.path()).context("cannot create the log of the guest's QEMU")?;
         descriptors.push((log_hold, fd::LOG_HOLD));
-        let listener = monitor::bind(&self.dir.join("monitor"))
-            .map_err(|error| io_error("cannot create the guest's monitor socket", &error))?;
+        let listener = bind_monitor(&self.dir.join("monitor")).context("cannot create the guest's monitor socket")?;
         descriptors.push((listener.into(), fd::MONITOR));
         let open = |path: &Path, write: bool| {
             let opened = File::options().read(true).write(write).open(path);
-            opened.map(OwnedFd::from).map_err(|error| io_error(&format!("cannot open {}", path.display()), &error))
+            opened.map(OwnedFd::from).context(&format!("cannot open {}", path.display()))
         };
         if spec.has_disk() {
             descriptors.push((open(&self.dir.disk(), true)?, fd::DISK));
         }
         if spec.has_disk() && !spec.is_flat {
-            descriptors.push((open(&self.storage.layout.base(&spec.image), false)?, fd::BASE));
+            descriptors.push((open(&storage.layout.base(&spec.image), false)?, fd::BASE));
         }
-        if self.config_drive {
+        if config_drive {
             descriptors.push((open(&self.dir.config(), false)?, fd::CONFIG));
         }
         if self.wanted.firmware == Firmware::Uefi {
@@ -91,7 +81,7 @@ impl Start<'_> {
         }
         let (mut volumes, mut next) = (Vec::new(), next_tap);
         for volume in &spec.volumes {
-            let (data, stored) = match self.storage.backend(volume).open(volume.id, self.user)? {
+            let (data, stored) = match storage.backend(volume).open(volume.id, self.user)? {
                 VolumeData::File(file) => (file, VolumeBackend::File(next)),
                 VolumeData::Nbd(exporter, keys) => (keys, VolumeBackend::Nbd(exporter, next)),
                 VolumeData::Pool(image) => {
@@ -107,7 +97,7 @@ impl Start<'_> {
         for secret in &self.secrets {
             secrets.push(match secret {
                 Some(secret) => {
-                    let secret = in_memory(secret).map_err(|error| io_error("cannot pass a key to QEMU", &error))?;
+                    let secret = in_memory(secret).context("cannot pass a key to QEMU")?;
                     descriptors.push((secret, next));
                     next += 1;
                     Some(next - 1)
@@ -118,15 +108,14 @@ impl Start<'_> {
         let mut rescue = None;
         if let Some(image) = &spec.rescue {
             descriptors.push((open(&self.dir.rescue_disk(), true)?, next));
-            descriptors.push((open(&self.storage.layout.base(image), false)?, next + 1));
+            descriptors.push((open(&storage.layout.base(image), false)?, next + 1));
             (rescue, next) = (Some((next, next + 1)), next + 2);
             // The rescue disk must be the first disk, and this start's slots are not recorded.
             self.recorded.slots.clear();
         }
         let key = match &self.ceph_key {
             Some(key) => {
-                descriptors
-                    .push((in_memory(key).map_err(|error| io_error("cannot pass a key to QEMU", &error))?, next));
+                descriptors.push((in_memory(key).context("cannot pass a key to QEMU")?, next));
                 Some(next)
             }
             None => None,
@@ -135,8 +124,8 @@ impl Start<'_> {
             spec,
             wanted: self.wanted,
             run: self.run,
-            accel: self.accel,
-            config_drive: self.config_drive,
+            accel,
+            config_drive,
             netdevs,
             volumes,
             secrets,
@@ -152,21 +141,10 @@ impl Start<'_> {
         if rescue.is_none() && HardwareRecord::read(self.dir)?.as_ref() != Some(&self.recorded) {
             self.recorded.write(self.dir)?;
         }
-        let limits = Limits::of(spec.vcpus, spec.memory_mib, self.accel);
-        let groups = self
-            .cgroups
-            .ensure(spec.id, limits)
-            .map_err(|error| io_error("cannot set up the guest's cgroups", &error))?;
-        let launch = Launch {
-            program: &self.tools.qemu,
-            argv,
-            descriptors,
-            log: log_write,
-            groups,
-            user: self.user,
-            accel: self.accel,
-            background: false,
-        };
+        let limits = Limits::of(spec.vcpus, spec.memory_mib, accel);
+        let groups = cgroups.ensure(spec.id, limits).context("cannot set up the guest's cgroups")?;
+        let launch =
+            Launch { program: &tools.qemu, argv, descriptors, log, groups, user: self.user, accel, background: false };
         launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))
     }
 }

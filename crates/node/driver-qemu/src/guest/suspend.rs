@@ -8,13 +8,12 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, Power};
+use driver::{GuestId, Power};
 use qemu::commands::{
     Getfd, Migrate, MigrateCancel, MigrateIncoming, MigrationInfo, QueryMemorySizeSummary, QueryMigrate, RunState,
 };
-use qemu::files::{io_error, off_thread, remove_synced, rename_synced};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::running::Running;
+use qemu::files::{off_thread, remove_synced, rename_synced};
+use qemu::{CommandError, Context, Result, Running, io_error, qmp_error, refused};
 
 use crate::guest::guests::Guests;
 use crate::layout::GuestDir;
@@ -29,24 +28,19 @@ pub(crate) fn is_suspended(dir: &GuestDir) -> bool {
 }
 
 /// Deletes the saved memory of a stopped guest; `including_unread`: even if it could still resume from it.
-pub(crate) fn discard_memory(dir: &GuestDir, including_unread: bool) -> Result<(), DriverError> {
+pub(crate) fn discard_memory(dir: &GuestDir, including_unread: bool) -> Result<()> {
     remove_synced(&dir.join(READ))?;
     if including_unread { remove_synced(&dir.join(MEMORY)) } else { Ok(()) }
 }
 
 impl Guests {
-    pub(crate) async fn suspend(self: &Arc<Self>, guest: GuestId) -> Result<(), DriverError> {
+    pub(crate) async fn suspend(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         let dir = self.layout.guest(guest);
         let Some(running) = self.find_running(guest).await? else {
-            return if is_suspended(&dir) {
-                Ok(())
-            } else {
-                Err(DriverError::Refused("the guest does not run".into()))
-            };
+            return if is_suspended(&dir) { Ok(()) } else { Err(refused!("the guest does not run")) };
         };
         if !is_suspended(&dir) {
-            let size = running.execute(QueryMemorySizeSummary).await;
-            let size = size.map_err(|error| qmp_error("cannot suspend the guest", error))?;
+            let size = running.execute(QueryMemorySizeSummary).await.context("cannot suspend the guest")?;
             let _space = self.storage.reserve("the server's memory", size.base_memory)?;
             let written = self.write_memory(&dir, &running).await;
             if written.is_err() {
@@ -58,7 +52,7 @@ impl Guests {
         running.stop(None).await
     }
 
-    async fn write_memory(&self, dir: &GuestDir, running: &Running) -> Result<(), DriverError> {
+    async fn write_memory(&self, dir: &GuestDir, running: &Running) -> Result<()> {
         let cannot = |error| qmp_error("cannot suspend the guest", error);
         let unwritten = |error: std::io::Error| io_error("cannot write the guest's memory", &error);
         // An earlier agent may have started or even completed the transfer.
@@ -72,20 +66,17 @@ impl Guests {
         let info = migrated(running).await.map_err(cannot)?;
         if !info.is_completed() {
             let why = info.error_desc.as_deref().unwrap_or("QEMU reports no reason");
-            return Err(DriverError::Refused(format!("cannot write the guest's memory: {why}")));
+            return Err(refused!("cannot write the guest's memory: {why}"));
         }
-        off_thread("sync a guest's memory", move || {
-            file.sync_all().map_err(|error| io_error("cannot write the guest's memory", &error))
-        })
-        .await?;
+        off_thread("sync a guest's memory", move || file.sync_all().context("cannot write the guest's memory")).await?;
         rename_synced(&fresh, &dir.join(MEMORY)).map_err(unwritten)
     }
 
     /// Resumes a guest from its saved memory, if its process was started for that.
-    pub(crate) async fn resume_suspended(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+    pub(crate) async fn resume_suspended(&self, guest: GuestId, running: &Running) -> Result<()> {
         let dir = self.layout.guest(guest);
         let cannot = |error| match error {
-            CommandError::Gone => DriverError::Refused("QEMU cannot read the guest's memory: reboot the server".into()),
+            CommandError::Gone => refused!("QEMU cannot read the guest's memory: reboot the server"),
             CommandError::Refused(_) | CommandError::TimedOut | CommandError::BadReply(_) => {
                 qmp_error("cannot resume the guest", error)
             }

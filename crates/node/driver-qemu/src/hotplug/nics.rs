@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec, Nic, PortId};
 use qemu::commands::{DeviceAdd, DeviceDel, Getfd, NetdevAdd, NetdevDel, QomGetString, QomList};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::qmp;
-use qemu::running::Running;
+use qemu::{CommandError, Result, Running, failed, qmp, qmp_error, refused};
 use serde_json::{Map, Value};
 
 use crate::guest::guests::Guests;
@@ -25,7 +23,7 @@ use crate::net::NicBackend;
 const DEVICES: [&str; 2] = ["/machine/peripheral", "/machine/peripheral-anon"];
 
 impl Guests {
-    pub(crate) async fn plug_nic(self: &Arc<Self>, spec: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
+    pub(crate) async fn plug_nic(self: &Arc<Self>, spec: &GuestSpec, nic: &Nic) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         let Some(running) = self.find_running(spec.id).await? else { return self.record(&dir, spec).await.map(drop) };
         let _lock = running.plugging.lock().await;
@@ -35,8 +33,8 @@ impl Guests {
             Some(_) if has => return Ok(()),
             // It was force-detached, and has no backend.
             Some(device) if !running.hot_unplug(&device, FAILED_DEVICE_TIMEOUT).await? => {
-                return Err(DriverError::Refused(
-                    "the guest OS has not released the NIC since it was detached: restart the server".into(),
+                return Err(refused!(
+                    "the guest OS has not released the NIC since it was detached: restart the server"
                 ));
             }
             Some(_) | None => {}
@@ -46,12 +44,7 @@ impl Guests {
         self.insert_nic(spec.id, &running, nic, argv::device(hardware::wanted(spec)?.nic)).await
     }
 
-    pub(crate) async fn unplug_nic(
-        self: &Arc<Self>,
-        guest: GuestId,
-        nic: &Nic,
-        grace: Option<Duration>,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn unplug_nic(self: &Arc<Self>, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<()> {
         let running = self.find_running(guest).await?;
         let _lock = match &running {
             Some(running) => Some(running.plugging.lock().await),
@@ -74,7 +67,7 @@ impl Guests {
     }
 
     /// Plugs in again any NIC that the guest should have but lacks.
-    pub(crate) async fn restore_nics(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+    pub(crate) async fn restore_nics(&self, guest: GuestId, running: &Running) -> Result<()> {
         let Some(record) = self.layout.guest(guest).record()? else { return Ok(()) };
         for port in record.ports.iter().filter(|port| !port.mac.is_empty()) {
             if find_nic(running, &port.mac).await?.is_none() {
@@ -86,7 +79,7 @@ impl Guests {
         Ok(())
     }
 
-    async fn insert_nic(&self, guest: GuestId, running: &Running, nic: &Nic, device: &str) -> Result<(), DriverError> {
+    async fn insert_nic(&self, guest: GuestId, running: &Running, nic: &Nic, device: &str) -> Result<()> {
         let dir = self.layout.guest(guest);
         let before = pluggable(&dir, "NICs")?;
         remove_netdev(running, nic.port).await?;
@@ -104,7 +97,7 @@ impl Guests {
     }
 
     /// Removes this port's NIC from the guest's records.
-    fn forget_nic(&self, guest: GuestId, port: PortId) -> Result<(), DriverError> {
+    fn forget_nic(&self, guest: GuestId, port: PortId) -> Result<()> {
         let dir = self.layout.guest(guest);
         if let Some(mut recorded) = HardwareRecord::read(&dir)? {
             let before = recorded.clone();
@@ -121,8 +114,8 @@ impl Guests {
     }
 }
 
-fn nic(port: &PortRecord) -> Result<Nic, DriverError> {
-    let damaged = || DriverError::Failed("the guest's record is damaged: it names no port".into());
+fn nic(port: &PortRecord) -> Result<Nic> {
+    let damaged = || failed!("the guest's record is damaged: it names no port");
     Ok(Nic {
         port: port.port.parse().map_err(|_| damaged())?,
         network: port.network.parse().map_err(|_| damaged())?,
@@ -147,7 +140,7 @@ fn user_mode(options: &str) -> Map<String, Value> {
 }
 
 /// The QOM path of the NIC with this MAC address, if the guest has it.
-async fn find_nic(running: &Running, mac: &str) -> Result<Option<String>, DriverError> {
+async fn find_nic(running: &Running, mac: &str) -> Result<Option<String>> {
     let cannot = |error| qmp_error("cannot query the guest's NICs", error);
     for location in DEVICES {
         let devices = match running.execute(QomList { path: location }).await {
@@ -171,7 +164,7 @@ async fn find_nic(running: &Running, mac: &str) -> Result<Option<String>, Driver
 }
 
 /// Removes the backend of this port's NIC, which stops all its traffic.
-async fn remove_netdev(running: &Running, port: PortId) -> Result<(), DriverError> {
+async fn remove_netdev(running: &Running, port: PortId) -> Result<()> {
     match running.execute(NetdevDel { id: &argv::backend(port) }).await {
         // It does not exist.
         Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
@@ -180,7 +173,7 @@ async fn remove_netdev(running: &Running, port: PortId) -> Result<(), DriverErro
 }
 
 /// Hot-plugs a NIC that the guest lacks. If QEMU refuses, nothing of the NIC remains.
-async fn add_nic(running: &Running, nic: &Nic, netdev: NicBackend, device: &str) -> Result<(), DriverError> {
+async fn add_nic(running: &Running, nic: &Nic, netdev: NicBackend, device: &str) -> Result<()> {
     let backend = argv::backend(nic.port);
     let plugged = async {
         let mut arguments = match netdev {

@@ -3,10 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use driver::{DriverError, GuestId, GuestSpec, VolumeId};
+use driver::{GuestId, GuestSpec, VolumeId};
 use qemu::commands::{Cont, RunState};
-use qemu::monitor::qmp_error;
-use qemu::running::Running;
+use qemu::{Result, Running, qmp_error, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
@@ -16,16 +15,14 @@ impl Guests {
     pub(crate) async fn without_fenced_volumes<'a>(
         self: &Arc<Self>,
         spec: &'a GuestSpec,
-    ) -> Result<Cow<'a, GuestSpec>, DriverError> {
+    ) -> Result<Cow<'a, GuestSpec>> {
         let mut spec = Cow::Borrowed(spec);
         for volume in &spec.clone().volumes {
             if self.storage.at(&volume.location()).acquire(volume).await? {
                 continue;
             }
             if volume.is_root {
-                return Err(DriverError::Refused(
-                    "its boot volume has since been attached to another server".to_owned(),
-                ));
+                return Err(refused!("its boot volume has since been attached to another server"));
             }
             tracing::warn!(guest = %spec.id, volume = %volume.id, "a guest starts without a volume that was attached to another guest");
             spec.to_mut().volumes.retain(|had| had.id != volume.id);
@@ -34,7 +31,7 @@ impl Guests {
     }
 
     /// Resumes a guest that was started paused, once ownership of its volumes is confirmed.
-    pub(crate) async fn resume_after_confirm(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+    pub(crate) async fn resume_after_confirm(&self, guest: GuestId, running: &Running) -> Result<()> {
         let cannot = |error| qmp_error("cannot start the guest's vCPUs", error);
         let _lock = running.plugging.lock().await;
         if running.state().await.map_err(cannot)? != RunState::Prelaunch {
@@ -45,7 +42,7 @@ impl Guests {
     }
 
     /// Confirms that a guest owns all volumes that its QEMU has opened.
-    pub(crate) async fn confirm_all(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+    pub(crate) async fn confirm_all(&self, guest: GuestId, running: &Running) -> Result<()> {
         let dir = self.layout.guest(guest);
         for volume in HardwareRecord::volumes_in(&dir)? {
             self.storage.recorded(volume)?.confirm(dir.path(), running, volume).await?;

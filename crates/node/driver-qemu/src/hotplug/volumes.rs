@@ -1,16 +1,14 @@
 //! Attaching volumes to guests, and detaching them.
 //!
 //! A starting guest gets the volumes in its specification. A running guest gets and loses them through QMP
-//! ([`qemu::block`]). Its hardware record lists the volumes that it should have, each with its slot; a volume that the
+//! ([`Running::open`]). Its hardware record lists the volumes that it should have, each with its slot; a volume that the
 //! guest OS ejects on its own is plugged in again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::block::{AttachOptions, AttachState};
-use qemu::drive::Drive;
-use qemu::running::Running;
+use qemu::{AttachOptions, AttachState, Drive, Result, Running, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
@@ -22,7 +20,7 @@ impl Guests {
         spec: &GuestSpec,
         volume: &Volume,
         images: &dyn ImageSource,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let Some(running) = self.find_running(spec.id).await? else {
             return self.prepare_attach(volume, images).await;
         };
@@ -38,8 +36,8 @@ impl Guests {
             AttachState::Attached(_) => return Ok(()),
             // The guest OS's cache of the disk may be stale, so the disk must not simply start working again.
             AttachState::ForceDetached if !running.hot_unplug(&drive.device(), FAILED_DEVICE_TIMEOUT).await? => {
-                return Err(DriverError::Refused(
-                    "the guest OS has not released the volume since it was detached: restart the server".into(),
+                return Err(refused!(
+                    "the guest OS has not released the volume since it was detached: restart the server"
                 ));
             }
             AttachState::ForceDetached | AttachState::Detached => {}
@@ -51,16 +49,14 @@ impl Guests {
     }
 
     /// Ensures that a volume exists, and that only the guest about to attach it can write to it.
-    async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         let backend = self.storage.backend(volume);
         backend.reclaim(volume).await?;
         backend.ensure(volume, images).await?;
         backend.check(volume).await?;
         match self.storage.at(&volume.location()).acquire(volume).await? {
             true => Ok(()),
-            false => {
-                Err(DriverError::Refused(format!("the volume {} has since been attached to another server", volume.id)))
-            }
+            false => Err(refused!("the volume {} has since been attached to another server", volume.id)),
         }
     }
 
@@ -69,7 +65,7 @@ impl Guests {
         guest: GuestId,
         volume: VolumeId,
         grace: Option<Duration>,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let Some(running) = self.find_running(guest).await? else {
             self.unregister_client(guest, volume).await;
             return self.forget_volume(guest, volume);
@@ -92,12 +88,7 @@ impl Guests {
         self.forget_volume(guest, volume)
     }
 
-    pub(crate) async fn grow(
-        self: &Arc<Self>,
-        guest: Option<GuestId>,
-        data: &VolumeLocation,
-        gib: u64,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn grow(self: &Arc<Self>, guest: Option<GuestId>, data: &VolumeLocation, gib: u64) -> Result<()> {
         let running = self.writer(guest).await?;
         let (backend, drive) = (self.storage.for_growing(data)?, Drive(data.volume));
         let Some(running) = running else { return backend.grow(data.volume, gib).await };
@@ -111,7 +102,7 @@ impl Guests {
     /// Plugs in again any volume that the guest should have but lacks. QEMU cannot cancel an unplug request: a guest OS
     /// that did not release a disk in time does so later, at the latest when it restarts. It may also eject a disk on
     /// its own.
-    pub(crate) async fn restore(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+    pub(crate) async fn restore(&self, guest: GuestId, running: &Running) -> Result<()> {
         for volume in HardwareRecord::volumes_in(&self.layout.guest(guest))? {
             let drive = Drive(volume);
             if running.attach_state(drive).await? == AttachState::Detached {
@@ -123,7 +114,7 @@ impl Guests {
         Ok(())
     }
 
-    async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
+    async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId) -> Result<()> {
         let dir = self.layout.guest(guest);
         let before = pluggable(&dir, "volumes")?;
         let mut recorded = before.clone();
@@ -153,7 +144,7 @@ impl Guests {
     }
 
     /// Removes this volume from the guest's records.
-    fn forget_volume(&self, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
+    fn forget_volume(&self, guest: GuestId, volume: VolumeId) -> Result<()> {
         let dir = self.layout.guest(guest);
         let Some(mut recorded) = HardwareRecord::read(&dir)? else { return Ok(()) };
         if !recorded.volumes().contains(&volume) {

@@ -13,14 +13,10 @@ use std::time::Duration;
 
 use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
-use node_storage::exports::{free_port, listen};
+use node_storage::{free_port, listen};
 use qemu::commands::{MigrateIncoming, NbdServerStop, RunState};
-use qemu::cpu::Cpu;
-use qemu::drive::Drive;
-use qemu::files::{io_error, remove_synced};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::running::Running;
-use qemu::{files, tls};
+use qemu::files::remove_synced;
+use qemu::{CommandError, Context, Cpu, Drive, Result, Running, failed, files, qmp_error, refused, tls};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -33,7 +29,7 @@ use crate::guest::hardware::HardwareRecord;
 pub(crate) const DISK: &str = "disk";
 pub(crate) const NVRAM: &str = "nvram";
 
-const INCOMING_RECORD: &str = "arriving.json";
+const INCOMING_RECORD: &str = "arriving.json"; // Named for compatibility.
 /// The key of the CPU in the hardware description.
 const CPU: &str = "cpu";
 const CPU_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -65,7 +61,7 @@ pub(crate) fn effective_spec(spec: &GuestSpec) -> Cow<'_, GuestSpec> {
 }
 
 /// The hardware reported by the source; `None` if the source has none on record.
-pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<HardwareRecord>, DriverError> {
+pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<HardwareRecord>> {
     if incoming.hardware.is_empty() {
         return Ok(None);
     }
@@ -73,14 +69,12 @@ pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<Hardwar
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let recorded = serde_json::from_str::<HardwareRecord>(&incoming.hardware).ok();
     let recorded = recorded.filter(|recorded| is_name(&recorded.machine) && is_name(&recorded.processor));
-    recorded
-        .map(Some)
-        .ok_or_else(|| DriverError::Refused("the source sent an invalid description of the guest's hardware".into()))
+    recorded.map(Some).ok_or_else(|| refused!("the source sent an invalid description of the guest's hardware"))
 }
 
 impl Guests {
     /// The guest's hardware, with its present CPU if it runs. Release 0.1.0 ignores the CPU.
-    pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String, DriverError> {
+    pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String> {
         let Some(recorded) = HardwareRecord::read(&self.layout.guest(guest))? else { return Ok(String::new()) };
         let mut described = json!(recorded);
         // A hung QEMU must not prevent a cold migration. Without the CPU, the destination requires the complete model.
@@ -92,19 +86,17 @@ impl Guests {
         Ok(described.to_string())
     }
 
-    fn incoming_record(&self, guest: GuestId) -> Result<Option<IncomingRecord>, DriverError> {
+    fn incoming_record(&self, guest: GuestId) -> Result<Option<IncomingRecord>> {
         files::read(&self.layout.guest(guest).join(INCOMING_RECORD))
     }
 
-    pub(crate) fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError> {
-        let arriving = self
-            .incoming_record(guest)?
-            .ok_or_else(|| DriverError::Refused("the guest has no incoming migration".into()))?;
-        Ok(MigrationPorts { disks: arriving.disks, memory: arriving.memory })
+    pub(crate) fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts> {
+        let record = self.incoming_record(guest)?.ok_or_else(|| refused!("the guest has no incoming migration"))?;
+        Ok(MigrationPorts { disks: record.disks, memory: record.memory })
     }
 
     /// The guest's next process must start listening again.
-    pub(crate) fn remove_incoming_record(&self, guest: GuestId) -> Result<(), DriverError> {
+    pub(crate) fn remove_incoming_record(&self, guest: GuestId) -> Result<()> {
         remove_synced(&self.layout.guest(guest).join(INCOMING_RECORD))
     }
 
@@ -114,13 +106,13 @@ impl Guests {
         running: &Running,
         spec: &GuestSpec,
         incoming: &IncomingMigration,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         let cannot = |error| qmp_error("cannot receive the guest", error);
         let dir = self.layout.guest(spec.id);
         let write_record = |disks, memory| {
             let hardware = if incoming.power == Power::Off { hardware_of(incoming)? } else { None };
             files::write(&dir.join(INCOMING_RECORD), &IncomingRecord { disks, memory, hardware })
-                .map_err(|error| io_error("cannot record the incoming migration", &error))
+                .context("cannot record the incoming migration")
         };
         if incoming.key.is_empty() {
             return write_record(0, 0);
@@ -141,8 +133,8 @@ impl Guests {
         // Until QEMU listens, no other task of this agent may choose the same port.
         let _lock = self.storage.exports.export_lock.lock().await;
         let disks = free_port()?;
-        let listener = listen(disks).map_err(|error| io_error("cannot receive the guest", &error))?;
-        let any = listener.local_addr().map_err(|error| io_error("cannot receive the guest", &error))?;
+        let listener = listen(disks).context("cannot receive the guest")?;
+        let any = listener.local_addr().context("cannot receive the guest")?;
         running.start_nbd_server(listener, LISTENER, CREDENTIALS).await.map_err(cannot)?;
         let is_live = incoming.power != Power::Off;
         let mut served: Vec<(String, String)> = Vec::new();
@@ -163,13 +155,13 @@ impl Guests {
             let uri = format!("tcp:{}", std::net::SocketAddr::new(any.ip(), memory));
             // Another agent on the host may have taken the port.
             let listening = running.execute(MigrateIncoming { uri }).await;
-            listening.map_err(|error| DriverError::Failed(format!("cannot receive the guest: {error}")))?;
+            listening.map_err(|error| failed!("cannot receive the guest: {error}"))?;
         }
         write_record(disks, memory)
     }
 
-    pub(crate) async fn activate(self: &Arc<Self>, spec: &GuestSpec, power: Power) -> Result<(), DriverError> {
-        let Some(arriving) = self.incoming_record(spec.id)? else { return Ok(()) };
+    pub(crate) async fn activate(self: &Arc<Self>, spec: &GuestSpec, power: Power) -> Result<()> {
+        let Some(record) = self.incoming_record(spec.id)? else { return Ok(()) };
         let dir = self.layout.guest(spec.id);
         if let Some(running) = self.find_running(spec.id).await? {
             let resumed = match power {
@@ -188,7 +180,7 @@ impl Guests {
             let without_slots =
                 || Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord { slots: <_>::default(), ..recorded }));
             let recorded =
-                arriving.hardware.map_or_else(without_slots, |recorded| Ok::<_, DriverError>(Some(recorded)))?;
+                record.hardware.map_or_else(without_slots, |recorded| Ok::<_, DriverError>(Some(recorded)))?;
             recorded.map_or(Ok(()), |recorded| recorded.write(&dir))?;
             self.record(&dir, spec).await?;
             spec.volumes.iter().try_for_each(|volume| self.storage.layout.write_remote_volume(volume))?;
@@ -198,12 +190,12 @@ impl Guests {
 }
 
 /// Resumes a guest whose memory has arrived.
-async fn resume_incoming(running: &Running, power: Power) -> Result<(), DriverError> {
+async fn resume_incoming(running: &Running, power: Power) -> Result<()> {
     let cannot = |error: CommandError| qmp_error("cannot resume the guest", error);
     let deadline = running.world.now() + LOAD_TIMEOUT;
     while running.state().await.map_err(cannot)? == RunState::Inmigrate {
         if running.world.now() > deadline {
-            return Err(DriverError::Refused("its memory has not arrived".into()));
+            return Err(refused!("its memory has not arrived"));
         }
         running.world.sleep(POLL_INTERVAL).await;
     }

@@ -14,17 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
-use node_storage::qemu_img::is_overlay;
+use node_storage::is_overlay;
 use qemu::accel::Accel;
 use qemu::commands::{
     BlockJobCancel, BlockdevAdd, BlockdevDel, BlockdevMirror, JobCancel, JobDismiss, JobInfo, Migrate, MigrateCancel,
     MigrateContinue, MigrationStats, QueryJobs, QueryMigrate, RunState, Stop, Yank,
 };
-use qemu::drive::Drive;
-use qemu::files::{io_error, path_not_utf8, remove_synced, write_atomic};
-use qemu::monitor::{CommandError, qmp_error};
-use qemu::running::Running;
-use qemu::tls;
+use qemu::files::{remove_synced, write_atomic};
+use qemu::{CommandError, Context, Drive, Result, Running, failed, path_not_utf8, qmp_error, refused, tls};
 use serde_json::json;
 use world::Mono;
 
@@ -71,11 +68,11 @@ impl OutgoingMigrations {
     }
 
     /// Updates the progress and returns the pending requests; fails if an abort was requested.
-    fn update(&self, guest: GuestId, change: impl FnOnce(&mut Progress)) -> Result<MigrationControl, DriverError> {
+    fn update(&self, guest: GuestId, change: impl FnOnce(&mut Progress)) -> Result<MigrationControl> {
         let mut all = self.0.lock();
         let Some((_, control, progress)) = all.get_mut(&guest) else { return Ok(MigrationControl::default()) };
         change(progress);
-        if control.abort { Err(DriverError::Refused("the migration was aborted".into())) } else { Ok(*control) }
+        if control.abort { Err(refused!("the migration was aborted")) } else { Ok(*control) }
     }
 
     pub(crate) fn forget(&self, guest: GuestId) {
@@ -90,14 +87,12 @@ struct StallDetector {
 }
 
 impl StallDetector {
-    fn check(&mut self, bytes: u64, now: Mono, timeout: Duration) -> Result<(), DriverError> {
+    fn check(&mut self, bytes: u64, now: Mono, timeout: Duration) -> Result<()> {
         if bytes != self.bytes {
             *self = StallDetector { bytes, since: now };
         }
         match now.since(self.since) > timeout {
-            true => {
-                Err(DriverError::Refused(format!("the destination has accepted no data for {} s", timeout.as_secs())))
-            }
+            true => Err(refused!("the destination has accepted no data for {} s", timeout.as_secs())),
             false => Ok(()),
         }
     }
@@ -105,17 +100,17 @@ impl StallDetector {
 
 /// Nothing is retried during a migration: on failure the guest stays.
 fn cannot(error: CommandError) -> DriverError {
-    DriverError::Refused(format!("cannot send the guest: {error}"))
+    refused!("cannot send the guest: {error}")
 }
 
 impl Guests {
-    pub(crate) async fn send(self: &Arc<Self>, spec: &GuestSpec, to: &OutgoingMigration) -> Result<(), DriverError> {
-        self.sending.0.lock().insert(spec.id, (to.placement_epoch, MigrationControl::default(), Progress::default()));
+    pub(crate) async fn send(self: &Arc<Self>, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
+        self.outgoing.0.lock().insert(spec.id, (to.placement_epoch, MigrationControl::default(), Progress::default()));
         if to.power == Power::Off {
             return self.send_files(spec, to).await;
         }
         let running = self.find_running(spec.id).await?;
-        let running = running.ok_or_else(|| DriverError::Refused("the guest is no longer running".into()))?;
+        let running = running.ok_or_else(|| refused!("the guest is no longer running"))?;
         let _lock = running.plugging.lock().await;
         let dir = self.layout.guest(spec.id);
         let status = running.execute(QueryMigrate).await.map_err(cannot)?;
@@ -125,7 +120,7 @@ impl Guests {
             return Ok(());
         }
         if is_this || status.is_in_progress() || !mirrors(&running).await?.is_empty() {
-            return Err(DriverError::Refused("the agent of the source host was restarted during the migration".into()));
+            return Err(refused!("the agent of the source host was restarted during the migration"));
         }
         clean_up(&running).await;
         let user = self.user(&dir)?;
@@ -138,7 +133,7 @@ impl Guests {
     }
 
     /// Copies the disks of a stopped guest.
-    async fn send_files(&self, spec: &GuestSpec, to: &OutgoingMigration) -> Result<(), DriverError> {
+    async fn send_files(&self, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         tls::write_key(dir.path(), &to.key, None)?;
         let mut files: Vec<(String, PathBuf, &str)> = Vec::new();
@@ -152,7 +147,7 @@ impl Guests {
             files.push((volume.to_string(), disk, "qcow2"));
         }
         let size = |file: &Path| std::fs::metadata(file).map_or(0, |file| file.len());
-        self.sending.update(spec.id, |progress| progress.disk_total = files.iter().map(|it| size(&it.1)).sum())?;
+        self.outgoing.update(spec.id, |progress| progress.disk_total = files.iter().map(|it| size(&it.1)).sum())?;
         let keys = tls::credentials_in(CREDENTIALS, dir.path().to_str().ok_or_else(path_not_utf8)?);
         for (name, file, format) in &files {
             let mut words = vec!["convert", "-q", "-n", "-t", "writeback", "-f", format];
@@ -172,16 +167,16 @@ impl Guests {
             loop {
                 match self.world.timeout(POLL_INTERVAL, copy.as_mut()).await {
                     Ok(copied) => break copied.map(drop)?,
-                    Err(_) => drop(self.sending.update(spec.id, |_| {})?),
+                    Err(_) => drop(self.outgoing.update(spec.id, |_| {})?),
                 }
             }
-            self.sending.update(spec.id, |progress| progress.disk_sent += size(file))?;
+            self.outgoing.update(spec.id, |progress| progress.disk_sent += size(file))?;
         }
         Ok(())
     }
 
     /// Mirrors the disks of a running guest until each is in sync with its copy and stays so.
-    async fn mirror(&self, running: &Running, spec: &GuestSpec, to: &OutgoingMigration) -> Result<(), DriverError> {
+    async fn mirror(&self, running: &Running, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
         let own = spec
             .has_disk()
             .then(|| (DISK.to_owned(), DISK.to_owned(), if to.includes_base_image { "full" } else { "top" }));
@@ -203,7 +198,7 @@ impl Guests {
             let jobs = check_jobs(mirrors(running).await?)?;
             let sent = jobs.iter().map(|job| job.current_progress).sum();
             let total = jobs.iter().map(|job| job.total_progress).sum();
-            self.sending.update(spec.id, |progress| (progress.disk_sent, progress.disk_total) = (sent, total))?;
+            self.outgoing.update(spec.id, |progress| (progress.disk_sent, progress.disk_total) = (sent, total))?;
             if jobs.iter().all(|job| job.status == "ready") {
                 return Ok(());
             }
@@ -212,7 +207,7 @@ impl Guests {
         }
     }
 
-    async fn send_memory(&self, running: &Running, guest: GuestId, to: &OutgoingMigration) -> Result<(), DriverError> {
+    async fn send_memory(&self, running: &Running, guest: GuestId, to: &OutgoingMigration) -> Result<()> {
         let on = ["return-path", "pause-before-switchover", "auto-converge"];
         running.set_for_migration(&on, CREDENTIALS, Some(DOWNTIME_LIMIT_MS)).await.map_err(cannot)?;
         let misses_pages = self.kvm.accel() == Accel::Tcg && self.version.0 < TCG_LIVE_MIGRATION_MIN;
@@ -233,7 +228,7 @@ impl Guests {
                 info.ram.unwrap_or(MigrationStats { total: 0, transferred: 0, remaining: 0, dirty_sync_count: 0 });
             let expected_ms = info.expected_downtime.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0);
             let paused_ms = paused_at.map(|since| u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX));
-            let control = self.sending.update(guest, |progress| {
+            let control = self.outgoing.update(guest, |progress| {
                 (progress.memory_total, progress.memory_sent) = (ram.total, ram.transferred);
                 progress.memory_remaining = ram.remaining;
                 progress.downtime_ms = paused_ms.unwrap_or(expected_ms);
@@ -243,7 +238,7 @@ impl Guests {
                 Some("completed") => return Ok(()),
                 Some("failed" | "cancelled") => {
                     let why = info.error_desc.as_deref().unwrap_or("the destination could not read its memory");
-                    return Err(DriverError::Refused(format!("cannot send the guest: {why}")));
+                    return Err(refused!("cannot send the guest: {why}"));
                 }
                 Some("pre-switchover") if !is_ending => {
                     control?;
@@ -251,7 +246,7 @@ impl Guests {
                     self.end_mirrors(running).await?;
                     let marked =
                         write_atomic(&self.layout.guest(guest).join(SENT), to.placement_epoch.to_string().as_bytes());
-                    marked.map_err(|error| io_error("cannot record that the guest is sent", &error))?;
+                    marked.context("cannot record that the guest is sent")?;
                     running.execute(MigrateContinue { state: "pre-switchover" }).await.map_err(cannot)?;
                 }
                 _ if is_ending => {}
@@ -280,7 +275,7 @@ impl Guests {
     }
 
     /// Completes the mirrors of a paused guest, once the copies have its last write.
-    async fn end_mirrors(&self, running: &Running) -> Result<(), DriverError> {
+    async fn end_mirrors(&self, running: &Running) -> Result<()> {
         for job in check_jobs(mirrors(running).await?)? {
             running.execute(BlockJobCancel { device: &job.id, force: false }).await.map_err(cannot)?;
         }
@@ -292,8 +287,8 @@ impl Guests {
         Ok(())
     }
 
-    pub(crate) async fn roll_back(self: &Arc<Self>, guest: GuestId, power: Power) -> Result<(), DriverError> {
-        self.sending.forget(guest);
+    pub(crate) async fn roll_back(self: &Arc<Self>, guest: GuestId, power: Power) -> Result<()> {
+        self.outgoing.forget(guest);
         remove_synced(&self.layout.guest(guest).join(SENT))?;
         let Some(running) = self.find_running(guest).await? else { return Ok(()) };
         if power == Power::Off {
@@ -315,7 +310,7 @@ impl Guests {
                 break;
             }
             if self.world.now() > deadline {
-                return Err(DriverError::Failed("QEMU does not cancel the migration".into()));
+                return Err(failed!("QEMU does not cancel the migration"));
             }
             self.world.sleep(POLL_INTERVAL).await;
         }
@@ -330,16 +325,16 @@ impl Guests {
 }
 
 /// The mirror jobs of a migration, as QEMU reports them.
-async fn mirrors(running: &Running) -> Result<Vec<JobInfo>, DriverError> {
+async fn mirrors(running: &Running) -> Result<Vec<JobInfo>> {
     let mut jobs = running.execute(QueryJobs).await.map_err(cannot)?;
     jobs.retain(|job| job.id.starts_with(MIRROR));
     Ok(jobs)
 }
 
 /// Fails if any job has failed.
-fn check_jobs(jobs: Vec<JobInfo>) -> Result<Vec<JobInfo>, DriverError> {
+fn check_jobs(jobs: Vec<JobInfo>) -> Result<Vec<JobInfo>> {
     match jobs.iter().find_map(|job| job.error.as_ref()) {
-        Some(error) => Err(DriverError::Refused(format!("cannot send the guest's disks: {error}"))),
+        Some(error) => Err(refused!("cannot send the guest's disks: {error}")),
         None => Ok(jobs),
     }
 }

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId};
+use driver::{Network, NetworkId, NetworkState, Nic, PortId};
 use ipnet::IpNet;
+use qemu::{Result, failed};
 
 use crate::net::{Net, NetInventory, NicBackend};
 
@@ -27,7 +28,7 @@ pub(crate) struct UserNet {
 
 #[async_trait]
 impl Network for UserNet {
-    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
+    async fn ensure_network(&self, network: &NetworkState) -> Result<()> {
         let mut networks = self.networks.lock();
         if networks.get(&network.spec.id).is_none_or(|known| known.version <= network.version) {
             networks.insert(network.spec.id, network.clone());
@@ -35,7 +36,7 @@ impl Network for UserNet {
         Ok(())
     }
 
-    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
+    async fn ensure_no_network(&self, network: NetworkId) -> Result<()> {
         self.networks.lock().remove(&network);
         Ok(())
     }
@@ -51,19 +52,19 @@ impl Net for UserNet {
         false
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend> {
         let networks = self.networks.lock();
         let network = networks
             .get(&nic.network)
-            .ok_or_else(|| DriverError::Failed(format!("the network {} is not set up on this node", nic.network)))?;
+            .ok_or_else(|| failed!("the network {} is not set up on this node", nic.network))?;
         Ok(NicBackend::User(options(network, nic.port)))
     }
 
-    async fn unplug(&self, _network: NetworkId, _port: PortId) -> Result<(), DriverError> {
+    async fn unplug(&self, _network: NetworkId, _port: PortId) -> Result<()> {
         Ok(())
     }
 
-    async fn inventory(&self) -> Result<NetInventory, DriverError> {
+    async fn inventory(&self) -> Result<NetInventory> {
         Ok(NetInventory { networks: self.networks.lock().keys().copied().collect(), taps: None })
     }
 }
@@ -113,8 +114,7 @@ mod tests {
     use crate::tests_support::{network, rerun_in_namespaces, spec};
 
     fn own_options() -> String {
-        let nic = spec().nics[0].clone();
-        options(&network(&nic), nic.port)
+        options(&network(&spec()), spec().nics[0].port)
     }
 
     #[test]

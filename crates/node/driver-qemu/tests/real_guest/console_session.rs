@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::{ConsoleSession, ConsoleType, GuestId, Hypervisor, Run, Storage};
+use driver::{ConsoleSession, ConsoleType, GuestId, Hypervisor, Run};
 use driver_qemu::{Networking, QemuDriver};
 use world::World;
 

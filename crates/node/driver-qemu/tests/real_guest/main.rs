@@ -6,19 +6,20 @@
 
 mod console_session;
 mod encrypted;
+#[path = "../../src/tests_support/fixtures.rs"]
+mod fixtures;
 mod nbd_export;
 mod nics;
 mod volumes;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    DriverError, GuestId, GuestSpec, Hypervisor, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkSpec,
-    NetworkState, Nic, ObservedState, PortId, PortState, RemoteState, Run, StopCause, Storage, Subnet, Watcher,
+    DriverError, GuestId, GuestSpec, Hypervisor, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkState, Nic,
+    ObservedState, PortId, Run, StopCause, Watcher,
 };
 use driver_qemu::{Config, Networking, QemuDriver, Share};
 use qemu::accel::Acceleration;
@@ -73,75 +74,21 @@ fn describe(path: &Path) -> ImageRef {
 
 fn spec(world: &World, image: ImageRef) -> (GuestSpec, NetworkState) {
     let id = GuestId::random(world);
-    let nic = Nic {
-        port: PortId::random(world),
-        network: NetworkId::random(world),
-        mac: "fa:16:3e:00:00:01".into(),
-        mtu: 1500,
-    };
-    let itself = NetworkSpec {
-        id: nic.network,
-        name: "net".into(),
-        mtu: 1500,
-        subnets: vec![Subnet {
-            cidr: "10.9.0.0/24".parse().unwrap(),
-            gateway: Some("10.9.0.1".parse().unwrap()),
-            dhcp: true,
-            dhcpv6: false,
-            managed: false,
-            leased: false,
-            dns: Vec::new(),
-            routes: Vec::new(),
-        }],
-        routers: Vec::new(),
-        host_access: false,
-        host_address: None,
-        segment: None,
-        domain: String::new(),
-    };
-    let port = PortState {
-        id: nic.port,
-        network: nic.network,
-        guest: id,
-        mac: nic.mac.clone(),
-        addresses: vec!["10.9.0.5/24".parse().unwrap()],
-        allowed_pairs: Vec::new(),
-        host_name: "named-by-drive".into(),
-        domain: String::new(),
-        project: String::new(),
-        secured: true,
-        rules: Vec::new(),
-        metadata: driver::Documents::default(),
-        dhcp_options: Vec::new(),
-        floating: Vec::new(),
-    };
-    let network = NetworkState {
-        version: 1,
-        spec: Arc::new(itself),
-        ports: vec![Arc::new(port)],
-        groups: BTreeMap::new(),
-        remote: RemoteState::default(),
-    };
+    let nic = Nic { port: PortId::random(world), network: NetworkId::random(world), ..fixtures::spec().nics.remove(0) };
     let spec = GuestSpec {
-        placement_epoch: 0,
-        migration_state: <_>::default(),
-        rescue: None,
-        is_flat: false,
         id,
-        name: "one".into(),
-        vcpus: 1,
-        memory_mib: 128,
-        disk_gib: 1,
         image,
         nics: vec![nic],
         meta_data: format!(r#"{{"uuid": "{id}", "hostname": "named-by-drive", "name": "named-by-drive"}}"#),
-        network_data: "{}".into(),
         user_data: b"#!/bin/sh\nip -4 addr show | sed -n 's/.*inet 10.9/address: 10.9/p' > /dev/ttyS0\n".to_vec(),
-        contents: Vec::new(),
-        config_drive: true,
-        hardware: Default::default(),
-        volumes: Vec::new(),
+        ..fixtures::spec()
     };
+    // IPv4 only.
+    let mut network = fixtures::network(&spec);
+    Arc::make_mut(&mut network.spec).subnets.truncate(1);
+    let port = Arc::make_mut(&mut network.ports[0]);
+    port.addresses.truncate(1);
+    port.host_name = "named-by-drive".into();
     (spec, network)
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{DriverError, GuestSpec, Hypervisor, NetworkId, NetworkState, Nic, PortId, PortState, Run, Storage};
+use driver::{DriverError, GuestSpec, Hypervisor, NetworkId, NetworkState, Nic, PortId, PortState, Run};
 use driver_qemu::{Networking, QemuDriver};
 use world::World;
 

@@ -39,21 +39,7 @@ watch < /dev/null > /dev/null 2>&1 &
 "#;
 
 pub(super) fn fresh(world: &World, gib: u64) -> Volume {
-    let (id, image, limits, pool) = (VolumeId::random(world), None, BTreeMap::new(), None);
-    Volume {
-        id,
-        gib,
-        image,
-        fresh: true,
-        is_root: false,
-        limits,
-        pool,
-        attachment_epoch: 0,
-        copy_of: None,
-        exporter: None,
-        encryption: None,
-        is_read_only: false,
-    }
+    Volume { gib, fresh: true, ..super::fixtures::volume(VolumeId::random(world)) }
 }
 
 /// The same volume once it has data.

@@ -18,9 +18,7 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use driver::{DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::block::{AttachState, VolumeData};
-use qemu::drive::Drive;
-use qemu::files::io_error;
+use qemu::{AttachState, Context, Drive, Result, VolumeData, io_error};
 
 use crate::backend::{Backend, Writer};
 use crate::content::conversion;
@@ -33,7 +31,7 @@ pub(super) struct Local<'a> {
 
 #[async_trait]
 impl Backend for Local<'_> {
-    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         let path = self.storage.layout.volume_disk(volume.id);
         if path.exists() {
             return Ok(());
@@ -59,19 +57,19 @@ impl Backend for Local<'_> {
         self.commit(&fresh, &path, bytes, cannot).await
     }
 
-    async fn check(&self, volume: &Volume) -> Result<(), DriverError> {
+    async fn check(&self, volume: &Volume) -> Result<()> {
         let path = self.storage.layout.volume_disk(volume.id);
         let (found, wanted) = (self.storage.img.check_file(&path, volume.id).await?, bytes_of(volume.gib)?);
         self.storage.layout.write_volume_limits(volume)?;
         if found < wanted { self.storage.img.grow_volume(&path, wanted).await } else { Ok(()) }
     }
 
-    fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData, DriverError> {
+    fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
         let file = File::options().read(true).write(true).open(self.storage.layout.volume_disk(volume));
-        file.map(VolumeData::File).map_err(|error| io_error("cannot open the volume", &error))
+        file.map(VolumeData::File).context("cannot open the volume")
     }
 
-    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<(), DriverError> {
+    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<()> {
         let (path, bytes) = (self.storage.layout.volume_disk(volume), bytes_of(gib)?);
         if !path.exists() {
             return Err(lost(volume));
@@ -85,7 +83,7 @@ impl Backend for Local<'_> {
         self.storage.img.grow_volume(&path, bytes).await
     }
 
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<(), DriverError> {
+    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         let path = self.storage.layout.volume_disk(to.id);
         if !to.fresh {
             self.storage.exports.reclaim(to.id, u64::MAX).await?;
@@ -99,7 +97,7 @@ impl Backend for Local<'_> {
         self.commit(&fresh, &path, bytes, cannot).await
     }
 
-    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<(), DriverError> {
+    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
         if let Some(running) = writer.await?
             && let AttachState::Attached(_) = running.attach_state(Drive(volume)).await?
         {
@@ -117,13 +115,7 @@ impl Backend for Local<'_> {
         self.copy_file(volume, into).await
     }
 
-    async fn export(
-        &self,
-        writer: Writer<'_>,
-        volume: VolumeId,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
+    async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
         let disk =
             Some(self.storage.layout.volume_disk(volume)).filter(|disk| disk.exists()).ok_or_else(|| lost(volume))?;
         let copies = 1 + u64::from(conversion(format).is_some());
@@ -131,11 +123,11 @@ impl Backend for Local<'_> {
         self.storage.export_as(format, into, async move |copy| self.write_to(writer, volume, copy).await).await
     }
 
-    async fn reclaim(&self, volume: &Volume) -> Result<(), DriverError> {
+    async fn reclaim(&self, volume: &Volume) -> Result<()> {
         self.storage.exports.reclaim(volume.id, volume.attachment_epoch).await
     }
 
-    async fn remove(&self, volume: VolumeId) -> Result<(), DriverError> {
+    async fn remove(&self, volume: VolumeId) -> Result<()> {
         self.storage.exports.reclaim(volume, u64::MAX).await?;
         let path = self.storage.layout.volume_disk(volume);
         if path.exists()
@@ -160,7 +152,7 @@ impl Local<'_> {
         path: &Path,
         bytes: u64,
         cannot: fn(std::io::Error) -> DriverError,
-    ) -> Result<(), DriverError> {
+    ) -> Result<()> {
         if self.storage.img.volume_bytes(fresh).await? < bytes {
             self.storage.img.grow_volume(fresh, bytes).await?;
         }
@@ -168,13 +160,13 @@ impl Local<'_> {
         self.storage.layout.sync_volumes().map_err(cannot)
     }
 
-    fn check_space_for_copy(&self, volume: VolumeId) -> Result<(), DriverError> {
+    fn check_space_for_copy(&self, volume: VolumeId) -> Result<()> {
         let file = std::fs::metadata(self.storage.layout.volume_disk(volume)).map_err(|_| lost(volume))?;
         self.storage.check_space_for_volume(file.blocks() * 512)
     }
 
     /// Writes an unattached volume to `into`.
-    async fn copy_file(&self, volume: VolumeId, into: &Path) -> Result<(), DriverError> {
+    async fn copy_file(&self, volume: VolumeId, into: &Path) -> Result<()> {
         self.check_space_for_copy(volume)?;
         let path = self.storage.layout.volume_disk(volume);
         // Refuses a volume that is open elsewhere or damaged.

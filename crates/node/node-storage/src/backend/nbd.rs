@@ -5,12 +5,8 @@
 use std::path::Path;
 
 use async_trait::async_trait;
-use driver::{DriverError, Exporter, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::block::VolumeData;
-use qemu::drive::{Drive, EXPORT_NAME};
-use qemu::files::{io_error, path_not_utf8};
-use qemu::running::Running;
-use qemu::tls;
+use driver::{Exporter, ImageSource, Volume, VolumeId, VolumeLocation};
+use qemu::{Drive, EXPORT_NAME, Result, Running, VolumeData, io_error, path_not_utf8, tls};
 
 use crate::backend::{Backend, Writer};
 use crate::qemu_img::{DIFFERS, commit_file};
@@ -28,34 +24,34 @@ pub(super) struct Nbd<'a> {
 
 #[async_trait]
 impl Backend for Nbd<'_> {
-    async fn ensure(&self, volume: &Volume, _: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn ensure(&self, volume: &Volume, _: &dyn ImageSource) -> Result<()> {
         self.enable_fast_keepalive();
         self.storage.layout.write_remote_volume(volume)
     }
 
-    async fn check(&self, volume: &Volume) -> Result<(), DriverError> {
+    async fn check(&self, volume: &Volume) -> Result<()> {
         self.enable_fast_keepalive();
         self.storage.layout.write_remote_volume(volume)?;
         self.storage.layout.write_volume_limits(volume)
     }
 
-    fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData, DriverError> {
+    fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData> {
         let keys = tls::write_key(&self.storage.layout.volume(volume), &self.exporter.key, user)?;
         Ok(VolumeData::Nbd(self.exporter.clone(), keys))
     }
 
-    async fn grow(&self, _: VolumeId, _: u64) -> Result<(), DriverError> {
+    async fn grow(&self, _: VolumeId, _: u64) -> Result<()> {
         // The exporting node has already extended it.
         Ok(())
     }
 
-    async fn grow_attached(&self, running: &Running, drive: Drive, _: u64, gib: u64) -> Result<(), DriverError> {
+    async fn grow_attached(&self, running: &Running, drive: Drive, _: u64, gib: u64) -> Result<()> {
         running.refresh_size(drive).await?;
         running.resize(drive, gib << 30).await
     }
 
     /// Replaces the data of `to` on this node with the export.
-    async fn copy(&self, _: Writer<'_>, _: &VolumeLocation, to: &Volume) -> Result<(), DriverError> {
+    async fn copy(&self, _: Writer<'_>, _: &VolumeLocation, to: &Volume) -> Result<()> {
         let (volume, source) = (to.id, &self.exporter);
         let cannot = |error: std::io::Error| io_error("cannot receive the volume", &error);
         self.enable_fast_keepalive();
@@ -81,7 +77,7 @@ impl Nbd<'_> {
         }
     }
 
-    async fn copy_export(&self, source: &Exporter, dir: &Path, copy: &Path) -> Result<(), DriverError> {
+    async fn copy_export(&self, source: &Exporter, dir: &Path, copy: &Path) -> Result<()> {
         let (cannot, Exporter { host, port, .. }) = ("cannot copy the volume from its host", source);
         let keys = tls::credentials_in(CREDENTIALS, dir.to_str().ok_or_else(path_not_utf8)?);
         let export = format!(

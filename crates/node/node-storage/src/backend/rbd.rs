@@ -14,13 +14,8 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use driver::{DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::block::VolumeData;
 use qemu::commands::BlockResize;
-use qemu::drive::Drive;
-use qemu::files;
-use qemu::files::io_error;
-use qemu::monitor::qmp_error;
-use qemu::running::Running;
+use qemu::{Context, Drive, Result, Running, VolumeData, files, refused};
 
 use crate::backend::{Backend, Writer};
 use crate::ceph::{Ceph, unfinished};
@@ -41,7 +36,7 @@ pub(super) struct Rbd<'a> {
 
 #[async_trait]
 impl Backend for Rbd<'_> {
-    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         let (ceph, image) = self.image(volume.id)?;
         if ceph.bytes(&image).await?.is_none() {
             if !volume.fresh {
@@ -58,23 +53,23 @@ impl Backend for Rbd<'_> {
         self.storage.layout.write_remote_volume(volume)
     }
 
-    async fn check(&self, volume: &Volume) -> Result<(), DriverError> {
+    async fn check(&self, volume: &Volume) -> Result<()> {
         self.storage.layout.write_remote_volume(volume)?;
         self.storage.layout.write_volume_limits(volume)?;
         self.grow(volume.id, volume.gib).await
     }
 
-    fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData, DriverError> {
+    fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
         Ok(VolumeData::Pool(self.storage.ceph()?.rbd_image(&self.pool, volume)))
     }
 
-    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<(), DriverError> {
+    async fn grow(&self, volume: VolumeId, gib: u64) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         if ceph.grow(&image, gib).await? { Ok(()) } else { Err(self.missing(volume)) }
     }
 
     /// Fences any stale writer first.
-    async fn remove(&self, volume: VolumeId) -> Result<(), DriverError> {
+    async fn remove(&self, volume: VolumeId) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         if ceph.bytes(&image).await?.is_some() {
             ceph.acquire(&image, u64::MAX).await?;
@@ -84,7 +79,7 @@ impl Backend for Rbd<'_> {
         self.storage.layout.remove_remote_volume(volume)
     }
 
-    async fn copy(&self, _: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<(), DriverError> {
+    async fn copy(&self, _: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         match &from.pool {
             Some(source_pool) => self.copy_in_pool(source_pool, from.volume, to).await,
             None => self.copy_to_pool(from.volume, to).await,
@@ -92,40 +87,34 @@ impl Backend for Rbd<'_> {
     }
 
     /// The volume is detached, so the copy is compared with it.
-    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, into: &Path) -> Result<(), DriverError> {
+    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
         let _space = self.storage.reserve("the volume", self.extent(volume).await?.used_bytes)?;
         self.export_snapshot(volume, ImageFormat::Qcow2, into).await?;
         let (ceph, image) = self.image(volume)?;
         self.storage.img.compare(into, &ceph.address(&image)).await
     }
 
-    async fn export(
-        &self,
-        _: Writer<'_>,
-        volume: VolumeId,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
+    async fn export(&self, _: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
         let _space = self.storage.reserve_export(self.extent(volume).await?, (format, 1))?;
         self.export_snapshot(volume, format, into).await
     }
 
-    async fn ceph_key(&self) -> Result<Option<String>, DriverError> {
+    async fn ceph_key(&self) -> Result<Option<String>> {
         self.storage.ceph()?.key().await.map(Some)
     }
 
-    async fn acquire(&self, volume: &Volume) -> Result<bool, DriverError> {
+    async fn acquire(&self, volume: &Volume) -> Result<bool> {
         let (ceph, image) = self.image(volume.id)?;
         ceph.acquire(&image, volume.attachment_epoch).await
     }
 
-    async fn register(&self, guest_dir: &Path, volume: VolumeId) -> Result<(), DriverError> {
+    async fn register(&self, guest_dir: &Path, volume: VolumeId) -> Result<()> {
         let file = guest_dir.join(COPY_NAME);
         let name = match files::read::<String>(&file)? {
             Some(name) => name,
             None => {
                 let name = format!("{:016x}", u64::from_le_bytes(self.storage.world.random()));
-                files::write(&file, &name).map_err(|error| io_error("cannot register the guest with Ceph", &error))?;
+                files::write(&file, &name).context("cannot register the guest with Ceph")?;
                 name
             }
         };
@@ -135,23 +124,23 @@ impl Backend for Rbd<'_> {
 
     /// QEMU's address is registered first, and it takes the exclusive lock: a later attachment fences it by either, even
     /// if this node is partitioned from the pool by then.
-    async fn confirm(&self, guest_dir: &Path, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
+    async fn confirm(&self, guest_dir: &Path, running: &Running, volume: VolumeId) -> Result<()> {
         // A read-only guest takes no lock and needs no fencing.
         if !self.storage.layout.is_read_only(volume) {
             self.register(guest_dir, volume).await?;
             let (top, size) = running.size(Drive(volume)).await?;
             // A resize to the same size changes nothing, but requires the lock.
             let locked = running.execute(BlockResize { node_name: &top, size }).await;
-            locked.map_err(|error| qmp_error("cannot lock the volume", error))?;
+            locked.context("cannot lock the volume")?;
         }
         let (ceph, image) = self.image(volume)?;
         if ceph.attachment_epoch(&image).await?.number != self.attachment_epoch {
-            return Err(DriverError::Refused(format!("the volume {volume} has since been attached to another server")));
+            return Err(refused!("the volume {volume} has since been attached to another server"));
         }
         Ok(())
     }
 
-    async fn unregister(&self, guest_dir: &Path, volume: VolumeId) -> Result<(), DriverError> {
+    async fn unregister(&self, guest_dir: &Path, volume: VolumeId) -> Result<()> {
         let Some(name) = files::read::<String>(&guest_dir.join(COPY_NAME))? else { return Ok(()) };
         let (ceph, image) = self.image(volume)?;
         ceph.unregister(&image, &name).await
@@ -159,25 +148,24 @@ impl Backend for Rbd<'_> {
 }
 
 impl Rbd<'_> {
-    fn image(&self, volume: VolumeId) -> Result<(&Ceph, String), DriverError> {
+    fn image(&self, volume: VolumeId) -> Result<(&Ceph, String)> {
         Ok((self.storage.ceph()?, crate::ceph::image(&self.pool, volume)))
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {
-        DriverError::Refused(format!("the volume {volume} is not in the pool {}", self.pool))
+        refused!("the volume {volume} is not in the pool {}", self.pool)
     }
 
     /// Writes a volume's source to the pool. The data is staged on this node's disk, so the process that reads tenant
     /// files never has the Ceph key.
-    async fn fill(&self, volume: &Volume, image: &str, images: &dyn ImageSource) -> Result<(), DriverError> {
+    async fn fill(&self, volume: &Volume, image: &str, images: &dyn ImageSource) -> Result<()> {
         let source = volume.image.as_ref();
         if let Some(source) = source.filter(|source| Some(source.virtual_size_bytes) > bytes_of(volume.gib).ok()) {
             return Err(too_small(volume, source.virtual_size_bytes));
         }
         let (ceph, fresh) = (self.storage.ceph()?, unfinished(image));
         let here = self.storage.layout.volume(volume.id).join("image.new");
-        std::fs::create_dir_all(self.storage.layout.volume(volume.id))
-            .map_err(|error| io_error("cannot create the volume", &error))?;
+        std::fs::create_dir_all(self.storage.layout.volume(volume.id)).context("cannot create the volume")?;
         ceph.remove(&fresh).await?;
         self.storage.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
         let written = async {
@@ -200,7 +188,7 @@ impl Rbd<'_> {
     }
 
     /// Creates `to` as a point-in-time copy of a volume in this pool or another.
-    async fn copy_in_pool(&self, source_pool: &str, from: VolumeId, to: &Volume) -> Result<(), DriverError> {
+    async fn copy_in_pool(&self, source_pool: &str, from: VolumeId, to: &Volume) -> Result<()> {
         let ((ceph, image), from) = (self.image(to.id)?, crate::ceph::image(source_pool, from));
         let exists = ceph.bytes(&image).await?.is_some();
         if exists && to.fresh {
@@ -228,7 +216,7 @@ impl Rbd<'_> {
     }
 
     /// Creates `to` as a copy of an unattached volume on this node's disk.
-    async fn copy_to_pool(&self, from: VolumeId, to: &Volume) -> Result<(), DriverError> {
+    async fn copy_to_pool(&self, from: VolumeId, to: &Volume) -> Result<()> {
         let (ceph, image) = self.image(to.id)?;
         if ceph.bytes(&image).await?.is_some() {
             return Ok(());
@@ -246,14 +234,14 @@ impl Rbd<'_> {
         ceph.finish(&image).await
     }
 
-    async fn extent(&self, volume: VolumeId) -> Result<Extent, DriverError> {
+    async fn extent(&self, volume: VolumeId) -> Result<Extent> {
         let (ceph, image) = self.image(volume)?;
         let virtual_bytes = ceph.bytes(&image).await?.ok_or_else(|| self.missing(volume))?;
         Ok(Extent { used_bytes: ceph.used_bytes(&image).await?.min(virtual_bytes), virtual_bytes })
     }
 
     /// Writes a point-in-time copy of a volume to the file `into`.
-    async fn export_snapshot(&self, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<(), DriverError> {
+    async fn export_snapshot(&self, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         ceph.bytes(&image).await?.ok_or_else(|| self.missing(volume))?;
         let snapshot = ceph
