@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv6Net};
 
+use crate::echo;
 use crate::names::Mac;
 use crate::plan::{Gateway, Plan};
 
@@ -141,17 +142,10 @@ fn to_all_nodes(from: Mac, source: Ipv6Addr, mut body: Vec<u8>) -> Vec<u8> {
     let sum = checksum(source, ALL_NODES, &body);
     body[2..4].copy_from_slice(&sum.to_be_bytes());
     let length = u16::try_from(body.len()).unwrap_or(u16::MAX);
-    let mut frame = Vec::with_capacity(54 + body.len());
-    frame.extend_from_slice(&ALL_NODES_MAC);
-    frame.extend_from_slice(&from.0);
-    frame.extend_from_slice(&[0x86, 0xdd, 0x60, 0, 0, 0]);
-    frame.extend_from_slice(&length.to_be_bytes());
+    let ethernet = [&ALL_NODES_MAC[..], &from.0, &[0x86, 0xdd]].concat();
     // Hop limit 255 proves to receivers that it comes from their own link.
-    frame.extend_from_slice(&[ICMPV6, 255]);
-    frame.extend_from_slice(&source.octets());
-    frame.extend_from_slice(&ALL_NODES.octets());
-    frame.extend_from_slice(&body);
-    frame
+    let header = [&[0x60, 0, 0, 0][..], &length.to_be_bytes(), &[ICMPV6, 255], &source.octets(), &ALL_NODES.octets()];
+    [ethernet, header.concat(), body].concat()
 }
 
 /// The frame that announces the new MAC address of a router's address to its neighbours.
@@ -196,12 +190,7 @@ impl GratuitousArp {
 /// The checksum of an ICMPv6 message whose own checksum field is zero.
 fn checksum(source: Ipv6Addr, target: Ipv6Addr, body: &[u8]) -> u16 {
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
-    let pseudo = [&source.octets()[..], &target.octets()[..], &length[..], &[0, 0, 0, ICMPV6][..]];
-    let words = pseudo.into_iter().chain(std::iter::once(body)).flat_map(|part| part.chunks(2));
-    let sum: u64 = words.map(|word| u64::from(u16::from_be_bytes([word[0], word.get(1).copied().unwrap_or(0)]))).sum();
-    let folded = (sum & 0xffff) + (sum >> 16 & 0xffff) + (sum >> 32);
-    let folded = (folded & 0xffff) + (folded >> 16);
-    !u16::try_from(folded & 0xffff).expect("masked to 16 bits")
+    echo::checksum(&[&source.octets()[..], &target.octets(), &length, &[0, 0, 0, ICMPV6], body].concat())
 }
 
 /// Whether an ICMPv6 message is a router solicitation.

@@ -59,8 +59,8 @@ fn echo_request(address: IpAddr, size: usize, id: u16, number: u16) -> Vec<u8> {
     packet
 }
 
-/// RFC 1071.
-fn checksum(packet: &[u8]) -> u16 {
+/// The Internet checksum (RFC 1071).
+pub(crate) fn checksum(packet: &[u8]) -> u16 {
     let words = packet.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
     let mut sum: u32 = words.sum();
     while sum > 0xffff {

@@ -27,18 +27,19 @@ enum Entry {
     /// This node may send into the network.
     Sender(IpAddr),
     /// This node may send from this MAC address.
-    Station(IpAddr, Mac),
+    SenderMac(IpAddr, Mac),
     /// No other node may send from this MAC address.
     BoundMac(Mac),
 }
 
+/// The names are released, and stay for compatibility.
 const SETS: [&str; 3] = ["senders", "stations", "placed"];
 
 impl Entry {
     fn set(self) -> &'static str {
         match self {
             Entry::Sender(_) => "senders",
-            Entry::Station(..) => "stations",
+            Entry::SenderMac(..) => "stations",
             Entry::BoundMac(_) => "placed",
         }
     }
@@ -47,7 +48,7 @@ impl Entry {
         let [_, network @ ..] = segment.to_be_bytes();
         match self {
             Entry::Sender(address) => Element::of(&[&octets(address), &network]),
-            Entry::Station(address, mac) => Element::of(&[&octets(address), &network, &mac.0]),
+            Entry::SenderMac(address, mac) => Element::of(&[&octets(address), &network, &mac.0]),
             Entry::BoundMac(mac) => Element::of(&[&network, &mac.0]),
         }
     }
@@ -102,8 +103,8 @@ fn difference(had: &Entries, wanted: &Entries) -> (Vec<Entry>, Vec<Entry>) {
 /// The entries for `senders`: node addresses, each with one of that node's MAC addresses.
 fn entries(senders: impl Iterator<Item = (IpAddr, Option<Mac>)>) -> Entries {
     let of_sender = |(at, mac): (IpAddr, Option<Mac>)| {
-        let station = mac.map(|mac| [Entry::Station(at, mac), Entry::BoundMac(mac)]);
-        [Entry::Sender(at)].into_iter().chain(station.into_iter().flatten())
+        let source = mac.map(|mac| [Entry::SenderMac(at, mac), Entry::BoundMac(mac)]);
+        [Entry::Sender(at)].into_iter().chain(source.into_iter().flatten())
     };
     senders.flat_map(of_sender).collect()
 }
@@ -141,7 +142,7 @@ impl Guard {
             }
         };
         if known.vxlan_endpoint.as_ref() != Some(&vxlan_endpoint) {
-            nft::apply_on_host(&chains(&known.table, &vxlan_endpoint))?;
+            nft::apply(None, &chains(&known.table, &vxlan_endpoint))?;
             known.vxlan_endpoint = Some(vxlan_endpoint);
         }
         known.replace(segment, &wanted)?;
@@ -151,7 +152,7 @@ impl Guard {
 
     /// Applies the difference between the senders `before` and `now` for `segment`. False: the kernel's state is
     /// unknown, or something else has changed.
-    pub(crate) fn follow(
+    pub(crate) fn update(
         &self,
         vxlan_endpoint: &VxlanEndpoint,
         segment: Segment,
@@ -186,7 +187,7 @@ impl Guard {
 pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
     let tables: Vec<String> = nft::tables_of_host()?.into_iter().filter(|table| owns(table)).collect();
     let lines: Vec<String> = tables.iter().map(|table| format!("delete table inet {table}\n")).collect();
-    if lines.is_empty() { Ok(()) } else { nft::apply_on_host(&lines.concat()) }
+    if lines.is_empty() { Ok(()) } else { nft::apply(None, &lines.concat()) }
 }
 
 /// Reads the table that an earlier process installed.
@@ -214,7 +215,7 @@ fn entry(element: &[Value]) -> Option<(Segment, Entry)> {
         Some(Mac([a, b, c, d, e, f]))
     };
     match element {
-        [at, network, station] => Some((segment(network)?, Entry::Station(address(at)?, mac(station)?))),
+        [at, network, source] => Some((segment(network)?, Entry::SenderMac(address(at)?, mac(source)?))),
         [first, second] if first.is_string() => Some((segment(second)?, Entry::Sender(address(first)?))),
         [first, second] => Some((segment(first)?, Entry::BoundMac(mac(second)?))),
         _ => None,

@@ -5,7 +5,7 @@
 //!
 //! - [`Lab`]: an agent on this machine, and its guests
 //! - [`hosts`]: several hosts on one L2 segment, each with an agent
-//! - [`joined`]: networks on several hosts, joined by a router
+//! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
 //! - [`samples`]: sample network descriptions
 //!
@@ -16,9 +16,9 @@
 
 pub(crate) mod guest;
 pub mod hosts;
-pub mod joined;
 pub mod physical;
 pub mod samples;
+pub mod topology;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -52,21 +52,13 @@ fn middle<'a, 'p>(one: &'a [&'p Arc<PortLocation>], other: &[&'p Arc<PortLocatio
 
 #[cfg(test)]
 mod tests {
-    use driver::PortId;
-    use world::ids::uuid::Uuid;
-
     use super::*;
+    use crate::tests::{hosts, samples};
 
     fn location(number: u8, node: &str) -> Arc<PortLocation> {
-        Arc::new(PortLocation {
-            port: PortId::from_uuid(Uuid::from_u128(number.into())),
-            node: node.into(),
-            mac: [2, 0, 0, 0, 0, number],
-            addresses: vec![[10, 0, 0, number].into()],
-            host_name: String::new(),
-            domain: String::new(),
-            project: String::new(),
-        })
+        let addresses = vec![[10, 0, 0, number].into()];
+        let plain = (*hosts::port_location(&samples::port(1, number), 0)).clone();
+        Arc::new(PortLocation { node: node.into(), mac: [2, 0, 0, 0, 0, number], addresses, ..plain })
     }
 
     fn ports(locations: &[Arc<PortLocation>]) -> Vec<u8> {

@@ -118,8 +118,8 @@ impl NetlinkSocket {
         batches(messages).into_iter().try_for_each(|batch| self.transfer(batch, None).map(drop))
     }
 
-    /// Writes the messages, requesting an ACK for the last, and returns the payloads of the replies. `end` is a trailing
-    /// message. The other messages get a reply only on failure, and the end of a dump replaces its ACK.
+    /// Writes the messages, requesting an ACK for the last, and returns the payloads of the replies. `end` is a
+    /// trailing message. The others get a reply only on failure, and the end of a dump replaces its ACK.
     pub(crate) fn transfer(&self, mut messages: Vec<Message>, end: Option<Message>) -> io::Result<Vec<Vec<u8>>> {
         if let Some(last) = messages.last_mut() {
             last.flags |= NLM_F_ACK;

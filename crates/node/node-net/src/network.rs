@@ -37,7 +37,7 @@ impl NodeNetwork {
     }
 
     /// Notifies `watcher` when the host's bridges change.
-    fn follow_bridges(&self, watcher: &Arc<dyn Watcher>) {
+    fn watch_bridges(&self, watcher: &Arc<dyn Watcher>) {
         let (known, watcher) = (Arc::downgrade(&self.bridges), Arc::clone(watcher));
         let refresh = move || {
             let Some(known) = known.upgrade() else { return false };
@@ -80,8 +80,8 @@ impl NodeNetwork {
     /// Registers `watcher` for changes of the facts, and for data that guests post to their metadata service.
     pub fn watch(&self, watcher: &Arc<dyn Watcher>) {
         self.node.watch(watcher);
-        self.follow_bridges(watcher);
-        self.paths.follow(&self.world, &self.node, watcher);
+        self.watch_bridges(watcher);
+        self.paths.watch(&self.world, &self.node, watcher);
     }
 
     /// Opens the tap of a NIC whose network was ensured with its port.
@@ -112,7 +112,7 @@ impl Network for NodeNetwork {
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
         let wanted = network.clone();
         self.on("create a network", move |node| node.ensure(&wanted)).await?;
-        self.paths.note(self.world.now(), network);
+        self.paths.register(self.world.now(), network);
         Ok(())
     }
 

@@ -5,9 +5,9 @@ use serde_json::Value;
 use crate::error::NetError;
 use crate::programs::run;
 
-/// Applies rules in `namespace`, atomically.
-pub(crate) fn apply(namespace: &str, ruleset: &str) -> Result<(), NetError> {
-    run(Some(namespace), "nft", &["-f", "-"], ruleset).map(drop)
+/// Applies rules atomically, in `namespace` or on the host.
+pub(crate) fn apply(namespace: Option<&str>, ruleset: &str) -> Result<(), NetError> {
+    run(namespace, "nft", &["-f", "-"], ruleset).map(drop)
 }
 
 /// All nftables chains in `namespace`: the table's family and name, and the chain's name.
@@ -18,11 +18,6 @@ pub(crate) fn chains(namespace: &str) -> Result<Vec<(String, String)>, NetError>
         Some((format!("{} {}", family?, table?), name?.to_owned()))
     };
     Ok(chains.iter().filter_map(name).collect())
-}
-
-/// Applies rules on the host, atomically.
-pub(crate) fn apply_on_host(ruleset: &str) -> Result<(), NetError> {
-    run(None, "nft", &["-f", "-"], ruleset).map(drop)
 }
 
 /// The host's nftables tables of the `inet` family.

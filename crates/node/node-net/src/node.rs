@@ -152,7 +152,7 @@ impl NodeNet {
         let rules = rules::network_ruleset(plan);
         if network.rules.as_ref() != Some(&rules) {
             // If this fails, or the process dies meanwhile, the old rules remain intact.
-            nft::apply(&namespace, &rules)?;
+            nft::apply(Some(&namespace), &rules)?;
             network.rules = Some(rules);
             network.members = members::all(plan);
         }

@@ -28,20 +28,20 @@ pub(crate) fn same_transport(one: &Underlay, other: &Underlay) -> bool {
 }
 
 /// The FDB entries for these port locations.
-pub(crate) fn stations<'p>(
+pub(crate) fn fdb_entries<'p>(
     locations: impl IntoIterator<Item = &'p Arc<PortLocation>>,
     underlay: &Underlay,
 ) -> FdbEntries {
-    let mut stations = Vec::new();
+    let mut entries = Vec::new();
     for location in locations {
         // A node on the other IP version is unreachable.
         let peer = underlay.peers.get(&*location.node).map(|peer| peer.vxlan_endpoint);
         let Some(at) = peer.filter(|peer| underlay.own.is_some_and(|own| own.is_ipv4() == peer.is_ipv4())) else {
             continue;
         };
-        stations.extend([(Mac(location.mac), at), (FLOOD_MAC, at)]);
+        entries.extend([(Mac(location.mac), at), (FLOOD_MAC, at)]);
     }
-    stations.into_iter().collect()
+    entries.into_iter().collect()
 }
 
 /// Creates, updates or removes the device according to `plan`. Returns true if it was just created and its FDB is
@@ -107,6 +107,6 @@ pub(crate) fn update_fdb(namespace: &str, had: &FdbEntries, wanted: &FdbEntries)
 }
 
 /// The addresses of the nodes that may send into the network, each with its ports' MAC addresses.
-pub(crate) fn senders(stations: &FdbEntries) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
-    stations.iter().map(|(mac, at)| (at.ip(), Some(*mac).filter(|mac| *mac != FLOOD_MAC)))
+pub(crate) fn senders(entries: &FdbEntries) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
+    entries.iter().map(|(mac, at)| (at.ip(), Some(*mac).filter(|mac| *mac != FLOOD_MAC)))
 }

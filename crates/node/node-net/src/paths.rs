@@ -63,7 +63,7 @@ struct PeerPath {
 
 #[derive(Default)]
 struct State {
-    contacts: BTreeMap<String, PeerPath>,
+    peers: BTreeMap<String, PeerPath>,
     watcher: Option<Arc<dyn Watcher>>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Paths {
 
 impl Paths {
     /// Starts probing, and notifies `watcher` of changes.
-    pub(crate) fn follow(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
+    pub(crate) fn watch(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
         if first {
             let (paths, node, world) = (Arc::downgrade(self), Arc::downgrade(node), world.clone());
@@ -85,16 +85,15 @@ impl Paths {
     }
 
     /// Registers the hosts that `network` is on.
-    pub(crate) fn note(&self, now: Mono, network: &NetworkState) {
+    pub(crate) fn register(&self, now: Mono, network: &NetworkState) {
         let underlay = &network.remote.underlay;
         let locations = network.remote.locations.iter().flat_map(|locations| locations.values());
         let bytes = network.spec.mtu.saturating_add(VXLAN_OVERHEAD);
         let mut state = self.state.lock();
-        let before = state.contacts.len();
+        let before = state.peers.len();
         let mut changed = false;
-        state.contacts.retain(|name, contact| {
-            underlay.peers.get(name).is_some_and(|peer| peer.vxlan_endpoint.ip() == contact.address)
-        });
+        let address_of = |name: &str| underlay.peers.get(name).map(|peer| peer.vxlan_endpoint.ip());
+        state.peers.retain(|name, path| address_of(name) == Some(path.address));
         for location in locations {
             let Some(peer) = underlay.peers.get(&*location.node) else { continue };
             let fresh = PeerPath {
@@ -107,13 +106,13 @@ impl Paths {
                 traffic: Traffic::default(),
                 last_handshake: now,
             };
-            match state.contacts.get_mut(&*location.node) {
+            match state.peers.get_mut(&*location.node) {
                 Some(known) if known.bytes >= bytes => {}
                 Some(known) => (*known, changed) = (PeerPath { status: known.status, ..fresh }, true),
-                None => changed = state.contacts.insert(location.node.to_string(), fresh).is_none(),
+                None => changed = state.peers.insert(location.node.to_string(), fresh).is_none(),
             }
         }
-        if changed || before != state.contacts.len() {
+        if changed || before != state.peers.len() {
             self.changed.notify_one();
         }
     }
@@ -121,55 +120,55 @@ impl Paths {
     /// Describes the paths that lose packets; `None`: no such path is known.
     pub(crate) fn describe(&self) -> Option<String> {
         let state = self.state.lock();
-        let problems: Vec<String> = state.contacts.iter().filter_map(|(name, contact)| contact.problem(name)).collect();
+        let problems: Vec<String> = state.peers.iter().filter_map(|(name, path)| path.problem(name)).collect();
         let more = problems.len().saturating_sub(NAMED_MAX);
         let rest = (more > 0).then(|| format!("and {more} more like these"));
-        let words: Vec<String> = problems.into_iter().take(NAMED_MAX).chain(rest).collect();
-        (!words.is_empty()).then(|| words.join("; "))
+        let parts: Vec<String> = problems.into_iter().take(NAMED_MAX).chain(rest).collect();
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 
     /// Schedules a probe of each host that was sent traffic since the last check and seems not to have received it: it
     /// sent nothing back, or only handshake initiations.
     fn compare(&self, now: Mono, counted: &BTreeMap<IpAddr, Traffic>) {
-        for contact in self.state.lock().contacts.values_mut() {
-            let Some(traffic) = counted.get(&contact.address).copied() else { continue };
-            let before = std::mem::replace(&mut contact.traffic, traffic);
+        for path in self.state.lock().peers.values_mut() {
+            let Some(traffic) = counted.get(&path.address).copied() else { continue };
+            let before = std::mem::replace(&mut path.traffic, traffic);
             if traffic.last_handshake != before.last_handshake {
-                contact.last_handshake = now;
+                path.last_handshake = now;
             }
-            let is_silent = traffic.received == before.received || now.since(contact.last_handshake) > KEY_LIFETIME;
+            let is_silent = traffic.received == before.received || now.since(path.last_handshake) > KEY_LIFETIME;
             if traffic.sent > before.sent && is_silent {
-                contact.due = contact.due.or(Some(now));
+                path.due = path.due.or(Some(now));
             }
         }
     }
 
     /// Whether any host has traffic counters.
-    fn has_counted(&self) -> bool {
-        self.state.lock().contacts.values().any(|contact| contact.is_encrypted)
+    fn has_counters(&self) -> bool {
+        self.state.lock().peers.values().any(|path| path.is_encrypted)
     }
 
     /// The next host to probe, and when.
     fn next(&self) -> Option<(Mono, String, PeerPath)> {
         let state = self.state.lock();
-        let due = state.contacts.iter().filter_map(|(name, contact)| Some((contact.due?, name, contact)));
-        due.min_by_key(|(due, ..)| *due).map(|(due, name, contact)| (due, name.clone(), contact.clone()))
+        let due = state.peers.iter().filter_map(|(name, path)| Some((path.due?, name, path)));
+        due.min_by_key(|(due, ..)| *due).map(|(due, name, path)| (due, name.clone(), path.clone()))
     }
 
     /// Records the result of a probe, and notifies the watcher if the report changes.
-    fn record_probe(&self, now: Mono, name: &str, tried: &PeerPath, status: PathStatus) {
+    fn record_probe(&self, now: Mono, name: &str, probed: &PeerPath, status: PathStatus) {
         let mut state = self.state.lock();
-        let Some(contact) = state.contacts.get_mut(name).filter(|known| known.address == tried.address) else { return };
-        let before = contact.problem(name);
-        contact.tries = if status == PathStatus::Open { 0 } else { contact.tries + 1 };
-        if status == PathStatus::Open || contact.tries >= TRIES {
-            contact.status = status;
+        let Some(path) = state.peers.get_mut(name).filter(|known| known.address == probed.address) else { return };
+        let before = path.problem(name);
+        path.tries = if status == PathStatus::Open { 0 } else { path.tries + 1 };
+        if status == PathStatus::Open || path.tries >= TRIES {
+            path.status = status;
         }
-        if contact.bytes == tried.bytes {
-            contact.due = (status != PathStatus::Open)
-                .then_some(now + if contact.tries < TRIES { FIRST_PROBE_DELAY } else { REPROBE_INTERVAL });
+        if path.bytes == probed.bytes {
+            path.due = (status != PathStatus::Open)
+                .then_some(now + if path.tries < TRIES { FIRST_PROBE_DELAY } else { REPROBE_INTERVAL });
         }
-        let watcher = if contact.problem(name) == before { None } else { state.watcher.clone() };
+        let watcher = if path.problem(name) == before { None } else { state.watcher.clone() };
         drop(state);
         if let Some(watcher) = watcher {
             watcher.changed();
@@ -189,33 +188,33 @@ impl PeerPath {
 }
 
 /// Must not keep `node` alive: a dropped driver releases the ports of its networks' services.
-async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
+async fn run(weak: Weak<Paths>, node: Weak<NodeNet>, world: World) {
     let mut probe_id: u16 = 0;
     let mut next_check = world.now() + TRAFFIC_CHECK_INTERVAL;
-    while let Some(these) = paths.upgrade() {
+    while let Some(paths) = weak.upgrade() {
         let now = world.now();
         if now >= next_check {
             next_check = now + TRAFFIC_CHECK_INTERVAL;
             let Some(node) = node.upgrade() else { return };
             match off_thread("count traffic", move || tunnel::traffic(node.tag())).await {
-                Ok(counted) => these.compare(now, &counted),
+                Ok(counted) => paths.compare(now, &counted),
                 Err(error) => tracing::debug!(%error, "the traffic with other hosts cannot be counted"),
             }
         }
-        let next = these.next();
-        let Some((_, name, contact)) = next.as_ref().filter(|(due, ..)| *due <= now) else {
-            let looks = these.has_counted().then_some(next_check);
-            let wake = next.iter().map(|(due, ..)| *due).chain(looks).min();
+        let next = paths.next();
+        let Some((_, name, path)) = next.as_ref().filter(|(due, ..)| *due <= now) else {
+            let check = paths.has_counters().then_some(next_check);
+            let wake = next.iter().map(|(due, ..)| *due).chain(check).min();
             match wake {
-                Some(wake) => drop(world.timeout(wake.since(now), these.changed.notified()).await),
-                None => these.changed.notified().await,
+                Some(wake) => drop(world.timeout(wake.since(now), paths.changed.notified()).await),
+                None => paths.changed.notified().await,
             }
             continue;
         };
         probe_id = probe_id.wrapping_add(1);
-        let (address, bytes) = (contact.address, contact.bytes);
-        let asked = off_thread("probe a host", move || Ok(status(address, bytes, probe_id))).await;
-        these.record_probe(world.now(), name, contact, asked.unwrap_or(PathStatus::Blocked));
+        let (address, bytes) = (path.address, path.bytes);
+        let probed = off_thread("probe a host", move || Ok(status(address, bytes, probe_id))).await;
+        paths.record_probe(world.now(), name, path, probed.unwrap_or(PathStatus::Blocked));
     }
 }
 
@@ -234,19 +233,12 @@ mod tests {
     use driver::{NetworkSpec, PortLocation, RemoteState, Underlay, underlay};
 
     use super::*;
+    use crate::tests::{hosts, samples};
 
     fn network(mtu: u16, hosts: &[&str]) -> NetworkState {
         let location = |(number, host): (usize, &&str)| {
-            let location = PortLocation {
-                port: format!("00000000-0000-4000-8000-{number:012}").parse().unwrap(),
-                node: (*host).into(),
-                mac: [2; 6],
-                addresses: Vec::new(),
-                host_name: String::new(),
-                domain: String::new(),
-                project: String::new(),
-            };
-            (location.port, Arc::new(location))
+            let port = samples::port(1, u8::try_from(number).unwrap());
+            (port.id, Arc::new(PortLocation { node: (*host).into(), ..(*hosts::port_location(&port, 0)).clone() }))
         };
         let endpoint = "192.0.2.7:5011".parse().unwrap();
         let tunnel = Some(underlay::Tunnel { key: "k".into(), endpoint });
@@ -257,53 +249,49 @@ mod tests {
             locations: Some(Arc::new(hosts.iter().enumerate().map(location).collect())),
             ..RemoteState::default()
         };
-        let plain = crate::tests::samples::network(1);
+        let plain = samples::network(1);
         let spec = NetworkSpec { mtu, ..(*plain.spec).clone() };
         NetworkState { spec: Arc::new(spec), remote, ..plain }
     }
 
-    fn try_all(paths: &Paths, status: impl Fn(&str) -> PathStatus) {
+    fn probe_all(paths: &Paths, status: impl Fn(&str) -> PathStatus) {
         for _ in 0..TRIES {
-            let hosts = paths.state.lock().contacts.clone();
-            hosts.iter().for_each(|(name, contact)| paths.record_probe(Mono::START, name, contact, status(name)));
+            let hosts = paths.state.lock().peers.clone();
+            hosts.iter().for_each(|(name, path)| paths.record_probe(Mono::START, name, path, status(name)));
         }
     }
 
     #[test]
     fn packet_loss_is_reported_until_it_clears() {
         let paths = Paths::default();
-        paths.note(Mono::START, &network(1350, &["n2", "n3", "n4"]));
+        paths.register(Mono::START, &network(1350, &["n2", "n3", "n4"]));
         assert_eq!((paths.describe(), paths.next().is_some()), (None, true));
         let lost = |name: &str| match name {
             "n2" => PathStatus::Open,
             "n3" => PathStatus::MtuLimited(1420),
             _ => PathStatus::Blocked,
         };
-        try_all(&paths, lost);
+        probe_all(&paths, lost);
         let expected = "packets of 1420 bytes are lost on the way to n3; nothing gets through to n4";
         assert_eq!(paths.describe().as_deref(), Some(expected));
-        try_all(&paths, |_| PathStatus::Open);
-        assert_eq!(
-            (paths.describe(), paths.next().is_none()),
-            (None, true),
-            "all paths are open, and probing has stopped"
-        );
-        paths.note(Mono::START, &network(8850, &["n2", "n3", "n4"]));
+        probe_all(&paths, |_| PathStatus::Open);
+        assert_eq!((paths.describe(), paths.next().is_none()), (None, true), "all are open, and probing has stopped");
+        paths.register(Mono::START, &network(8850, &["n2", "n3", "n4"]));
         assert!(paths.next().is_some(), "a larger MTU triggers a new probe");
     }
 
     #[test]
     fn silent_host_is_probed_again() {
         let paths = Paths::default();
-        paths.note(Mono::START, &network(1350, &["n2"]));
-        try_all(&paths, |_| PathStatus::Open);
-        let count = |seconds, agreed, sent, received| {
-            let traffic = Traffic { received, sent, last_handshake: agreed };
+        paths.register(Mono::START, &network(1350, &["n2"]));
+        probe_all(&paths, |_| PathStatus::Open);
+        let count = |seconds, handshake, sent, received| {
+            let traffic = Traffic { received, sent, last_handshake: handshake };
             let now = Mono::START + Duration::from_secs(seconds);
             paths.compare(now, &[("fd00::7".parse().unwrap(), traffic)].into());
-            let is_tried = paths.next().is_some();
-            try_all(&paths, |_| PathStatus::Open);
-            is_tried
+            let is_probed = paths.next().is_some();
+            probe_all(&paths, |_| PathStatus::Open);
+            is_probed
         };
         let counted = [count(30, 7, 10, 10), count(60, 7, 10, 10), count(90, 7, 20, 11), count(120, 7, 30, 11)];
         assert_eq!(counted, [false, false, false, true]);
@@ -313,11 +301,11 @@ mod tests {
     }
 
     #[test]
-    fn many_hosts_that_are_not_reached_are_counted() {
+    fn further_unreachable_hosts_are_counted() {
         let paths = Paths::default();
         let names: Vec<String> = (10..30).map(|number| format!("n{number}")).collect();
-        paths.note(Mono::START, &network(1350, &names.iter().map(String::as_str).collect::<Vec<_>>()));
-        try_all(&paths, |_| PathStatus::Blocked);
-        assert!(paths.describe().is_some_and(|words| words.ends_with("to n14; and 15 more like these")));
+        paths.register(Mono::START, &network(1350, &names.iter().map(String::as_str).collect::<Vec<_>>()));
+        probe_all(&paths, |_| PathStatus::Blocked);
+        assert!(paths.describe().is_some_and(|parts| parts.ends_with("to n14; and 15 more like these")));
     }
 }

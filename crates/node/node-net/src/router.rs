@@ -127,7 +127,7 @@ impl Routers {
     }
 
     /// Updates the routers with the locations of remote ports. Returns false if they need a full `ensure`.
-    pub(crate) fn follow(&self, agent: &Agent<'_>, plan: &Plan<'_>) -> Result<bool, NetError> {
+    pub(crate) fn update_locations(&self, agent: &Agent<'_>, plan: &Plan<'_>) -> Result<bool, NetError> {
         for id in joined(plan) {
             let Some(desired) = plan.remote.routers.get(id) else { continue };
             if !self.with(id, |known| sync::update_locations(agent, known, desired, &plan.remote.underlay))? {

@@ -13,7 +13,14 @@
 //! The whole text is one transaction: it replaces both tables or changes nothing. Devices are matched by name, so rules
 //! can be installed before their devices, and always are.
 //!
+//! For compatibility, chain names say `leg` for a router interface and `afar` for other nodes.
+//!
 //! Out of scope: *router* traffic (except the fixed [`router_ruleset`]), and rules on the host itself.
+
+/// Appends a formatted line to a `&mut String`.
+macro_rules! push_line {
+    ($text:expr, $($format:tt)+) => { $crate::rules::line($text, format_args!($($format)+)) };
+}
 
 mod bridge;
 mod discovery;
@@ -31,8 +38,8 @@ pub(crate) fn network_ruleset(plan: &Plan<'_>) -> String {
     let mut text = String::new();
     for family in ["bridge", "inet"] {
         // Adding it first lets the deletion succeed if it does not exist yet.
-        line(&mut text, format_args!("table {family} mainstay"));
-        line(&mut text, format_args!("delete table {family} mainstay"));
+        push_line!(&mut text, "table {family} mainstay");
+        push_line!(&mut text, "delete table {family} mainstay");
     }
     bridge::table(&mut text, plan);
     filter::table(&mut text, plan);
@@ -55,6 +62,16 @@ table inet mainstay {
 
 fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     text.write_fmt(content).and_then(|()| text.write_char('\n')).expect("writing to a String cannot fail");
+}
+
+/// Opens a chain that is attached to a hook.
+fn base_chain(text: &mut String, name: &str, hook: &str) {
+    push_line!(text, "  chain {name} {{\n    type {hook};");
+}
+
+/// Closes a chain with a final verdict.
+fn end_chain(text: &mut String, verdict: &str) {
+    push_line!(text, "    {verdict}\n  }}");
 }
 
 /// The mark of packets that entered through `index` and whose egress port is unknown.

@@ -16,7 +16,6 @@ mod sockets;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::future::Future;
 use std::io;
 use std::net::Ipv6Addr;
 use std::os::fd::AsFd;
@@ -28,7 +27,7 @@ use driver::{GuestId, NetworkId, Watcher};
 use parking_lot::RwLock;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 
 use crate::advert::{self, Advert, GratuitousArp};
@@ -88,13 +87,9 @@ impl CurrentAnswers {
     }
 
     pub(crate) fn set(&self, answers: Answers) {
-        let changed = {
-            let mut current = self.answers.write();
-            let same = current.adverts == answers.adverts && current.gateways == answers.gateways;
-            *current = Arc::new(answers);
-            !same
-        };
-        if changed {
+        let answers = Arc::new(answers);
+        let before = std::mem::replace(&mut *self.answers.write(), Arc::clone(&answers));
+        if before.adverts != answers.adverts || before.gateways != answers.gateways {
             self.changed.notify_one();
         }
     }
@@ -121,9 +116,12 @@ impl CurrentAnswers {
     }
 }
 
+/// A channel of the standard library, since tokio's would panic if the caller blocked on a runtime thread.
+type Reply<T> = std::sync::mpsc::Sender<T>;
+
 enum Command {
-    Start(NetworkId, Sockets, Arc<CurrentAnswers>, oneshot::Sender<io::Result<()>>),
-    Stop(NetworkId, oneshot::Sender<()>),
+    Start(NetworkId, Sockets, Arc<CurrentAnswers>, Reply<io::Result<()>>),
+    Stop(NetworkId, Reply<()>),
     Announce(File, Vec<Vec<u8>>),
 }
 
@@ -147,12 +145,12 @@ impl Services {
 
     /// Serves `network` on these sockets, replacing its previous services.
     pub(crate) fn serve(&self, network: NetworkId, sockets: Sockets, current: Arc<CurrentAnswers>) -> io::Result<()> {
-        self.ask(|done| Command::Start(network, sockets, current, done))?
+        self.call(|done| Command::Start(network, sockets, current, done))?
     }
 
     /// Stops the services of `network`. Their sockets are closed when this returns.
     pub(crate) fn stop(&self, network: NetworkId) -> io::Result<()> {
-        self.ask(|done| Command::Stop(network, done))
+        self.call(|done| Command::Stop(network, done))
     }
 
     /// Sends frames on this socket, repeated over a few seconds. Returns immediately.
@@ -163,29 +161,11 @@ impl Services {
         }
     }
 
-    fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> io::Result<T> {
+    fn call<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> io::Result<T> {
         let gone = || io::Error::other("the network services thread has exited");
-        let (done, answer) = oneshot::channel();
+        let (done, reply) = std::sync::mpsc::channel();
         self.commands.as_ref().ok_or_else(gone)?.send(command(done)).map_err(|_| gone())?;
-        wait(answer).ok_or_else(gone)
-    }
-}
-
-/// Blocks for a reply. Also works on a runtime thread, where tokio's blocking wait would panic.
-fn wait<T>(mut answer: oneshot::Receiver<T>) -> Option<T> {
-    struct Unpark(std::thread::Thread);
-    impl std::task::Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    let waker = Arc::new(Unpark(std::thread::current())).into();
-    let mut context = std::task::Context::from_waker(&waker);
-    loop {
-        match std::pin::Pin::new(&mut answer).poll(&mut context) {
-            std::task::Poll::Ready(result) => return result.ok(),
-            std::task::Poll::Pending => std::thread::park(),
-        }
+        reply.recv().map_err(|_| gone())
     }
 }
 
@@ -206,13 +186,13 @@ async fn serve(mut inbox: mpsc::UnboundedReceiver<Command>, resolvers: Arc<Path>
             Command::Start(network, sockets, current, done) => {
                 stop(running.remove(&network)).await;
                 // The caller may have given up; the services run regardless.
-                let _nobody_waits = done.send(start(sockets, current, &resolvers).map(|tasks| {
+                let _caller_gone = done.send(start(sockets, current, &resolvers).map(|tasks| {
                     running.insert(network, tasks);
                 }));
             }
             Command::Stop(network, done) => {
                 stop(running.remove(&network)).await;
-                let _nobody_waits = done.send(());
+                let _caller_gone = done.send(());
             }
             Command::Announce(socket, frames) => drop(tokio::spawn(announce(socket, frames))),
         }
@@ -228,11 +208,11 @@ async fn stop(tasks: Option<Vec<JoinHandle<()>>>) {
 }
 
 fn start(sockets: Sockets, current: Arc<CurrentAnswers>, resolvers: &Arc<Path>) -> io::Result<Vec<JoinHandle<()>>> {
-    let Sockets { dhcp, frames, http, dns_udp: names, dns_tcp: long_names, v6 } = sockets;
-    let again = || Arc::clone(&current);
-    let (dhcp, names) = (sys::watch(dhcp)?, sys::watch(names)?);
+    let Sockets { dhcp, frames, http, dns_udp, dns_tcp, v6 } = sockets;
+    let shared = || Arc::clone(&current);
+    let (dhcp, dns_udp) = (sys::watch(dhcp)?, sys::watch(dns_udp)?);
     let http = tokio::net::TcpListener::from_std(http)?;
-    let long_names = tokio::net::TcpListener::from_std(long_names)?;
+    let dns_tcp = tokio::net::TcpListener::from_std(dns_tcp)?;
     let (solicitations, of_v6) = match v6 {
         Some(SocketsV6 { solicitations, dhcp, http }) => {
             let (dhcp, http) = (sys::watch(dhcp)?, tokio::net::TcpListener::from_std(http)?);
@@ -241,15 +221,15 @@ fn start(sockets: Sockets, current: Arc<CurrentAnswers>, resolvers: &Arc<Path>) 
         None => (None, None),
     };
     let mut tasks = vec![
-        tokio::spawn(answer_dhcp(dhcp, again())),
-        tokio::spawn(advertise(solicitations, frames, again())),
-        tokio::spawn(http::listen(http, again())),
-        tokio::spawn(dns::answer(names, again(), Arc::clone(resolvers))),
-        tokio::spawn(dns::serve_tcp(long_names, again(), Arc::clone(resolvers))),
+        tokio::spawn(answer_dhcp(dhcp, shared())),
+        tokio::spawn(advertise(solicitations, frames, shared())),
+        tokio::spawn(http::listen(http, shared())),
+        tokio::spawn(dns::answer(dns_udp, shared(), Arc::clone(resolvers))),
+        tokio::spawn(dns::serve_tcp(dns_tcp, shared(), Arc::clone(resolvers))),
     ];
     if let Some((dhcp, http)) = of_v6 {
-        tasks.push(tokio::spawn(answer_dhcpv6(dhcp, again())));
-        tasks.push(tokio::spawn(http::listen(http, again())));
+        tasks.push(tokio::spawn(answer_dhcpv6(dhcp, shared())));
+        tasks.push(tokio::spawn(http::listen(http, shared())));
     }
     Ok(tasks)
 }
@@ -260,18 +240,21 @@ async fn pause_after(what: &str, error: &io::Error) {
     tokio::time::sleep(Duration::from_secs(1)).await;
 }
 
+/// The next DHCP or DHCPv6 message from a port, with that port's mark.
+async fn next_request(socket: &AsyncFd<socket2::Socket>, buffer: &mut [u8]) -> (u32, sys::Datagram) {
+    loop {
+        match socket.async_io(Interest::READABLE, |socket| sys::receive(socket.as_fd(), buffer)).await {
+            Ok(received) if let Some(mark) = rules::mark_from_address(received.to) => return (mark, received),
+            Ok(_) => {}
+            Err(error) => pause_after("receiving a DHCP message", &error).await,
+        }
+    }
+}
+
 async fn answer_dhcp(socket: AsyncFd<socket2::Socket>, current: Arc<CurrentAnswers>) {
     let mut buffer = [0u8; 1500];
     loop {
-        let receive = |socket: &socket2::Socket| sys::receive(socket.as_fd(), &mut buffer);
-        let received = match socket.async_io(Interest::READABLE, receive).await {
-            Ok(received) => received,
-            Err(error) => {
-                pause_after("receiving a DHCP message", &error).await;
-                continue;
-            }
-        };
-        let Some(mark) = rules::mark_from_address(received.to) else { continue };
+        let (mark, received) = next_request(&socket, &mut buffer).await;
         let Some(port) = current.port(mark) else { continue };
         let answer = port.lease.as_ref().and_then(|lease| dhcp::answer(lease, &buffer[..received.length]));
         if let Some(answer) = answer
@@ -293,15 +276,7 @@ fn send_dhcp(socket: &socket2::Socket, mark: u32, answer: &dhcp::Response) -> io
 async fn answer_dhcpv6(socket: AsyncFd<socket2::Socket>, current: Arc<CurrentAnswers>) {
     let mut buffer = [0u8; 1500];
     loop {
-        let receive = |socket: &socket2::Socket| sys::receive(socket.as_fd(), &mut buffer);
-        let received = match socket.async_io(Interest::READABLE, receive).await {
-            Ok(received) => received,
-            Err(error) => {
-                pause_after("receiving a DHCPv6 message", &error).await;
-                continue;
-            }
-        };
-        let Some(mark) = rules::mark_from_address(received.to) else { continue };
+        let (mark, received) = next_request(&socket, &mut buffer).await;
         let (answers, Some(port)) = (current.get(), current.port(mark)) else { continue };
         let settings = answers.settings.as_ref();
         let answer = settings.and_then(|settings| settings.answer(&port.leased, &buffer[..received.length]));

@@ -17,10 +17,11 @@ mod outside;
 mod physical;
 mod reach;
 mod routers;
+mod rtnetlink;
 mod services;
 mod virtual_ip;
 
-use crate::lab::joined;
+use crate::lab::topology;
 pub(crate) use crate::lab::{hosts, samples};
 
 std::thread_local! {

@@ -109,24 +109,14 @@ impl Device {
 }
 
 fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
-    let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> = underlay
-        .peers
-        .values()
-        .filter_map(|peer| {
-            peer.tunnel.as_ref().map(|Tunnel { key, endpoint }| (&**key, (*endpoint, peer.vxlan_endpoint.ip())))
-        })
-        .collect();
+    let tunnels = underlay.peers.values().filter_map(|peer| Some((peer.tunnel.as_ref()?, peer.vxlan_endpoint.ip())));
+    let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> =
+        tunnels.map(|(Tunnel { key, endpoint }, address)| (&**key, (*endpoint, address))).collect();
     let dump = wg(&["show", device, "dump"], "")?;
     // Peer fields: key, preshared key, endpoint, allowed IPs and counters. The first line is the device itself.
-    let known: BTreeMap<&str, (Option<SocketAddr>, &str)> = dump
-        .lines()
-        .skip(1)
-        .filter_map(|line| {
-            let mut parts = line.split('\t');
-            let (key, endpoint, allowed) = (parts.next()?, parts.nth(1)?, parts.next()?);
-            Some((key, (endpoint.parse().ok(), allowed)))
-        })
-        .collect();
+    let lines = dump.lines().skip(1).map(|line| line.split('\t'));
+    let peers = lines.filter_map(|mut parts| Some((parts.next()?, (parts.nth(1)?.parse().ok(), parts.next()?))));
+    let known: BTreeMap<&str, (Option<SocketAddr>, &str)> = peers.collect();
     let mut changes: Vec<Vec<String>> = Vec::new();
     for key in known.keys().filter(|key| !wanted.contains_key(*key)) {
         changes.push(["peer", key, "remove"].map(str::to_owned).into());
@@ -134,17 +124,18 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
     for (key, (endpoint, address)) in wanted {
         let allowed = IpNet::from(address).to_string();
         if known.get(key) != Some(&(Some(endpoint), &*allowed)) {
-            let words = ["peer", key, "endpoint", &endpoint.to_string(), "allowed-ips", &allowed];
-            changes.push(words.map(str::to_owned).into());
+            let arguments = ["peer", key, "endpoint", &endpoint.to_string(), "allowed-ips", &allowed];
+            changes.push(arguments.map(str::to_owned).into());
         }
     }
     for some in changes.chunks(PEERS_PER_COMMAND) {
-        let words: Vec<&str> = ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
-        wg(&words, "")?;
+        let arguments: Vec<&str> =
+            ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
+        wg(&arguments, "")?;
     }
     Ok(())
 }
 
-fn wg(words: &[&str], input: &str) -> Result<String, NetError> {
-    programs::run(None, "wg", words, input)
+fn wg(arguments: &[&str], input: &str) -> Result<String, NetError> {
+    programs::run(None, "wg", arguments, input)
 }

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::thread;
 
 use node_net::lab::hosts::{Hosts, PORT, parts, reaches};
-use node_net::lab::joined::Joined;
 use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
+use node_net::lab::topology::Topology;
 use node_net::lab::{Guest, samples};
 
 /// The guest's source address as seen from the external network.
@@ -31,12 +31,12 @@ fn seen_as(guest: &Guest, world: &Guest) -> IpAddr {
 fn router_uplink_vlans_are_isolated() {
     let hosts = Hosts::new("ov", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);
-    let mut joined = Joined::new(110, &[&[0, 0, 1]], 2);
-    gateway(&mut joined, "10", 1);
-    assign_floating_ip(&mut joined, (0, 1), 50);
-    joined.router.gateway.as_mut().unwrap().vlan = Some(42);
-    joined.ensure(&hosts);
-    let guests: Vec<Guest> = (0..3).map(|port| joined.guest(&hosts, 0, port)).collect();
+    let mut topology = Topology::new(110, &[&[0, 0, 1]], 2);
+    gateway(&mut topology, "10", 1);
+    assign_floating_ip(&mut topology, (0, 1), 50);
+    topology.router.gateway.as_mut().unwrap().vlan = Some(42);
+    topology.ensure(&hosts);
+    let guests: Vec<Guest> = (0..3).map(|port| topology.guest(&hosts, 0, port)).collect();
     guests[1].echo(7);
     assert!(
         guests.iter().all(|guest| guest.cannot_connect(WORLD, 7)),
@@ -50,30 +50,30 @@ fn router_uplink_vlans_are_isolated() {
     assert!(reaches(&world.0, external_address(50)));
 
     // Another VLAN, as after a change of the external network.
-    joined.router.gateway.as_mut().unwrap().vlan = Some(43);
-    joined.revision += 1;
-    joined.ensure(&hosts);
+    topology.router.gateway.as_mut().unwrap().vlan = Some(43);
+    topology.revision += 1;
+    topology.ensure(&hosts);
     assert!(world.0.cannot_connect(external_address(50), 7));
     world.tag(43);
     assert!(reaches(&world.0, external_address(50)));
 
     // And no VLAN.
-    joined.router.gateway.as_mut().unwrap().vlan = None;
-    joined.revision += 1;
-    joined.ensure(&hosts);
+    topology.router.gateway.as_mut().unwrap().vlan = None;
+    topology.revision += 1;
+    topology.ensure(&hosts);
     assert!(world.0.cannot_connect(external_address(50), 7));
 }
 
 /// The output of a program run in a host's namespace.
-fn run_on(hosts: &Hosts, host: usize, words: &[&str]) -> String {
+fn run_on(hosts: &Hosts, host: usize, arguments: &[&str]) -> String {
     let mut command = Command::new("ip");
-    let ended = command.args(["netns", "exec", &hosts.host(host)]).args(words).output().unwrap();
-    assert!(ended.status.success(), "{words:?}: {}", String::from_utf8_lossy(&ended.stderr));
-    String::from_utf8(ended.stdout).unwrap()
+    let output = command.args(["netns", "exec", &hosts.host(host)]).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]
-fn hosts_encrypt_by_the_kernels_wireguard() {
+fn hosts_encrypt_with_kernel_wireguard() {
     let hosts = Hosts::new("ow", &["node-2"]);
     let mut whole = samples::network(120);
     samples::spec(&mut whole).segment = Some(7120);

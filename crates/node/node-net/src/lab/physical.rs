@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use driver::{FloatingAddress, Gateway};
 
 use super::hosts::Hosts;
-use super::joined::{Joined, node_index};
+use super::topology::{Topology, node_index};
 use super::{Guest, ip, samples};
 use crate::netns;
 
@@ -25,28 +25,19 @@ impl Physical {
     pub fn new(hosts: &Hosts, on: &[usize]) -> Physical {
         let world = hosts.unknown_endpoint("world", &["192.0.2.80/32", "2001:db8:80::80/128"]);
         netns::settings(&world.namespace, &[("ipv6/conf/default/accept_dad", "0")]).unwrap();
-        let own = [
-            "link add br0 type bridge forward_delay 0 mcast_snooping 0".to_owned(),
-            "link set br0 up".into(),
-            "address add 203.0.113.1/24 dev br0".into(),
-            "address add 2001:db8:113::1/64 dev br0 nodad".into(),
-            format!("address add {WORLD}/32 dev lo"),
-            "address add 2001:db8:80::80/128 dev lo nodad".into(),
-        ];
-        ip(Some(&world.namespace), &own.join("\n"));
+        ip(Some(&world.namespace), "link add br0 type bridge forward_delay 0 mcast_snooping 0");
+        ip(Some(&world.namespace), "link set br0 up");
+        ip(Some(&world.namespace), "address add 203.0.113.1/24 dev br0");
+        ip(Some(&world.namespace), "address add 2001:db8:113::1/64 dev br0 nodad");
+        ip(Some(&world.namespace), &format!("address add {WORLD}/32 dev lo"));
+        ip(Some(&world.namespace), "address add 2001:db8:80::80/128 dev lo nodad");
         for number in on {
             let host = hosts.host(*number);
-            let plug = [
-                format!("link add name o{number} type veth peer name eth1 netns {host}"),
-                format!("link set dev o{number} master br0 up"),
-            ];
-            ip(Some(&world.namespace), &plug.join("\n"));
-            let bridge = [
-                format!("link add {BRIDGE} type bridge forward_delay 0 mcast_snooping 0"),
-                format!("link set dev eth1 master {BRIDGE} up"),
-                format!("link set dev {BRIDGE} up"),
-            ];
-            ip(Some(&host), &bridge.join("\n"));
+            ip(Some(&world.namespace), &format!("link add name o{number} type veth peer name eth1 netns {host}"));
+            ip(Some(&world.namespace), &format!("link set dev o{number} master br0 up"));
+            ip(Some(&host), &format!("link add {BRIDGE} type bridge forward_delay 0 mcast_snooping 0"));
+            ip(Some(&host), &format!("link set dev eth1 master {BRIDGE} up"));
+            ip(Some(&host), &format!("link set dev {BRIDGE} up"));
         }
         Physical(world)
     }
@@ -57,13 +48,10 @@ impl Physical {
             self.0.ip(&[family, "address", "flush", "to", own]);
         }
         let device = format!("v{vlan}");
-        let moved = [
-            format!("link add link br0 name {device} type vlan id {vlan}"),
-            format!("link set dev {device} up"),
-            format!("address add 203.0.113.1/24 dev {device}"),
-            format!("address add 2001:db8:113::1/64 dev {device} nodad"),
-        ];
-        ip(Some(&self.0.namespace), &moved.join("\n"));
+        ip(Some(&self.0.namespace), &format!("link add link br0 name {device} type vlan id {vlan}"));
+        ip(Some(&self.0.namespace), &format!("link set dev {device} up"));
+        ip(Some(&self.0.namespace), &format!("address add 203.0.113.1/24 dev {device}"));
+        ip(Some(&self.0.namespace), &format!("address add 2001:db8:113::1/64 dev {device} nodad"));
     }
 
     /// Disconnects a host from the physical network.
@@ -73,11 +61,11 @@ impl Physical {
 }
 
 /// Gives the router an external gateway with `address`, on the host `gateway_node`.
-pub fn gateway(joined: &mut Joined, address: &str, gateway_node: usize) {
-    joined.router.gateway = Some(Gateway {
+pub fn gateway(topology: &mut Topology, address: &str, gateway_node: usize) {
+    topology.router.gateway = Some(Gateway {
         bridge: Some(BRIDGE.into()),
         vlan: None,
-        mac: format!("fa:16:3e:ee:00:{:02x}", joined.networks[0].0.spec.id.as_uuid().as_bytes()[15]),
+        mac: format!("fa:16:3e:ee:00:{:02x}", topology.networks[0].0.spec.id.as_uuid().as_bytes()[15]),
         addresses: vec![
             format!("203.0.113.{address}/24").parse().unwrap(),
             format!("2001:db8:113::{address}/64").parse().unwrap(),
@@ -96,9 +84,9 @@ pub fn external_address(last: u8) -> IpAddr {
 }
 
 /// Assigns a floating IP to the port.
-pub fn assign_floating_ip(joined: &mut Joined, (network, port): (usize, usize), last: u8) {
-    let (address, router) = (external_address(last), joined.router.id.clone());
-    let port = samples::edit(&mut joined.networks[network].0, port);
+pub fn assign_floating_ip(topology: &mut Topology, (network, port): (usize, usize), last: u8) {
+    let (address, router) = (external_address(last), topology.router.id.clone());
+    let port = samples::edit(&mut topology.networks[network].0, port);
     let fixed = port.addresses[0].addr();
     port.floating = vec![FloatingAddress { address, fixed, router }];
 }

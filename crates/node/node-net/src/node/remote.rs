@@ -41,7 +41,7 @@ impl NodeNet {
         if overlay::same_transport(&known.underlay, &plan.remote.underlay) {
             self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
             self.sync_fdb(Some(known), plan, &namespace)?;
-            if self.routers.follow(&self.agent(), plan)? {
+            if self.routers.update_locations(&self.agent(), plan)? {
                 return Ok(());
             }
             known = plan.remote;
@@ -78,18 +78,21 @@ impl NodeNet {
         {
             let (previous, now) = if known.underlay.peers == underlay.peers {
                 let diff = LocationDiff::between(previous.values(), locations.values(), []);
-                (overlay::stations(&diff.before, underlay), overlay::stations(&diff.now, underlay))
+                (overlay::fdb_entries(&diff.before, underlay), overlay::fdb_entries(&diff.now, underlay))
             } else {
-                (overlay::stations(previous.values(), &known.underlay), overlay::stations(locations.values(), underlay))
+                (
+                    overlay::fdb_entries(previous.values(), &known.underlay),
+                    overlay::fdb_entries(locations.values(), underlay),
+                )
             };
             if previous == now {
                 return Ok(());
             }
-            if self.guard.follow(&at, segment, overlay::senders(&previous), overlay::senders(&now))? {
+            if self.guard.update(&at, segment, overlay::senders(&previous), overlay::senders(&now))? {
                 return overlay::update_fdb(namespace, &previous, &now);
             }
         }
-        let wanted = overlay::stations(locations.values(), underlay);
+        let wanted = overlay::fdb_entries(locations.values(), underlay);
         let own = at.0;
         self.guard.allow(&self.tag, at, segment, overlay::senders(&wanted))?;
         overlay::update_fdb(namespace, &rtnetlink::fdb(namespace, OVERLAY, own.port())?, &wanted)

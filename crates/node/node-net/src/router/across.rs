@@ -42,12 +42,7 @@ pub(super) fn peers(router: &Router<'_>) -> Vec<Peer> {
     let Some(own) = router.underlay.own else { return Vec::new() };
     let others = router.state.peers.iter().filter(|(node_index, _)| **node_index <= MAX_NODE_INDEX);
     let peer = |(node_index, node): (&u16, &String)| {
-        let at = router
-            .underlay
-            .peers
-            .get(node)
-            .map(|peer| peer.vxlan_endpoint)
-            .filter(|at| at.is_ipv4() == own.is_ipv4())?;
+        let at = Some(router.underlay.peers.get(node)?.vxlan_endpoint).filter(|at| at.is_ipv4() == own.is_ipv4())?;
         Some(Peer { node_index: *node_index, at, mac: router_node_mac(&router.state.id, DEVICE, *node_index) })
     };
     others.filter_map(peer).collect()

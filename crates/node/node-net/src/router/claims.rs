@@ -17,6 +17,7 @@ use crate::netns;
 use crate::sys::in_namespace;
 
 const TABLE: &str = "claims";
+/// For compatibility, `placed` names the remote addresses and `held` their allowed senders.
 const SETS: [&str; 4] = ["placed_ip", "held_ip", "placed_ip6", "held_ip6"];
 
 /// An element of the sets.
@@ -67,8 +68,7 @@ pub(super) fn table(peers: &[Peer]) -> Table {
         }
         text += "  }\n";
     }
-    let (answers, translates) = Default::default();
-    Table { name: format!("inet {TABLE}"), text, answers, translates }
+    Table::new(&format!("inet {TABLE}"), text)
 }
 
 /// The desired contents of the sets.

@@ -42,7 +42,7 @@ pub(super) fn table(network: NetworkId, floating: &Floating) -> Table {
 
 /// The rules for floating IPs that the gateway node translates.
 pub(super) fn by_gateway_node(outside: Option<&Uplink<'_>>) -> Table {
-    let name = "inet floating_by_anchor".to_owned();
+    let name = "inet floating_by_anchor".to_owned(); // Released name, for compatibility.
     let outside = outside.filter(|outside| outside.is_direct);
     let floating = outside.map(|outside| pairs(outside.gateway.floating.iter())).unwrap_or_default();
     if floating.is_empty() || outside.is_some_and(Uplink::is_gateway_node) {
@@ -53,8 +53,7 @@ pub(super) fn by_gateway_node(outside: Option<&Uplink<'_>>) -> Table {
     // After the rules for local ports, and before steering packets that appear to be for other nodes.
     let rules = [format!("    iifname \"l*\" ip saddr {{ {fixed} }} meta mark set {BY_GATEWAY_NODE}\n")];
     let text = chain("choosing", "filter hook prerouting priority -148", rules.into_iter());
-    let (answers, translates) = Default::default();
-    Table { name, text, answers, translates }
+    Table::new(&name, text)
 }
 
 fn translating(name: String, floating: &Floating) -> Table {

@@ -31,7 +31,7 @@ pub(super) fn ensure(
     let inside = if created { None } else { rtnetlink::link(Some(&router), &interface.inside)? };
     if created || inside.is_none() {
         netns::settings(&router, SETTINGS)?;
-        nft::apply(&router, router_ruleset())?;
+        nft::apply(Some(&router), router_ruleset())?;
     }
     let (outside, inside) = match (found.get(&interface.outside), inside) {
         (Some(outside), Some(inside)) => (outside.clone(), inside),

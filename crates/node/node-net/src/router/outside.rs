@@ -59,12 +59,8 @@ pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>) -> Result<bool, Net
 /// The uplink, if the router has one. `is_direct`: whether this node has the physical network.
 pub(super) fn local_uplink<'a>(router: &Router<'a>, peers: &[Peer], is_direct: bool) -> Option<Uplink<'a>> {
     let others = peers.iter().map(|peer| peer.node_index).collect();
-    router.state.gateway.as_ref().map(|gateway| Uplink {
-        gateway,
-        node_index: router.state.node_index,
-        others,
-        is_direct,
-    })
+    let (gateway, node_index) = (router.state.gateway.as_ref()?, router.state.node_index);
+    Some(Uplink { gateway, node_index, others, is_direct })
 }
 
 /// Returns true if this node has the physical network and the device exists.
@@ -83,8 +79,8 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
     let inner = router.links.get(DEVICE).filter(|link| link.vlan == gateway.vlan);
     let mut outer = rtnetlink::link(None, &end)?;
     let mtu = u32::from(gateway.mtu).min(bridge.mtu);
-    // The host's end has the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of its
-    // ports.
+    // The host's end has the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of
+    // its ports.
     let like_bridge = || bridge.mac.map(MacAddress).into_iter().chain([Mtu(bridge.mtu)]);
     if outer.is_none() || inner.is_none() {
         // Deleting one end also deletes its peer and any VLAN device on it.
@@ -144,8 +140,7 @@ pub(super) fn arp_table(outside: Option<&Uplink<'_>>) -> Table {
 "
         );
     }
-    let (answers, translates) = Default::default();
-    Table { name: "arp outside".into(), text, answers, translates }
+    Table::new("arp outside", text)
 }
 
 /// An unreachable address that the device always has: the kernel would delete its routes along with its last address.

@@ -59,10 +59,10 @@ pub(super) fn all(router: &Router<'_>, linked: bool, outside: Option<&Uplink<'_>
                 routes.insert((INSIDE, IpNet::from(*address)), to_node(*node_index, address.is_ipv6()));
             }
         }
-        let by_others = router.state.finders.iter().filter(|(range, node_index)| {
+        let resolved_remotely = router.state.finders.iter().filter(|(range, node_index)| {
             router.state.peers.contains_key(node_index) && router.interface_to(range.addr()).is_none()
         });
-        for (range, node_index) in by_others {
+        for (range, node_index) in resolved_remotely {
             routes.entry((INSIDE, range.trunc())).or_insert_with(|| to_node(*node_index, range.addr().is_ipv6()));
         }
     }

@@ -8,13 +8,14 @@
 //! Protocols without ports (GRE, ESP, …) cannot be steered, and the highest node indices have no block. Such
 //! connections leave through the gateway node, which tracks them, and break if it fails.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use super::across::{LINKS, link_address};
 use super::connections::mark_from;
 use super::outside::Uplink;
 use super::tables::Table;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
+use crate::plan::v4;
 
 /// The number of ports in a block.
 const BLOCK: u16 = 1024;
@@ -45,14 +46,12 @@ const STEERING_KEYS: [(&str, &str); 4] = [
 
 /// The uplink's rules. Empty without an uplink.
 pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
-    let name = "inet outside".to_owned();
-    let (answers, translates) = Default::default();
-    let Some(outside) = outside else { return Table { name, text: String::new(), answers, translates } };
-    let mut table = Table { name, text: forward_chain(outside), answers, translates };
+    let mut table = Table::new("inet outside", outside.map(forward_chain).unwrap_or_default());
+    let Some(outside) = outside else { return table };
     if outside.is_gateway_node() {
         table.answers = outside.gateway.addresses.iter().map(ipnet::IpNet::addr).collect();
     }
-    if let Some(address) = outside.shared_address() {
+    if let Some(address) = outside.gateway.addresses.iter().find_map(|address| v4(address.addr())) {
         table.text += &steering_chains(outside, address);
         table.text += &snat_chain(outside, address);
         table.translates.insert(address, format!("{}", outside.node_index.unwrap_or_default()));
@@ -146,14 +145,4 @@ fn snat_chain(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
         text += &format!("    {condition} ct mark set ct mark | {mark:#x} snat ip to {address}\n");
     }
     text + "  }\n"
-}
-
-impl Uplink<'_> {
-    /// The shared SNAT address.
-    fn shared_address(&self) -> Option<Ipv4Addr> {
-        self.gateway.addresses.iter().find_map(|address| match address.addr() {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        })
-    }
 }

@@ -31,6 +31,11 @@ pub(super) struct Table {
 }
 
 impl Table {
+    /// A table without external addresses.
+    pub(super) fn new(name: &str, text: String) -> Table {
+        Table { name: name.to_owned(), text, answers: BTreeSet::new(), translates: BTreeMap::new() }
+    }
+
     fn records(&self) -> BTreeSet<String> {
         if self.text.is_empty() {
             return BTreeSet::new();
@@ -78,7 +83,10 @@ impl<'a> Tables<'a> {
         let marks = ending.iter().map(|address| format!("{ENDING}{address}"));
         let empty: String =
             records.iter().cloned().chain(marks).map(|chain| format!("  chain {chain} {{ }}\n")).collect();
-        nft::apply(self.namespace, &format!("table {name}\ndelete table {name}\ntable {name} {{\n{empty}{text}}}\n"))?;
+        nft::apply(
+            Some(self.namespace),
+            &format!("table {name}\ndelete table {name}\ntable {name} {{\n{empty}{text}}}\n"),
+        )?;
         for address in ending.iter().filter_map(|address| self::address(address)) {
             connections::end(self.namespace, address)?;
         }
@@ -88,7 +96,7 @@ impl<'a> Tables<'a> {
             ending.iter().map(|address| format!("delete chain {name} {ENDING}{address}\n")).collect()
         };
         if !done.is_empty() {
-            nft::apply(self.namespace, &done)?;
+            nft::apply(Some(self.namespace), &done)?;
         }
         self.chains.insert(name.clone(), records);
         Ok(())

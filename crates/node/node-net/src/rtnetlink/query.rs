@@ -190,8 +190,8 @@ pub(crate) fn neighbours(namespace: &str, device: &str) -> Result<BTreeSet<(IpAd
         .collect())
 }
 
-/// A VXLAN device's FDB: MAC addresses and their endpoints. `port` is the device's own UDP port; an entry has a port only
-/// if it differs.
+/// A VXLAN device's FDB: MAC addresses and their endpoints. `port` is the device's own UDP port; an entry has a port
+/// only if it differs.
 pub(crate) fn fdb(namespace: &str, device: &str, port: u16) -> Result<BTreeSet<(Mac, SocketAddr)>, NetError> {
     let decode = |(_, entry): (_, Attributes)| {
         let port = entry.get(libc::NDA_PORT, parse_u16_be).unwrap_or(port);

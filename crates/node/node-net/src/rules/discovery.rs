@@ -11,13 +11,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{braces, line, mark_of};
+use super::{braces, end_chain, mark_of};
 use crate::names::{Mac, router_node_mac};
 use crate::plan::{INTERFACES, Interface, Plan, REMOTE};
 
 /// Address resolution requests per second, for all router interfaces of a network. A subnet scan must not overload
 /// other nodes.
 const REQUESTS_PER_SECOND: u32 = 200;
+const LEAVING: &str = "leg_leaves"; // Released chain name, for compatibility.
 /// Multicast and broadcast frames.
 const TO_GROUP: &str = "ether daddr & 01:00:00:00:00:00 != 00:00:00:00:00:00";
 
@@ -37,21 +38,21 @@ pub(super) fn readdress(text: &mut String, plan: &Plan<'_>) {
     for interface in &plan.interfaces {
         let overlay = overlay_mac(interface);
         let (from, to) = (overlay.link_local(), interface.mac.link_local());
-        line(text, format_args!("    ether daddr {overlay} ip6 daddr {from} ip6 daddr set {to}"));
-        line(text, format_args!("    ether daddr {overlay} ether daddr set {}", interface.mac));
+        push_line!(text, "    ether daddr {overlay} ip6 daddr {from} ip6 daddr set {to}");
+        push_line!(text, "    ether daddr {overlay} ether daddr set {}", interface.mac);
     }
 }
 
 /// The chain for traffic from router interfaces to other nodes: address resolution, and packets for addresses resolved
 /// there. Traffic for known locations uses the router's own overlay.
 pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
-    line(text, format_args!("  chain leg_to_afar {{"));
+    push_line!(text, "  chain leg_to_afar {{"); // compatibility
     if !plan.ports.is_empty() {
-        line(text, format_args!("    ether daddr {} drop", braces(plan.ports.iter().map(|port| port.mac))));
+        push_line!(text, "    ether daddr {} drop", braces(plan.ports.iter().map(|port| port.mac)));
     }
     drop_known(text, plan, ("arp daddr ip", "nd-neighbor-solicit"));
     let burst = format!("{REQUESTS_PER_SECOND}/second burst {REQUESTS_PER_SECOND} packets");
-    line(text, format_args!("    {TO_GROUP} limit rate over {burst} drop"));
+    push_line!(text, "    {TO_GROUP} limit rate over {burst} drop");
     for interface in &plan.interfaces {
         let (mac, overlay) = (interface.mac, overlay_mac(interface));
         let (from, digits) = (overlay.link_local(), overlay.to_string().replace(':', ""));
@@ -60,33 +61,27 @@ pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
             // The sender's MAC address follows the target address and an option header.
             format!("icmpv6 type nd-neighbor-solicit ip6 saddr set {from} @th,208,48 set 0x{digits}"),
         ] {
-            line(text, format_args!("    ether saddr {mac} {request} ether saddr set {overlay} goto leg_leaves"));
+            push_line!(text, "    ether saddr {mac} {request} ether saddr set {overlay} goto {LEAVING}");
         }
     }
-    line(text, format_args!("    {TO_GROUP} drop"));
+    push_line!(text, "    {TO_GROUP} drop");
     for interface in &plan.interfaces {
         let (mac, overlay) = (interface.mac, overlay_mac(interface));
-        line(
-            text,
-            format_args!("    ether saddr {mac} ether type {{ ip, ip6 }} ether saddr set {overlay} goto leg_leaves"),
-        );
+        push_line!(text, "    ether saddr {mac} ether type {{ ip, ip6 }} ether saddr set {overlay} goto {LEAVING}");
     }
-    line(text, format_args!("    drop"));
-    line(text, format_args!("  }}"));
-    line(text, format_args!("  chain leg_leaves {{"));
-    line(text, format_args!("    meta mark set {:#010x}", mark_of(INTERFACES) | u32::from(REMOTE)));
-    line(text, format_args!("    accept"));
-    line(text, format_args!("  }}"));
+    end_chain(text, "drop");
+    push_line!(text, "  chain {LEAVING} {{");
+    push_line!(text, "    meta mark set {:#010x}", mark_of(INTERFACES) | u32::from(REMOTE));
+    end_chain(text, "accept");
 }
 
 /// The chain for traffic from other nodes to router interfaces: only ARP and neighbour advertisements.
 pub(super) fn remote_to_interface(text: &mut String, plan: &Plan<'_>) {
-    line(text, format_args!("  chain afar_to_leg {{"));
+    push_line!(text, "  chain afar_to_leg {{"); // compatibility
     drop_known(text, plan, ("arp saddr ip", "nd-neighbor-advert"));
-    line(text, format_args!("    ether type arp return"));
-    line(text, format_args!("    icmpv6 type nd-neighbor-advert return"));
-    line(text, format_args!("    drop"));
-    line(text, format_args!("  }}"));
+    push_line!(text, "    ether type arp return");
+    push_line!(text, "    icmpv6 type nd-neighbor-advert return");
+    end_chain(text, "drop");
 }
 
 /// Rules that drop address resolution messages about local addresses.
@@ -101,7 +96,7 @@ fn drop_known(text: &mut String, plan: &Plan<'_>, (arp, message): (&str, &str)) 
             IpAddr::V6(address) => v6.push(format!("{:#034x}", address.to_bits())),
         }
     }
-    line(text, format_args!("    {arp} {} drop", braces(v4)));
+    push_line!(text, "    {arp} {} drop", braces(v4));
     // The target address is at offset 8 in the message.
-    line(text, format_args!("    icmpv6 type {message} @th,64,128 {} drop", braces(v6)));
+    push_line!(text, "    icmpv6 type {message} @th,64,128 {} drop", braces(v6));
 }

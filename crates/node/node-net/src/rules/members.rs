@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use driver::{GroupId, Remote};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 
-use super::{braces, line};
+use super::braces;
 use crate::error::NetError;
 use crate::netlink::elements::{Change, Element};
 use crate::netns;
@@ -40,14 +40,14 @@ pub(crate) fn change(namespace: &str, had: &Members, wanted: &Members) -> Result
 /// The sets as text.
 pub(super) fn sets(text: &mut String, plan: &Plan<'_>) {
     for (group, ipv6) in named(plan) {
-        line(text, format_args!("  set {} {{", set_name(group, ipv6)));
-        line(text, format_args!("    type {}", if ipv6 { "ipv6_addr" } else { "ipv4_addr" }));
-        line(text, format_args!("    flags interval"));
+        push_line!(text, "  set {} {{", set_name(group, ipv6));
+        push_line!(text, "    type {}", if ipv6 { "ipv6_addr" } else { "ipv4_addr" });
+        push_line!(text, "    flags interval");
         let ranges = ranges(plan, group, ipv6);
         if !ranges.is_empty() {
-            line(text, format_args!("    elements = {}", braces(ranges)));
+            push_line!(text, "    elements = {}", braces(ranges));
         }
-        line(text, format_args!("  }}"));
+        push_line!(text, "  }}");
     }
 }
 
@@ -67,18 +67,8 @@ fn named(plan: &Plan<'_>) -> BTreeSet<(GroupId, bool)> {
 
 /// A group's members of one IP version, without nested ranges, because nft rejects overlaps. An unknown group is empty.
 fn ranges(plan: &Plan<'_>, group: GroupId, ipv6: bool) -> Vec<IpNet> {
-    let (mut v4, mut v6) = (Vec::new(), Vec::new());
-    for member in plan.groups.get(&group).into_iter().flat_map(|group| &group.members) {
-        match member.trunc() {
-            IpNet::V4(net) => v4.push(net),
-            IpNet::V6(net) => v6.push(net),
-        }
-    }
-    if ipv6 {
-        Ipv6Net::aggregate(&v6).into_iter().map(IpNet::V6).collect()
-    } else {
-        Ipv4Net::aggregate(&v4).into_iter().map(IpNet::V4).collect()
-    }
+    let members = plan.groups.get(&group).into_iter().flat_map(|group| &group.members);
+    IpNet::aggregate(&members.filter(|member| is_v6(member) == ipv6).map(IpNet::trunc).collect())
 }
 
 fn is_v6(range: &IpNet) -> bool {

@@ -8,19 +8,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::{braces, discovery, line, mark_of};
-use crate::names::{Mac, OVERLAY};
+use super::{braces, discovery, end_chain, mark_of};
+use crate::names::Mac;
 use crate::plan::{INTERFACES, Plan, REMOTE};
-
-/// The verdict map element for frames from the VXLAN device.
-pub(super) fn ingress_element(plan: &Plan<'_>) -> Option<String> {
-    plan.spec.segment.map(|_| format!("{OVERLAY} : goto from_afar"))
-}
-
-/// The verdict map element for frames to the VXLAN device.
-pub(super) fn egress_element(plan: &Plan<'_>) -> Option<String> {
-    plan.spec.segment.map(|_| format!("{OVERLAY} : goto to_afar"))
-}
 
 pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
     if plan.spec.segment.is_none() {
@@ -32,12 +22,11 @@ pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
     let interfaces = plan.interfaces.iter().map(|interface| interface.mac);
     let local: BTreeSet<Mac> =
         ports.chain(interfaces).chain([plan.bridge_mac]).filter(|mac| !virtual_macs.contains(mac)).collect();
-    line(text, format_args!("  chain from_afar {{"));
-    line(text, format_args!("    meta mark set {:#010x}", mark_of(REMOTE)));
-    line(text, format_args!("    ether saddr {} drop", braces(local)));
+    push_line!(text, "  chain from_afar {{"); // compatibility
+    push_line!(text, "    meta mark set {:#010x}", mark_of(REMOTE));
+    push_line!(text, "    ether saddr {} drop", braces(local));
     discovery::readdress(text, plan);
-    line(text, format_args!("    accept"));
-    line(text, format_args!("  }}"));
+    end_chain(text, "accept");
 }
 
 pub(super) fn to_remote(text: &mut String, plan: &Plan<'_>) {
@@ -46,27 +35,27 @@ pub(super) fn to_remote(text: &mut String, plan: &Plan<'_>) {
     }
     let answered = plan.local_addresses();
     let v4: Vec<&IpAddr> = answered.iter().filter(|address| address.is_ipv4()).collect();
-    line(text, format_args!("  chain to_afar {{"));
+    push_line!(text, "  chain to_afar {{"); // compatibility
     if !plan.interfaces.is_empty() {
-        line(text, format_args!("    meta mark & 0xffff0000 == {:#010x} goto leg_to_afar", mark_of(INTERFACES)));
+        let mark = mark_of(INTERFACES);
+        push_line!(text, "    meta mark & 0xffff0000 == {mark:#010x} goto leg_to_afar"); // compatibility
     }
-    line(text, format_args!("    arp operation request arp daddr ip {} drop", braces(v4)));
+    push_line!(text, "    arp operation request arp daddr ip {} drop", braces(v4));
     for address in &answered {
         if let IpAddr::V6(address) = address {
             // The target address is at offset 8 in the message.
-            line(text, format_args!("    icmpv6 type nd-neighbor-solicit @th,64,128 {:#x} drop", address.to_bits()));
+            push_line!(text, "    icmpv6 type nd-neighbor-solicit @th,64,128 {:#x} drop", address.to_bits());
         }
     }
     let serves =
         |ipv6: bool| plan.spec.subnets.iter().any(|subnet| subnet.dhcp && matches!(subnet.cidr, IpNet::V6(_)) == ipv6);
     if serves(false) {
-        line(text, format_args!("    udp dport 67 drop"));
+        push_line!(text, "    udp dport 67 drop");
     }
     if serves(true) {
-        line(text, format_args!("    udp dport 547 drop"));
-        line(text, format_args!("    icmpv6 type nd-router-solicit drop"));
+        push_line!(text, "    udp dport 547 drop");
+        push_line!(text, "    icmpv6 type nd-router-solicit drop");
     }
-    line(text, format_args!("    meta mark set meta mark & 0xffff0000 | {REMOTE:#010x}"));
-    line(text, format_args!("    accept"));
-    line(text, format_args!("  }}"));
+    push_line!(text, "    meta mark set meta mark & 0xffff0000 | {REMOTE:#010x}");
+    end_chain(text, "accept");
 }

@@ -9,7 +9,7 @@ use super::lab::{Lab, SILENCE, TIMEOUT, await_that, connect, echoes};
 use super::samples::{self, join, rule};
 
 #[test]
-fn networks_with_the_same_range_live_side_by_side() {
+fn networks_with_overlapping_ranges_are_isolated() {
     let lab = Lab::new("tw");
     let one = samples::network(30);
     let mut two = one.clone();
@@ -40,14 +40,12 @@ fn router_joins_networks_and_is_removed_with_last_interface() {
     let bridge = |network: &NetworkState| crate::names::bridge_mac(network.spec.id).to_string();
     let router = "0b5c3a52-0000-4000-8000-000000000001";
     let (mut one, mut two) = (samples::network(32), samples::network(33));
-    lab.net.ensure(&one).unwrap();
-    let a = lab.guest(&one, &one.ports[0]);
+    let [a] = lab.start(&one);
     assert_eq!(a.metadata("/").unwrap().0, 200, "the gateway is on the bridge");
     a.await_default_router(&bridge(&one));
     join(&mut one, 32, router);
     join(&mut two, 33, router);
-    lab.net.ensure(&two).unwrap();
-    let b = lab.guest(&two, &two.ports[0]);
+    let [b] = lab.start(&two);
     b.echo(7);
     lab.net.ensure(&one).unwrap();
     // a has the bridge's MAC address cached for the gateway until the router announces its own.
@@ -65,9 +63,9 @@ fn router_joins_networks_and_is_removed_with_last_interface() {
     lab.net.ensure(&one).unwrap();
     assert!(a.cannot_connect(b.v4(), 7));
     a.await_default_router(&bridge(&one));
-    assert!(lab.traces().iter().any(|name| name.starts_with("msr-")), "the router still has an interface");
+    assert!(lab.resources().iter().any(|name| name.starts_with("msr-")), "the router still has an interface");
     lab.net.remove(two.spec.id).unwrap();
-    assert!(!lab.traces().iter().any(|name| name.starts_with("msr-")), "{:?}", lab.traces());
+    assert!(!lab.resources().iter().any(|name| name.starts_with("msr-")), "{:?}", lab.resources());
 }
 
 #[test]
@@ -80,8 +78,7 @@ fn host_access_is_one_way() {
         rule(Direction::Ingress, true, Protocol::Tcp(22, 22)),
         rule(Direction::Egress, false, Protocol::Any),
     ];
-    lab.net.ensure(&network).unwrap();
-    let a = lab.guest(&network, &network.ports[0]);
+    let [a] = lab.start(&network);
     a.await_v6();
     a.echo(22);
     a.echo(23);
@@ -126,7 +123,7 @@ fn host_access_is_one_way() {
     samples::spec(&mut network).host_access = false;
     network.version += 1;
     lab.net.ensure(&network).unwrap();
-    assert!(!lab.traces().iter().any(|name| name.starts_with("msh")), "{:?}", lab.traces());
+    assert!(!lab.resources().iter().any(|name| name.starts_with("msh")), "{:?}", lab.resources());
 }
 
 #[test]
@@ -134,8 +131,7 @@ fn spoofed_replies_to_host_are_dropped() {
     let lab = Lab::new("sm");
     let mut network = samples::network(37);
     samples::spec(&mut network).host_access = true;
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     let at_b = b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
     let at_host = UdpSocket::bind((crate::names::HOST_V4, 0)).unwrap();
     for socket in [&at_b, &at_host] {

@@ -27,15 +27,19 @@ fn receives_broadcast(listener: &Guest, speaker: &Guest) -> bool {
     listener_socket.recv(&mut [0; 8]).is_ok()
 }
 
+/// Applies the network on all hosts, with port `n` on host `at_hosts[n]`, and returns their descriptions.
+fn ensure_parts(hosts: &Hosts, whole: &NetworkState, at_hosts: &[usize]) -> Vec<NetworkState> {
+    let states = parts(whole, at_hosts, hosts.count());
+    states.iter().enumerate().for_each(|(host, state)| hosts.ensure(host, state).unwrap());
+    states
+}
+
 #[test]
 fn guests_of_one_network_reach_each_other_across_hosts() {
     let hosts = Hosts::new("ax", &["node-2"]);
     let mut whole = samples::network(70);
     samples::spec(&mut whole).segment = Some(7070);
-    let states = parts(&whole, &[0, 1], 2);
-    for (host, state) in states.iter().enumerate() {
-        hosts.ensure(host, state).unwrap();
-    }
+    let states = ensure_parts(&hosts, &whole, &[0, 1]);
     let a = hosts.first.guest(&states[0], &states[0].ports[0]);
     let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
@@ -87,10 +91,7 @@ fn host_cannot_spoof_another_hosts_guest() {
     let mut whole = samples::network(71);
     samples::spec(&mut whole).segment = Some(7171);
     whole.ports.push(Arc::new(samples::port(71, 7)));
-    let states = parts(&whole, &[0, 1, 2], 3);
-    for (host, state) in states.iter().enumerate() {
-        hosts.ensure(host, state).unwrap();
-    }
+    let states = ensure_parts(&hosts, &whole, &[0, 1, 2]);
     let a = hosts.first.guest(&states[0], &states[0].ports[0]);
     let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     a.echo(7);
@@ -132,7 +133,7 @@ fn is_visible_on_underlay(hosts: &Hosts, text: &[u8], action: impl FnOnce()) -> 
     let (mut frames, mut read, mut buffer) = (0, false, [0; 4096]);
     while let Ok(length) = (&listener_socket).read(&mut buffer) {
         frames += 1;
-        read |= buffer[..length].windows(text.len()).any(|part| part == text);
+        read |= super::frames::contains(&buffer[..length], text);
     }
     assert!(frames > 0, "no frames on the underlay");
     read
@@ -144,7 +145,7 @@ fn gets_large(to: &Guest, from: &Guest) -> bool {
     listener_socket.set_read_timeout(Some(SILENCE)).unwrap();
     (0..10).any(|_| {
         // The sender's own kernel may reject it as too large.
-        let _states = from.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&[1; 1422], SocketAddr::new(to.v4(), 9)));
+        let _rejected = from.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&[1; 1422], SocketAddr::new(to.v4(), 9)));
         listener_socket.recv(&mut [0; 2000]).is_ok_and(|length| length == 1422)
     })
 }
@@ -158,10 +159,7 @@ fn traffic_between_hosts_is_encrypted() {
     let hosts = Hosts::new("az", &["node-2"]);
     let mut whole = samples::network(73);
     samples::spec(&mut whole).segment = Some(7373);
-    let mut states = parts(&whole, &[0, 1], 2);
-    for (host, state) in states.iter().enumerate() {
-        hosts.ensure(host, state).unwrap();
-    }
+    let mut states = ensure_parts(&hosts, &whole, &[0, 1]);
     let a = hosts.first.guest(&states[0], &states[0].ports[0]);
     let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
@@ -180,6 +178,6 @@ fn traffic_between_hosts_is_encrypted() {
     assert!(!is_visible_on_underlay(&hosts, b"a secret", || send_text(&a, b.v4(), b"a secret")));
     assert!(gets_large(&b, &a), "large packets pass despite the encryption overhead");
     // A new process finds the key that the node has reported.
-    let states = states[1].remote.underlay.peers[&name(0)].tunnel.clone().unwrap();
-    assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), states.key);
+    let reported = states[1].remote.underlay.peers[&name(0)].tunnel.clone().unwrap();
+    assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), reported.key);
 }

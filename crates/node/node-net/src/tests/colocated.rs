@@ -34,9 +34,9 @@ fn agents_of_one_machine_share_nothing_of_a_network() {
         let found = lab.net.found().unwrap();
         assert_eq!((found.len(), found[0].id), (1, state.spec.id));
         assert_eq!(found[0].taps, [state.ports[0].id], "only its own guests' taps");
-        assert_eq!(lab.traces().len(), 3, "a network, a router, a link: {:?}", lab.traces());
+        assert_eq!(lab.resources().len(), 3, "a network, a router, a link: {:?}", lab.resources());
     }
-    assert!(one.traces().iter().all(|name| !other.traces().contains(name)));
+    assert!(one.resources().iter().all(|name| !other.resources().contains(name)));
     // The host reaches each guest through its agent's link.
     a.echo(7);
     b.echo(7);
@@ -53,24 +53,24 @@ fn agents_of_one_machine_share_nothing_of_a_network() {
     // One agent restarts and removes its networks: the other is unaffected.
     let mut one = one;
     one.restart();
-    let before = (other.traces(), other.net.found().unwrap());
+    let before = (other.resources(), other.net.found().unwrap());
     for found in one.net.found().unwrap() {
         one.net.remove(found.id).unwrap();
     }
-    assert_eq!(one.traces(), Vec::<String>::new());
-    assert_eq!((other.traces(), other.net.found().unwrap()), before);
+    assert_eq!(one.resources(), Vec::<String>::new());
+    assert_eq!((other.resources(), other.net.found().unwrap()), before);
     assert_eq!(b.metadata("/").unwrap().0, 200);
     await_that("the host reaches the other's guest", || host_reaches(b.v4()));
 
     // And the reverse, with the first one back.
     one.net.ensure(&here).unwrap();
     other.net.remove(there.spec.id).unwrap();
-    assert_eq!((one.traces().len(), other.traces().len()), (3, 0));
+    assert_eq!((one.resources().len(), other.resources().len()), (3, 0));
 
     // Tearing down the cell removes everything.
     other.net.ensure(&there).unwrap();
     crate::destroy_all("bs").unwrap();
-    assert_eq!((one.traces(), other.traces()), (Vec::new(), Vec::new()));
+    assert_eq!((one.resources(), other.resources()), (Vec::new(), Vec::new()));
 }
 
 #[test]

@@ -15,8 +15,7 @@ fn guest_cannot_spoof_another_guest_or_the_node() {
     let mut network = samples::network(20);
     samples::edit(&mut network, 0).allowed_pairs =
         vec![samples::pair("198.19.20.64/27", None), samples::pair("198.19.20.99/32", Some(7))];
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     let (own, other, gateway) = (mac(&a.mac), mac("fa:16:3e:77:77:77"), Ipv4Addr::new(198, 19, 20, 1));
     let to = mac(&b.mac);
     let foreign: IpAddr = "198.19.20.9".parse().unwrap();
@@ -107,8 +106,7 @@ fn guest_cannot_spoof_another_guest_or_the_node() {
 fn bridge_does_not_learn_spoofed_macs() {
     let lab = Lab::new("lf");
     let network = samples::network(23);
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     let (from, at) = (a.nic(), b.nic());
     for last in [0, 2, 0x0e] {
         from.send(&ethernet([1, 0x80, 0xc2, 0, 0, last], mac(&b.mac), 0x88cc, b"I am b"));
@@ -134,8 +132,7 @@ fn security_groups_pass_allowed_traffic_and_replies() {
     let members = samples::group(&mut network, 1, &["198.19.21.5/32", "198.19.21.77/32"]);
     let of_group = driver::Rule { remote: members, ..ssh("198.19.21.5/32") };
     samples::edit(&mut network, 1).rules = vec![of_group];
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     for port in [22, 23] {
         a.echo(port);
         b.echo(port);
@@ -187,8 +184,7 @@ fn pings_and_other_protocols_by_rule() {
         rule(Direction::Ingress, false, Protocol::Number(132)),
         rule(Direction::Ingress, true, Protocol::Udp(1, 65535)),
     ];
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     a.await_v6();
     b.await_v6();
     let (from, at) = (a.nic(), b.nic());

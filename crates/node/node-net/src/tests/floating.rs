@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 
 use super::hosts::{Hosts, reaches};
-use super::joined::Joined;
 use super::lab::{Lab, TIMEOUT, await_that, echoes};
 use super::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway, seen_as};
 use super::samples;
+use super::topology::Topology;
 
 #[test]
 fn floating_ip_works_both_ways_from_everywhere() {
@@ -15,14 +15,14 @@ fn floating_ip_works_both_ways_from_everywhere() {
     let world = Physical::new(&hosts, &[0, 1]);
     world.report_client_addresses(7);
     // On each host, each network has one port with a floating IP and one without.
-    let mut joined = Joined::new(100, &[&[0, 0, 1, 1], &[0, 1]], 2);
-    gateway(&mut joined, "10", 0);
+    let mut topology = Topology::new(100, &[&[0, 0, 1, 1], &[0, 1]], 2);
+    gateway(&mut topology, "10", 0);
     for (port, last) in [((0, 0), 50), ((0, 2), 52), ((1, 0), 54)] {
-        assign_floating_ip(&mut joined, port, last);
+        assign_floating_ip(&mut topology, port, last);
     }
-    joined.ensure(&hosts);
-    let guests: Vec<_> = (0..4).map(|port| joined.guest(&hosts, 0, port)).collect();
-    let further = joined.guest(&hosts, 1, 0);
+    topology.ensure(&hosts);
+    let guests: Vec<_> = (0..4).map(|port| topology.guest(&hosts, 0, port)).collect();
+    let further = topology.guest(&hosts, 1, 0);
     for (guest, last) in [(&guests[0], 50), (&guests[2], 52), (&further, 54)] {
         assert_eq!(seen_as(guest, WORLD, 7), external_address(last).to_string());
         guest.echo(8);
@@ -49,12 +49,12 @@ fn floating_ip_works_both_ways_from_everywhere() {
 fn connections_end_with_their_floating_address() {
     let hosts = Hosts::new("fy", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);
-    let mut joined = Joined::new(104, &[&[0, 1], &[0]], 2);
-    gateway(&mut joined, "10", 1);
-    assign_floating_ip(&mut joined, (0, 0), 50);
-    assign_floating_ip(&mut joined, (1, 0), 51);
-    joined.ensure(&hosts);
-    let (a, b, c) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 1), joined.guest(&hosts, 1, 0));
+    let mut topology = Topology::new(104, &[&[0, 1], &[0]], 2);
+    gateway(&mut topology, "10", 1);
+    assign_floating_ip(&mut topology, (0, 0), 50);
+    assign_floating_ip(&mut topology, (1, 0), 51);
+    topology.ensure(&hosts);
+    let (a, b, c) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 0, 1), topology.guest(&hosts, 1, 0));
     for guest in [&a, &b, &c, &world.0] {
         guest.echo(7);
     }
@@ -65,15 +65,15 @@ fn connections_end_with_their_floating_address() {
     // A restarted agent changes nothing, in any order of networks.
     let mut hosts = hosts;
     hosts.first.restart();
-    for state in joined.on(0).iter().rev() {
+    for state in topology.on(0).iter().rev() {
         hosts.ensure(0, state).unwrap();
         assert!(ended.iter_mut().all(echoes) && echoes(&mut surviving));
     }
 
     // The address moves to a port of the other host.
-    samples::edit(&mut joined.networks[0].0, 0).floating.clear();
-    assign_floating_ip(&mut joined, (0, 1), 50);
-    joined.ensure(&hosts);
+    samples::edit(&mut topology.networks[0].0, 0).floating.clear();
+    assign_floating_ip(&mut topology, (0, 1), 50);
+    topology.ensure(&hosts);
     for connection in &mut ended {
         connection.set_read_timeout(Some(super::lab::SILENCE)).unwrap();
         assert!(!echoes(connection));
@@ -83,10 +83,10 @@ fn connections_end_with_their_floating_address() {
     assert_eq!(hosts.on(0, answered), 1, "the first host answers only for the remaining port's floating IP");
 
     // Removing a network removes its floating IPs, and the router stays.
-    hosts.on(0, |lab| lab.net.remove(joined.networks[1].0.spec.id)).unwrap();
+    hosts.on(0, |lab| lab.net.remove(topology.networks[1].0.spec.id)).unwrap();
     assert_eq!(hosts.on(0, answered), 0);
     assert!(reaches(&a, WORLD.into()), "through the SNAT address on the other host");
-    assert_eq!(hosts.on(0, Lab::traces).len(), 3, "a network, its router, and the router's end on the bridge");
+    assert_eq!(hosts.on(0, Lab::resources).len(), 3, "a network, its router, and the router's end on the bridge");
 }
 
 /// The number of external addresses that the first host's router answers for.

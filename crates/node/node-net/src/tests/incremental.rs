@@ -6,20 +6,20 @@ use driver::{Direction, Protocol, Rule};
 
 use super::INCREMENTAL_ONLY;
 use super::hosts::{Hosts, reaches};
-use super::joined::Joined;
 use super::lab::{await_that, ip};
 use super::physical::{Physical, gateway};
 use super::samples;
+use super::topology::Topology;
 use crate::names::{OVERLAY, ROUTER_OVERLAY, Tag};
 use crate::programs;
 
 const TAG: &str = "qx";
 
 /// The first host's kernel state as sorted text: rules and their sets, FDB entries and routes.
-fn kernel_state(hosts: &Hosts, joined: &Joined) -> Vec<String> {
+fn kernel_state(hosts: &Hosts, topology: &Topology) -> Vec<String> {
     let tag = Tag::parse(TAG, None).unwrap();
-    let networks = joined.networks.iter().map(|(network, _)| (tag.network(network.spec.id), OVERLAY));
-    let all = networks.chain([(tag.router(&joined.router.id), ROUTER_OVERLAY), (hosts.host(0), "eth0")]);
+    let networks = topology.networks.iter().map(|(network, _)| (tag.network(network.spec.id), OVERLAY));
+    let all = networks.chain([(tag.router(&topology.router.id), ROUTER_OVERLAY), (hosts.host(0), "eth0")]);
     let mut found = Vec::new();
     for (namespace, device) in all {
         let run = |words: &[&str]| programs::run(Some(&namespace), words[0], &words[1..], "").unwrap();
@@ -38,16 +38,16 @@ fn kernel_state(hosts: &Hosts, joined: &Joined) -> Vec<String> {
 }
 
 /// Updates the first host, which must not need a full sync.
-fn update_incrementally(hosts: &Hosts, joined: &Joined) {
+fn update_incrementally(hosts: &Hosts, topology: &Topology) {
     hosts.on(0, |lab| {
         INCREMENTAL_ONLY.set(true);
-        joined.on(0).iter().for_each(|state| lab.net.ensure(state).unwrap());
+        topology.on(0).iter().for_each(|state| lab.net.ensure(state).unwrap());
     });
 }
 
 /// Makes a port of the first host accept traffic from all ports of its network.
-fn admit_members(joined: &mut Joined) {
-    let network = &mut joined.networks[0].0;
+fn admit_members(topology: &mut Topology) {
+    let network = &mut topology.networks[0].0;
     let members = network.ports.iter().flat_map(|port| &port.addresses).map(|address| address.addr().to_string());
     let members: Vec<String> =
         members.map(|address| format!("{address}/{}", if address.contains(':') { 128 } else { 32 })).collect();
@@ -61,55 +61,55 @@ fn admit_members(joined: &mut Joined) {
 fn incremental_updates_match_full_sync() {
     let mut hosts = Hosts::new(TAG, &["node-2", "node-3"]);
     let _world = Physical::new(&hosts, &[0]);
-    let mut joined = Joined::new(120, &[&[0, 1, 2, 1], &[0, 1, 2]], 3);
-    gateway(&mut joined, "10", 0);
-    admit_members(&mut joined);
-    joined.ensure(&hosts);
-    let first = kernel_state(&hosts, &joined);
+    let mut topology = Topology::new(120, &[&[0, 1, 2, 1], &[0, 1, 2]], 3);
+    gateway(&mut topology, "10", 0);
+    admit_members(&mut topology);
+    topology.ensure(&hosts);
+    let first = kernel_state(&hosts, &topology);
 
     // One port is added, one migrates, and one is removed.
     for network in 0..2 {
         let number = 120 + u16::try_from(network).unwrap();
-        joined.networks[network].0.ports.push(Arc::new(samples::port(number, 99)));
-        joined.networks[network].1.push(1);
-        admit_members(&mut joined);
-        update_incrementally(&hosts, &joined);
-        joined.networks[network].1[1] = 2;
-        update_incrementally(&hosts, &joined);
-        joined.networks[network].0.ports.remove(2);
-        joined.networks[network].1.remove(2);
-        admit_members(&mut joined);
-        update_incrementally(&hosts, &joined);
+        topology.networks[network].0.ports.push(Arc::new(samples::port(number, 99)));
+        topology.networks[network].1.push(1);
+        admit_members(&mut topology);
+        update_incrementally(&hosts, &topology);
+        topology.networks[network].1[1] = 2;
+        update_incrementally(&hosts, &topology);
+        topology.networks[network].0.ports.remove(2);
+        topology.networks[network].1.remove(2);
+        admit_members(&mut topology);
+        update_incrementally(&hosts, &topology);
     }
-    let updated = kernel_state(&hosts, &joined);
+    let updated = kernel_state(&hosts, &topology);
     assert_ne!(updated, first);
 
     // A new process changes nothing, and builds the same state from scratch.
     hosts.first.restart();
-    joined.ensure(&hosts);
-    assert_eq!(kernel_state(&hosts, &joined), updated);
-    for (network, _) in &joined.networks {
+    topology.ensure(&hosts);
+    assert_eq!(kernel_state(&hosts, &topology), updated);
+    for (network, _) in &topology.networks {
         hosts.on(0, |lab| lab.net.remove(network.spec.id)).unwrap();
     }
     hosts.first.restart();
-    joined.ensure(&hosts);
-    assert_eq!(kernel_state(&hosts, &joined), updated);
+    topology.ensure(&hosts);
+    assert_eq!(kernel_state(&hosts, &topology), updated);
 }
 
 #[test]
 fn failed_incremental_update_triggers_full_sync() {
     let hosts = Hosts::new("qy", &["node-2"]);
-    let mut joined = Joined::new(124, &[&[0, 1]], 2);
-    joined.ensure(&hosts);
-    let (a, b) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 1));
+    let mut topology = Topology::new(124, &[&[0, 1]], 2);
+    topology.ensure(&hosts);
+    let (a, b) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 0, 1));
     b.echo(7);
     assert!(reaches(&a, b.v4()));
 
     // The device that the update must change was deleted externally.
-    let namespace = Tag::parse("qy", None).unwrap().network(joined.networks[0].0.spec.id);
+    let namespace = Tag::parse("qy", None).unwrap().network(topology.networks[0].0.spec.id);
     ip(Some(&namespace), &format!("link delete dev {OVERLAY}"));
-    joined.networks[0].0.ports.push(Arc::new(samples::port(124, 99)));
-    joined.networks[0].1.push(1);
-    joined.ensure(&hosts);
+    topology.networks[0].0.ports.push(Arc::new(samples::port(124, 99)));
+    topology.networks[0].1.push(1);
+    topology.ensure(&hosts);
     await_that("the other host is reached again", || reaches(&a, b.v4()));
 }

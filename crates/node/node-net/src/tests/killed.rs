@@ -1,35 +1,32 @@
 //! Recovery of a router's uplink after the agent was killed while creating or changing it.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::io::Write;
 
 use driver::{FloatingAddress, NetworkState};
 
 use super::hosts::Hosts;
-use super::joined::Joined;
-use super::lab::Lab;
+use super::lab::{Lab, VICTIM, kill_during};
 use super::physical::{BRIDGE, Physical, WORLD, gateway, seen_as};
 use super::samples;
+use super::topology::Topology;
 use crate::sys::in_namespace;
 use crate::{Config, NodeNet, netns, rtnetlink};
 
 const TAG: &str = "kx";
-const VICTIM: &str = "NODE_NET_ROUTER_VICTIM";
 /// The steps that the victim repeats, and in which it is killed.
-const STEPS: [&str; 3] = ["make", "change", "remove"];
+const STEPS: [&str; 3] = ["create", "change", "remove"];
 
 /// The first host's network, with or without a floating IP on its port.
 fn network(revision: u64, floats: bool) -> NetworkState {
-    let mut joined = Joined::new(110, &[&[0, 1]], 2);
-    joined.revision = revision;
-    gateway(&mut joined, "10", usize::from(!floats));
+    let mut topology = Topology::new(110, &[&[0, 1]], 2);
+    topology.revision = revision;
+    gateway(&mut topology, "10", usize::from(!floats));
     if floats {
-        let port = samples::edit(&mut joined.networks[0].0, 0);
+        let port = samples::edit(&mut topology.networks[0].0, 0);
         let (address, fixed) = ([203, 0, 113, 50].into(), port.addresses[0].addr());
         port.floating = vec![FloatingAddress { address, fixed, router: "r110".into() }];
     }
-    let mut state = joined.on(0).remove(0);
+    let mut state = topology.on(0).remove(0);
     state.version = revision;
     state
 }
@@ -45,7 +42,7 @@ fn run_victim() {
             let _unread = writeln!(std::io::stdout(), "\nstep {step}");
             let revision = u64::try_from(revision).unwrap();
             match step {
-                "make" => net.ensure(&network(revision, true)).unwrap(),
+                "create" => net.ensure(&network(revision, true)).unwrap(),
                 "change" => net.ensure(&network(revision, false)).unwrap(),
                 _ => net.remove(network(revision, true).spec.id).unwrap(),
             }
@@ -56,7 +53,6 @@ fn run_victim() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
 fn uplink_recovers_after_kill_at_any_point() {
     if std::env::var_os(VICTIM).is_some() {
         run_victim();
@@ -70,20 +66,7 @@ fn uplink_recovers_after_kill_at_any_point() {
     };
     for step in STEPS {
         for delay in [0, 30, 70, 120] {
-            let mut victim = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "--nocapture", "tests::killed::uplink_recovers_after_kill_at_any_point"])
-                .env(VICTIM, "1")
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap();
-            let lines = BufReader::new(victim.stdout.take().unwrap()).lines();
-            lines
-                .map(Result::unwrap)
-                .find(|line| *line == format!("step {step}"))
-                .expect("the victim reaches the step");
-            std::thread::sleep(Duration::from_millis(delay));
-            victim.kill().unwrap();
-            victim.wait().unwrap();
+            kill_during("tests::killed::uplink_recovers_after_kill_at_any_point", step, delay);
 
             hosts.first.restart();
             // A command started by the victim may still be running during the first attempt, as for a real agent.
@@ -94,7 +77,7 @@ fn uplink_recovers_after_kill_at_any_point() {
             let guest = hosts.first.guest(&whole, &whole.ports[0]);
             assert_eq!(seen_as(&guest, WORLD, 7), "203.0.113.50", "killed {delay} ms into {step}");
             hosts.on(0, |lab| lab.net.remove(whole.spec.id)).unwrap();
-            assert_eq!((hosts.on(0, Lab::traces), ports(&hosts)), (vec![], 1), "killed {delay} ms into {step}");
+            assert_eq!((hosts.on(0, Lab::resources), ports(&hosts)), (vec![], 1), "killed {delay} ms into {step}");
             guest.remove();
         }
     }

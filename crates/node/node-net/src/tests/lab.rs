@@ -1,7 +1,8 @@
 //! Test-only helpers for a lab and its guests.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddrV6, TcpStream, UdpSocket};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 pub(super) use crate::lab::guest::{connect, echoes};
@@ -10,8 +11,14 @@ use crate::sys::frame_socket;
 use crate::{names, netns, rtnetlink};
 
 impl Lab {
+    /// Ensures the network, and starts a guest at each of its first ports.
+    pub(super) fn start<const N: usize>(&self, network: &driver::NetworkState) -> [Guest; N] {
+        self.net.ensure(network).unwrap();
+        std::array::from_fn(|port| self.guest(network, &network.ports[port]))
+    }
+
     /// The names of this lab's namespaces and links that exist.
-    pub(super) fn traces(&self) -> Vec<String> {
+    pub(super) fn resources(&self) -> Vec<String> {
         let tag = names::Tag::parse(self.tag, self.node).unwrap();
         let mut names = netns::list().unwrap();
         names.retain(|name| tag.owns(name));
@@ -63,6 +70,23 @@ impl Guest {
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         Nic(socket)
     }
+}
+
+/// The environment variable that makes a test act as the process to be killed.
+pub(super) const VICTIM: &str = "NODE_NET_VICTIM";
+
+/// Runs `test` again as the victim, and kills it `delay` milliseconds after it prints `step`.
+#[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
+pub(super) fn kill_during(test: &str, step: &str, delay: u64) {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", "--nocapture", test]).env(VICTIM, "1").stdout(Stdio::piped());
+    let mut victim = command.spawn().unwrap();
+    let mut lines = BufReader::new(victim.stdout.take().unwrap()).lines().map(Result::unwrap);
+    lines.find(|line| *line == format!("step {step}")).expect("the victim reaches the step");
+    drop(lines);
+    std::thread::sleep(Duration::from_millis(delay));
+    victim.kill().unwrap();
+    victim.wait().unwrap();
 }
 
 pub(super) struct Nic(socket2::Socket);

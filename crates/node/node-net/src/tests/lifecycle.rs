@@ -2,24 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use driver::NetworkState;
 
 use super::frames;
-use super::lab::{Lab, echoes, ip};
+use super::lab::{Lab, VICTIM, echoes, ip, kill_during};
 use super::samples::{self, join};
 use crate::{Config, NetError, NodeNet, names, netns, programs, rtnetlink};
 
 fn rules_and_addresses(namespace: &str) -> (String, String) {
-    (
-        programs::run(Some(namespace), "nft", &["list", "ruleset"], "").unwrap(),
-        programs::run(Some(namespace), "ip", &["-o", "address", "show"], "").unwrap(),
-    )
+    let run = |name, arguments: &[&str]| programs::run(Some(namespace), name, arguments, "").unwrap();
+    (run("nft", &["list", "ruleset"]), run("ip", &["-o", "address", "show"]))
 }
 
 #[test]
@@ -28,8 +25,7 @@ fn guests_survive_agent_restart_and_are_adopted() {
     let mut network = samples::network(40);
     samples::spec(&mut network).host_access = true;
     join(&mut network, 40, "r40");
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     b.echo(7);
     let mut open = a.connect(b.v4(), 7).unwrap();
     let namespace = format!("ms-ad-{}", network.spec.id);
@@ -118,7 +114,7 @@ fn crash_leftovers_are_completed_or_removed() {
     let stray = names::tap(samples::port(42, 99).id);
     ip(Some(&namespace), &format!("tuntap add dev {stray} mode tap"));
     netns::remove("msr-cr-r42").unwrap();
-    let host_link = lab.traces().into_iter().find(|name| name.starts_with("msh")).unwrap();
+    let host_link = lab.resources().into_iter().find(|name| name.starts_with("msh")).unwrap();
     ip(None, &format!("link delete {host_link}"));
     ip(Some(&namespace), "address add 10.9.9.9/32 dev br0\nroute add 10.8.0.0/16 dev br0 proto static");
     lab.net.ensure(&network).unwrap();
@@ -126,7 +122,7 @@ fn crash_leftovers_are_completed_or_removed() {
     assert!(!links.contains_key(&stray));
     assert!(!links["br0"].addresses.contains(&"10.9.9.9/32".parse().unwrap()));
     assert_eq!(ip(Some(&namespace), "route show 10.8.0.0/16"), "");
-    assert!(lab.traces().contains(&"msr-cr-r42".to_string()) && lab.traces().contains(&host_link));
+    assert!(lab.resources().contains(&"msr-cr-r42".to_string()) && lab.resources().contains(&host_link));
     let a = lab.guest(&network, &network.ports[0]);
     assert_eq!(a.metadata("/").unwrap().0, 200);
     // The namespace is lost under a running agent.
@@ -141,25 +137,22 @@ fn removal_leaves_nothing_and_may_be_repeated() {
     let lab = Lab::new("rm");
     let host = || {
         let routes = ["-4", "-6"].map(|family| programs::run(None, "ip", &[family, "route", "show"], "").unwrap());
-        (
-            rtnetlink::links(None).unwrap().into_keys().filter(|name| name.starts_with("mshrm")).count(),
-            routes.concat().matches("198.19.43").count(),
-        )
+        let links = rtnetlink::links(None).unwrap().into_keys().filter(|name| name.starts_with("mshrm"));
+        (links.count(), routes.concat().matches("198.19.43").count())
     };
     let mut network = samples::network(43);
     samples::spec(&mut network).host_access = true;
     join(&mut network, 43, "r43");
-    lab.net.ensure(&network).unwrap();
-    let _guest = lab.guest(&network, &network.ports[0]);
+    let [_guest] = lab.start(&network);
     let open_tap = lab.net.plug(network.spec.id, network.ports[1].id).unwrap();
-    assert_eq!((lab.traces().len(), host()), (3, (1, 1)));
+    assert_eq!((lab.resources().len(), host()), (3, (1, 1)));
     lab.net.remove(network.spec.id).unwrap();
-    assert_eq!((lab.traces(), host()), (vec![], (0, 0)));
+    assert_eq!((lab.resources(), host()), (vec![], (0, 0)));
     lab.net.remove(network.spec.id).unwrap();
     drop(open_tap);
     lab.net.ensure(&network).unwrap();
     crate::destroy_all("rm").unwrap();
-    assert_eq!((lab.traces(), host()), (vec![], (0, 0)));
+    assert_eq!((lab.resources(), host()), (vec![], (0, 0)));
 }
 
 #[test]
@@ -181,7 +174,7 @@ fn network_creation_and_port_plug_are_fast() {
 }
 
 /// The steps that the victim repeats, and in which it is killed.
-const STEPS: [&str; 5] = ["make", "plug", "change", "unplug", "remove"];
+const STEPS: [&str; 5] = ["create", "plug", "change", "unplug", "remove"];
 
 fn full(revision: u64) -> NetworkState {
     let mut network = samples::network(50);
@@ -202,7 +195,7 @@ fn run_victim() {
             let network = full(revision);
             let port = network.ports[0].id;
             match step {
-                "make" => net.ensure(&network).unwrap(),
+                "create" => net.ensure(&network).unwrap(),
                 "plug" => drop(net.plug(network.spec.id, port).unwrap()),
                 "change" => {
                     let mut other = network;
@@ -220,9 +213,7 @@ fn run_victim() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
 fn network_recovers_after_kill_at_any_point() {
-    const VICTIM: &str = "NODE_NET_VICTIM";
     if std::env::var_os(VICTIM).is_some() {
         run_victim();
     }
@@ -231,21 +222,8 @@ fn network_recovers_after_kill_at_any_point() {
     let mut found: BTreeMap<(&str, usize), u32> = BTreeMap::new();
     for step in STEPS {
         for delay in [0, 15, 35, 60, 90] {
-            let mut victim = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "--nocapture", "tests::lifecycle::network_recovers_after_kill_at_any_point"])
-                .env(VICTIM, "1")
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap();
-            let lines = BufReader::new(victim.stdout.take().unwrap()).lines();
-            lines
-                .map(Result::unwrap)
-                .find(|line| *line == format!("step {step}"))
-                .expect("the victim reaches the step");
-            std::thread::sleep(Duration::from_millis(delay));
-            victim.kill().unwrap();
-            victim.wait().unwrap();
-            *found.entry((step, lab.traces().len())).or_default() += 1;
+            kill_during("tests::lifecycle::network_recovers_after_kill_at_any_point", step, delay);
+            *found.entry((step, lab.resources().len())).or_default() += 1;
 
             lab.restart();
             // A command started by the victim may still be running during the first attempt, as for a real agent.
@@ -258,7 +236,7 @@ fn network_recovers_after_kill_at_any_point() {
             let a = lab.guest(&network, &network.ports[0]);
             assert_eq!(a.metadata("/").unwrap().0, 200, "killed {delay} ms into {step}");
             lab.net.remove(network.spec.id).unwrap();
-            assert_eq!(lab.traces(), Vec::<String>::new(), "killed {delay} ms into {step}");
+            assert_eq!(lab.resources(), Vec::<String>::new(), "killed {delay} ms into {step}");
             a.remove();
         }
     }

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use super::hosts::Hosts;
-use super::joined::Joined;
 use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::physical::{BRIDGE, Physical, WORLD, gateway, raw, receive, seen_as, send};
 use super::samples::{self, join};
+use super::topology::Topology;
 use crate::{names, rtnetlink};
 
 const ECHO: i32 = 1;
@@ -54,12 +54,12 @@ fn guests_of_all_hosts_share_one_snat_address() {
     let hosts = Hosts::new("ox", &["node-2", "node-3"]);
     // The second host lacks the physical network; the third is the gateway node.
     let world = Physical::new(&hosts, &[0, 2]);
-    let mut joined = Joined::new(90, &[&[0, 1, 2]], 3);
-    gateway(&mut joined, "10", 2);
-    joined.ensure(&hosts);
+    let mut topology = Topology::new(90, &[&[0, 1, 2]], 3);
+    gateway(&mut topology, "10", 2);
+    topology.ensure(&hosts);
     world.report_client_addresses(7);
     for (port, portless) in PORTLESS.into_iter().enumerate() {
-        let guest = joined.guest(&hosts, 0, port);
+        let guest = topology.guest(&hosts, 0, port);
         assert_eq!(seen_as(&guest, WORLD, 7), "203.0.113.10", "guest {port}");
         pings(&guest, WORLD.into());
         pings(&guest, "203.0.113.10".parse().unwrap());
@@ -74,7 +74,7 @@ fn guests_of_all_hosts_share_one_snat_address() {
         assert_eq!(receive(&near), (WORLD.into(), b"back".to_vec()));
     }
     pings(&world.0, "203.0.113.10".parse().unwrap());
-    let guest = joined.networks[0].0.ports[0].addresses[0].addr();
+    let guest = topology.networks[0].0.ports[0].addresses[0].addr();
     world.0.ip(&["route", "add", &guest.to_string(), "via", "203.0.113.10"]);
     assert!(world.0.cannot_connect(guest, 7), "a guest without a floating IP is unreachable from outside");
 }
@@ -83,23 +83,23 @@ fn guests_of_all_hosts_share_one_snat_address() {
 fn connections_survive_gateway_failover_and_agent_restart() {
     let hosts = Hosts::new("oy", &["node-2", "node-3"]);
     let world = Physical::new(&hosts, &[0, 1, 2]);
-    let mut joined = Joined::new(92, &[&[0, 1, 2]], 3);
-    gateway(&mut joined, "10", 2);
-    joined.ensure(&hosts);
+    let mut topology = Topology::new(92, &[&[0, 1, 2]], 3);
+    gateway(&mut topology, "10", 2);
+    topology.ensure(&hosts);
     world.0.echo(7);
-    let range = joined.networks[0].0.spec.subnets[1].cidr.to_string();
+    let range = topology.networks[0].0.spec.subnets[1].cidr.to_string();
     world.0.ip(&["-6", "route", "add", &range, "via", "2001:db8:113::10"]);
-    let guest = joined.guest(&hosts, 0, 0);
+    let guest = topology.guest(&hosts, 0, 0);
     guest.await_v6();
     let mut open = [world.0.v4(), world.0.v6()].map(|address| guest.connect(address, 7).unwrap());
     assert!(open.iter_mut().all(echoes));
 
     // The gateway node fails, and another host takes its role.
     world.disconnect(2);
-    gateway(&mut joined, "10", 1);
-    joined.revision = 2;
+    gateway(&mut topology, "10", 1);
+    topology.revision = 2;
     for host in [1, 0] {
-        for state in joined.on(host) {
+        for state in topology.on(host) {
             hosts.ensure(host, &state).unwrap();
         }
     }
@@ -107,9 +107,9 @@ fn connections_survive_gateway_failover_and_agent_restart() {
 
     let mut hosts = hosts;
     hosts.first.restart();
-    let mut without_remote_state = joined.on(0);
+    let mut without_remote_state = topology.on(0);
     without_remote_state[0].remote.routers.values_mut().for_each(|router| router.locations = None);
-    for state in [&without_remote_state[0], &joined.on(0)[0]] {
+    for state in [&without_remote_state[0], &topology.on(0)[0]] {
         hosts.ensure(0, state).unwrap();
         assert!(open.iter_mut().all(echoes), "a restarted agent breaks no connection");
     }
@@ -128,8 +128,8 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     let world = Physical::new(&hosts, &[0, 1]);
     world.report_client_addresses(7);
     let before = bridge(&hosts, 0);
-    let mut one = Joined::new(94, &[&[0, 1]], 2);
-    let mut other = Joined::new(95, &[&[0, 1]], 2);
+    let mut one = Topology::new(94, &[&[0, 1]], 2);
+    let mut other = Topology::new(95, &[&[0, 1]], 2);
     // The other tenant has chosen the same addresses.
     let (like, network) = (one.networks[0].0.clone(), &mut other.networks[0].0);
     samples::spec(network).subnets.clone_from(&like.spec.subnets);
@@ -139,20 +139,20 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     join(network, 95, "r95");
     gateway(&mut one, "10", 0);
     gateway(&mut other, "20", 1);
-    for joined in [&one, &other] {
-        joined.ensure(&hosts);
+    for topology in [&one, &other] {
+        topology.ensure(&hosts);
     }
-    for (joined, address) in [(&one, "203.0.113.10"), (&other, "203.0.113.20")] {
+    for (topology, address) in [(&one, "203.0.113.10"), (&other, "203.0.113.20")] {
         for port in 0..2 {
-            assert_eq!(seen_as(&joined.guest(&hosts, 0, port), WORLD, 7), address);
+            assert_eq!(seen_as(&topology.guest(&hosts, 0, port), WORLD, 7), address);
         }
     }
     assert_eq!(bridge(&hosts, 0), (before.0 + 2, before.1, before.2));
 
-    for joined in [&one, &other] {
-        hosts.on(0, |lab| lab.net.remove(joined.networks[0].0.spec.id)).unwrap();
+    for topology in [&one, &other] {
+        hosts.on(0, |lab| lab.net.remove(topology.networks[0].0.spec.id)).unwrap();
     }
-    assert_eq!((bridge(&hosts, 0), hosts.on(0, Lab::traces)), (before, vec![]));
+    assert_eq!((bridge(&hosts, 0), hosts.on(0, Lab::resources)), (before, vec![]));
     one.ensure(&hosts);
     assert_eq!(bridge(&hosts, 0).0, before.0 + 1);
     hosts.on(0, |_| crate::destroy_all("oz")).unwrap();

@@ -83,7 +83,7 @@ fn guest_gets_a_working_address_from_advertisements() {
 }
 
 #[test]
-fn renewing_and_flooding() {
+fn dhcp_renewal_survives_a_flood() {
     let lab = Lab::new("rn");
     let network = samples::network(15);
     lab.net.ensure(&network).unwrap();
@@ -132,8 +132,7 @@ fn with_open_b(number: u16) -> NetworkState {
 fn metadata_identifies_guest_by_tap_not_address() {
     let lab = Lab::new("md");
     let network = with_open_b(12);
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     let path = "/openstack/latest/meta_data.json";
     assert_eq!(a.metadata(path).unwrap(), (200, "{\"port\":5}".to_string()));
     assert_eq!(b.metadata(path).unwrap(), (200, "{\"port\":6}".to_string()));
@@ -179,12 +178,11 @@ fn metadata_identifies_guest_by_tap_not_address() {
 }
 
 #[test]
-fn guests_ask_the_resolvers_of_the_host() {
+fn dns_queries_are_forwarded_to_host_resolvers() {
     let lab = Lab::new("dn");
     let mut network = samples::network(16);
     samples::spec(&mut network).subnets[0].dns.clear();
-    lab.net.ensure(&network).unwrap();
-    let a = lab.guest(&network, &network.ports[0]);
+    let [a] = lab.start(&network);
     let offer = ask(&client(&a), &frames::dhcp(1, frames::mac(&a.mac), Ipv4Addr::UNSPECIFIED, &[])).unwrap();
     assert_eq!(dhcp_option(&offer, 6).unwrap(), METADATA.octets(), "a subnet without DNS servers uses the node");
 
@@ -213,8 +211,7 @@ fn guests_ask_the_resolvers_of_the_host() {
 fn guests_find_servers_of_their_project_by_name() {
     let lab = Lab::new("nm");
     let mut network = samples::network(19);
-    lab.net.ensure(&network).unwrap();
-    let a = lab.guest(&network, &network.ports[0]);
+    let [a] = lab.start(&network);
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii("Guest6.example.org.").unwrap(), RecordType::A));
     let query = query.to_vec().unwrap();
@@ -262,7 +259,7 @@ fn ask_v6(guest: &Guest, message: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn settings_come_by_dhcpv6() {
+fn dhcpv6_serves_options() {
     let lab = Lab::new("d6");
     let network = samples::network(17);
     lab.net.ensure(&network).unwrap();
@@ -303,8 +300,7 @@ fn kernel_without_ipv6_serves_ipv4() {
     let mut network = samples::network(18);
     samples::spec(&mut network).host_access = true;
     samples::join(&mut network, 18, "r18");
-    lab.net.ensure(&network).unwrap();
-    let a = lab.guest(&network, &network.ports[0]);
+    let [a] = lab.start(&network);
     assert_eq!(a.metadata("/").unwrap().0, 200);
     for namespace in [format!("ms-vf-{}", network.spec.id), "msr-vf-r18".into()] {
         let shown = |what| crate::programs::run(Some(&namespace), "ip", &["-6", what, "show"], "").unwrap();
@@ -314,11 +310,10 @@ fn kernel_without_ipv6_serves_ipv4() {
 }
 
 #[test]
-fn the_node_answers_nothing_else() {
+fn node_exposes_no_other_ports() {
     let lab = Lab::new("na");
     let network = samples::network(13);
-    lab.net.ensure(&network).unwrap();
-    let a = lab.guest(&network, &network.ports[0]);
+    let [a] = lab.start(&network);
     let gateway: Ipv4Addr = "198.19.13.1".parse().unwrap();
     for (address, port) in [(gateway, 22), (gateway, 80), (METADATA, 22), (METADATA, 8080)] {
         assert!(a.cannot_connect(address, port), "{address}:{port} answered");
@@ -330,8 +325,7 @@ fn the_node_answers_nothing_else() {
 fn slow_guest_affects_only_itself() {
     let lab = Lab::new("sl");
     let network = samples::network(14);
-    lab.net.ensure(&network).unwrap();
-    let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
+    let [a, b] = lab.start(&network);
     let idle: Vec<_> = (0..8).map(|_| a.connect(METADATA, 80).unwrap()).collect();
     // A connection over the limit is closed without a response.
     assert!(!matches!(a.metadata("/"), Ok((200, _))));

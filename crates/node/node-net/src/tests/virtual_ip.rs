@@ -6,10 +6,10 @@ use driver::FloatingAddress;
 use driver::port::AllowedPair;
 
 use super::hosts::{Hosts, reaches};
-use super::joined::{Joined, node_index};
 use super::lab::{Guest, SILENCE, await_that, echoes};
 use super::physical::{Physical, WORLD, gateway, seen_as};
 use super::samples;
+use super::topology::{Topology, node_index};
 use crate::advert;
 use crate::names::Mac;
 
@@ -21,9 +21,9 @@ fn virtual_ips(number: u16) -> [IpAddr; 2] {
 }
 
 /// Allows these ports of the first network to use the virtual IP.
-fn allow(joined: &mut Joined, number: u16, ports: &[usize]) {
+fn allow(topology: &mut Topology, number: u16, ports: &[usize]) {
     for port in ports {
-        samples::edit(&mut joined.networks[0].0, *port).allowed_pairs = virtual_ips(number).map(pair).into();
+        samples::edit(&mut topology.networks[0].0, *port).allowed_pairs = virtual_ips(number).map(pair).into();
     }
 }
 
@@ -85,12 +85,12 @@ impl Stream {
 fn virtual_ip_is_reached_through_a_router() {
     let hosts = Hosts::new("vx", &["node-2", "node-3"]);
     // The guests that share it are on the first two hosts. The third host does not have their network.
-    let mut joined = Joined::new(112, &[&[0, 1, 0], &[0, 1, 2]], 3);
-    allow(&mut joined, 112, &[0, 1]);
-    joined.ensure(&hosts);
+    let mut topology = Topology::new(112, &[&[0, 1, 0], &[0, 1, 2]], 3);
+    allow(&mut topology, 112, &[0, 1]);
+    topology.ensure(&hosts);
     let addresses = virtual_ips(112);
-    let (a, b) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 1));
-    let clients = [0, 1, 2].map(|port| joined.guest(&hosts, 1, port));
+    let (a, b) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 0, 1));
+    let clients = [0, 1, 2].map(|port| topology.guest(&hosts, 1, port));
     for guest in clients.iter().chain([&a, &b]) {
         guest.await_v6();
     }
@@ -106,30 +106,30 @@ fn virtual_ip_is_reached_through_a_router() {
     all_hear(b"a");
 
     // Another host resolves the address, both before and after the next failover.
-    joined.router.finders.values_mut().for_each(|finder| *finder = node_index(1));
-    joined.revision = 2;
-    joined.ensure(&hosts);
+    topology.router.finders.values_mut().for_each(|finder| *finder = node_index(1));
+    topology.revision = 2;
+    topology.ensure(&hosts);
     all_hear(b"a");
     release(&a, addresses);
     take(&b, addresses);
     all_hear(b"b");
 
     // A port keeps its own address, even if other hosts claim it.
-    let owner = joined.guest(&hosts, 0, 2);
+    let owner = topology.guest(&hosts, 0, 2);
     owner.echo(7);
     assert!(reaches(&clients[0], owner.v4()));
     let spoofed = advert::announcement(Mac::parse(&b.mac).unwrap(), owner.v4());
-    samples::edit(&mut joined.networks[0].0, 1).allowed_pairs.push(pair(owner.v4()));
-    joined.ensure(&hosts);
+    samples::edit(&mut topology.networks[0].0, 1).allowed_pairs.push(pair(owner.v4()));
+    topology.ensure(&hosts);
     b.nic().send(&spoofed);
     assert!(reaches(&clients[0], owner.v4()));
 }
 
 /// Maps a floating IP to an address that is not bound to a host with an uplink.
-fn map_floating_ip(joined: &mut Joined, last: u8, fixed: IpAddr) -> IpAddr {
-    let (address, router) = (IpAddr::from([203, 0, 113, last]), joined.router.id.clone());
+fn map_floating_ip(topology: &mut Topology, last: u8, fixed: IpAddr) -> IpAddr {
+    let (address, router) = (IpAddr::from([203, 0, 113, last]), topology.router.id.clone());
     let floating = FloatingAddress { address, fixed, router };
-    joined.router.gateway.as_mut().unwrap().floating.push(floating);
+    topology.router.gateway.as_mut().unwrap().floating.push(floating);
     address
 }
 
@@ -139,14 +139,14 @@ fn floating_ip_follows_a_virtual_ip() {
     let world = Physical::new(&hosts, &[0, 1, 2]);
     world.report_client_addresses(7);
     // The third host is the gateway node, and does not have the network of the guests that share the address.
-    let mut joined = Joined::new(115, &[&[0, 1], &[2, 0]], 3);
-    allow(&mut joined, 115, &[0, 1]);
-    gateway(&mut joined, "10", 2);
+    let mut topology = Topology::new(115, &[&[0, 1], &[2, 0]], 3);
+    allow(&mut topology, 115, &[0, 1]);
+    gateway(&mut topology, "10", 2);
     let addresses = virtual_ips(115);
-    let outside = map_floating_ip(&mut joined, 50, addresses[0]);
-    joined.ensure(&hosts);
-    let (a, b) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 1));
-    let insiders = [0, 1].map(|port| joined.guest(&hosts, 1, port));
+    let outside = map_floating_ip(&mut topology, 50, addresses[0]);
+    topology.ensure(&hosts);
+    let (a, b) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 0, 1));
+    let insiders = [0, 1].map(|port| topology.guest(&hosts, 1, port));
     take(&a, addresses);
     answer(&a, addresses, b"a");
     let streams: Vec<Stream> =
@@ -161,9 +161,9 @@ fn floating_ip_follows_a_virtual_ip() {
 
     // Another host becomes the gateway node, and the same streams continue.
     world.disconnect(2);
-    joined.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(0));
-    joined.revision = 2;
-    joined.ensure(&hosts);
+    topology.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(0));
+    topology.revision = 2;
+    topology.ensure(&hosts);
     streams[0].await_answer(b"b");
 }
 
@@ -173,17 +173,17 @@ fn floating_ip_works_on_host_without_uplink() {
     let world = Physical::new(&hosts, &[0, 2]);
     world.report_client_addresses(7);
     world.0.echo(8);
-    let mut joined = Joined::new(118, &[&[0, 1, 1], &[2]], 3);
-    gateway(&mut joined, "10", 0);
-    let port = samples::edit(&mut joined.networks[0].0, 1);
+    let mut topology = Topology::new(118, &[&[0, 1, 1], &[2]], 3);
+    gateway(&mut topology, "10", 0);
+    let port = samples::edit(&mut topology.networks[0].0, 1);
     let (address, fixed) = (IpAddr::from([203, 0, 113, 50]), port.addresses[0].addr());
-    port.floating = vec![FloatingAddress { address, fixed, router: joined.router.id.clone() }];
-    map_floating_ip(&mut joined, 50, fixed);
-    joined.ensure(&hosts);
-    let guest = joined.guest(&hosts, 0, 1);
+    port.floating = vec![FloatingAddress { address, fixed, router: topology.router.id.clone() }];
+    map_floating_ip(&mut topology, 50, fixed);
+    topology.ensure(&hosts);
+    let guest = topology.guest(&hosts, 0, 1);
     guest.echo(8);
     assert_eq!(seen_as(&guest, WORLD, 7), address.to_string());
-    let others = [joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 2), joined.guest(&hosts, 1, 0)];
+    let others = [topology.guest(&hosts, 0, 0), topology.guest(&hosts, 0, 2), topology.guest(&hosts, 1, 0)];
     assert_eq!(seen_as(&others[1], WORLD, 7), "203.0.113.10", "a guest without a floating IP uses SNAT");
     for from in others.iter().chain([&world.0]) {
         assert!(from.connect(address, 8).is_ok_and(|mut stream| echoes(&mut stream)), "{}", from.v4());
@@ -193,15 +193,15 @@ fn floating_ip_works_on_host_without_uplink() {
     let mut open = [world.0.connect(address, 8).unwrap(), guest.connect(WORLD, 8).unwrap()];
     assert!(open.iter_mut().all(echoes));
     world.disconnect(0);
-    joined.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(2));
-    joined.revision = 2;
-    joined.ensure(&hosts);
+    topology.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(2));
+    topology.revision = 2;
+    topology.ensure(&hosts);
     assert!(open.iter_mut().all(echoes), "existing connections survive");
 
-    joined.router.gateway.as_mut().unwrap().floating.clear();
-    samples::edit(&mut joined.networks[0].0, 1).floating.clear();
-    joined.revision = 3;
-    joined.ensure(&hosts);
+    topology.router.gateway.as_mut().unwrap().floating.clear();
+    samples::edit(&mut topology.networks[0].0, 1).floating.clear();
+    topology.revision = 3;
+    topology.ensure(&hosts);
     for connection in &mut open {
         connection.set_read_timeout(Some(SILENCE)).unwrap();
         assert!(!echoes(connection), "a connection ends with the address");

@@ -11,7 +11,7 @@ use super::hosts::{Hosts, name, parts, port_location};
 use super::samples::{self, join};
 
 /// Networks joined by a router. Port `n` of a network is on the host at index `n` of its list.
-pub struct Joined {
+pub struct Topology {
     /// The networks, each with the hosts of its ports.
     pub networks: Vec<(NetworkState, Vec<usize>)>,
     /// The router, without its per-host fields.
@@ -21,9 +21,9 @@ pub struct Joined {
     hosts: usize,
 }
 
-impl Joined {
+impl Topology {
     /// Networks with ports on these hosts, numbered from `number`.
-    pub fn new(number: u16, networks: &[&[usize]], hosts: usize) -> Joined {
+    pub fn new(number: u16, networks: &[&[usize]], hosts: usize) -> Topology {
         let router = format!("r{number}");
         let network = |(index, at): (usize, &&[usize])| {
             let number = number + u16::try_from(index).unwrap();
@@ -44,7 +44,7 @@ impl Joined {
             routes: Vec::new(),
             finders: networks.iter().flat_map(finders).collect(),
         };
-        Joined { networks, router, revision: 1, hosts }
+        Topology { networks, router, revision: 1, hosts }
     }
 
     /// The network descriptions for a host.
