@@ -3,7 +3,7 @@
 use auth::{ProjectId, UserId};
 use identity::relevance::concerns;
 use store::{Entry, Event, Reader, Table};
-use volumes::Volume;
+use volumes::VolumeRecord;
 
 use crate::visitor::Visitor;
 
@@ -96,7 +96,7 @@ fn project_in_event_data(table: &Table, entry: &Entry) -> Option<String> {
 }
 
 fn project_of_volume(reader: &Reader<'_>, id: &str) -> Option<String> {
-    Some(reader.get::<Volume>(&id).ok()??.0.project.to_string())
+    Some(reader.get::<VolumeRecord>(&id).ok()??.0.project.to_string())
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ async fn retry(
     Operator(operator): Operator,
     Query(request): Query<wire::RetryWorkRequest>,
 ) -> JsonResult<()> {
-    tracing::info!(operator, work = request.id, "an operation is retried from the console");
+    tracing::info!(operator, operation = request.id, "an operation is retried from the console");
     OperatorServiceClient::new(channel(&console)).retry_work(request).await.map_err(rpc::Error::from)?;
     Ok(Json(()))
 }
