@@ -17,9 +17,9 @@ mod join;
 mod maintenance;
 mod manual;
 mod names;
-mod question;
 mod quorum;
 mod reference;
+mod request;
 mod restore;
 mod sched_replay;
 mod serve;
@@ -35,7 +35,7 @@ mod upgrade;
 use clap::Parser;
 
 use args::{Args, Command, SchedCommand};
-use question::{PlacementsQuestion, Question};
+use request::{PlacementsRequest, Request};
 
 /// Runs the command. `false`: it ran, but found a problem.
 pub fn run() -> anyhow::Result<bool> {
@@ -46,40 +46,40 @@ pub fn run() -> anyhow::Result<bool> {
     let result = match args.command {
         Command::Init(init) => init::run(&init),
         Command::Join(join) => join::run(&join),
-        Command::Token(token) => ask::run(&token.ask, token.question.into()),
+        Command::Token(token) => ask::run(&token.ask, token.command.into()),
         Command::Up(up) => up::run(&up),
         Command::Dev(dev) => dev::run(&dev),
         Command::Serve(serve) => serve::run(&serve),
         Command::Agent(agent) => agent::run(&agent),
         Command::Down(down) => down::run(&down),
-        Command::Status(options) => ask::run(&options, Question::Status),
+        Command::Status(options) => ask::run(&options, Request::Status),
         Command::Console(options) => console::run(&options),
-        Command::Work(operation) => ask::run(&operation.ask, operation.question.into()),
+        Command::Operation(operation) => ask::run(&operation.ask, operation.command.into()),
         Command::Node(node) => match node.command {
-            args::NodesCommand::Question(question) => ask::run(&node.ask, question.into()),
+            args::NodesCommand::Query(request) => ask::run(&node.ask, request.into()),
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
         Command::Upgrade(args) => upgrade::run(&args),
-        Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.question.into()),
+        Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.command.into()),
         Command::Audit(audit) => return ask::audit(&audit),
-        Command::Why(why) => ask::run(&why.ask, Question::Placements(PlacementsQuestion::Why(why.server))),
+        Command::Why(why) => ask::run(&why.ask, Request::Placements(PlacementsRequest::Why(why.server))),
         Command::WhyNot(options) => {
-            let question = PlacementsQuestion::WhyNot { server: options.server, node: options.node };
-            ask::run(&options.ask, Question::Placements(question))
+            let request = PlacementsRequest::WhyNot { server: options.server, node: options.node };
+            ask::run(&options.ask, Request::Placements(request))
         }
         Command::Explain(options) => ask::run(&options.ask.clone(), options.into()),
         Command::WhatIf(options) => ask::run(&options.ask.clone(), options.into()),
-        Command::Sched(sched) => match sched.question {
-            SchedCommand::Policy => ask::run(&sched.ask, Question::Placements(PlacementsQuestion::Policies)),
-            SchedCommand::Shadow => ask::run(&sched.ask, Question::Placements(PlacementsQuestion::Shadow)),
+        Command::Sched(sched) => match sched.command {
+            SchedCommand::Policy => ask::run(&sched.ask, Request::Placements(PlacementsRequest::Policies)),
+            SchedCommand::Shadow => ask::run(&sched.ask, Request::Placements(PlacementsRequest::Shadow)),
             SchedCommand::Record { file } => sched_replay::record(&sched.ask, &file),
             SchedCommand::Replay(options) => sched_replay::replay(&options),
         },
-        Command::Keys(keys) => ask::run(&keys.ask, keys.question.into()),
-        Command::Config(config) => ask::run(&config.ask, config.question.into()),
+        Command::Keys(keys) => ask::run(&keys.ask, keys.command.into()),
+        Command::Config(config) => ask::run(&config.ask, config.command.into()),
         Command::Names(names) => names::run(&names),
-        Command::Quorum(quorum) => quorum::run(&quorum.question),
-        Command::Bus(bus) => service_certs::bus(&bus.question),
+        Command::Quorum(quorum) => quorum::run(&quorum.command),
+        Command::Bus(bus) => service_certs::bus(&bus.command),
         Command::Events(events) => events::run(&events),
         Command::Backup(backup) => backup::run(&backup),
         Command::Restore(restore) => restore::restore(&restore),
@@ -87,7 +87,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { to } => manual::write(&to),
         Command::Reference { to } => reference::write(&to),
-        Command::Trace(trace) => ask::run(&trace.ask, Question::Trace(trace.subject)),
+        Command::Trace(trace) => ask::run(&trace.ask, Request::Trace(trace.subject)),
     };
     result.map(|()| true)
 }

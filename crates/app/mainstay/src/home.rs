@@ -1,17 +1,18 @@
 //! The cell's home: all files of a cell, in one directory.
 //!
 //! ```text
-//! cell.json            name, listen address, driver, nodes: written once, when the cell is made
-//! unlock.key           opens what is encrypted in pki/, unless what does lies elsewhere (0600)
-//! bootstrap.json       where to find the cell, if it is not on this machine alone: {"liveness": ["address:port"]}
-//! pki/                 the authority, its key encrypted; key and certificate of every process and of the operator (0600);
-//!                      encrypted, what each api process signs tokens with
-//! admin-password       (0600)        clouds.yaml, openrc    for clients (0600)
-//! store/cell.db        the store
-//! images/              image content of a process with the API; images/2 and so on of further ones of this home
-//! generation           the highest generation of the cell that was seen here
-//! agents/NAME/         an agent process: its log and its guests
-//! run/                 what is running now: rebuilt at every start
+//! cell.json         name, listen address, driver and nodes; written once, when the cell is created
+//! unlock.key        decrypts the keys in pki/, unless it is stored elsewhere (0600)
+//! bootstrap.json    liveness addresses of a cell with several hosts: {"liveness": ["address:port"]}
+//! pki/              the CA and its encrypted key; the key and certificate of each process and of the operator (0600);
+//!                   the encrypted token signing key of each API process
+//! admin-password    the initial password of the user admin (0600)
+//! clouds.yaml       client configuration, like openrc (0600)
+//! store/cell.db     the embedded store
+//! images/           image data of an API process; images/2 and so on for further API processes of this home
+//! generation        the highest generation of the cell that this host has seen
+//! agents/NAME/      the log and the guests of an agent process
+//! run/              runtime state, rebuilt at every start
 //! ```
 //!
 //! A new cell's directory is complete once `cell.json` exists: it is written last, and anything from before a crash is
@@ -51,7 +52,7 @@ pub const USER_DIR: &str = ".mainstay";
 /// The default listen address of the public API.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:8774";
 /// The region's name.
-pub use identity::bootstrap::REGION;
+pub use identity::REGION;
 
 /// A cell's home.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 //! Three layers, one directory each. A module depends only on its own layer and those below it.
 //!
 //! ```text
-//! cli       commands: arguments, questions to a running cell, tables
-//! process   what a running process consists of: control roles, agents, the operator's service
+//! cli       commands: arguments, requests to a running cell, tables
+//! process   the parts of a running process: control roles and agents
 //! home      the files of a cell: layout, keys, certificates
 //! ```
 

@@ -13,7 +13,7 @@ pub fn now() -> Instant {
 /// # Errors
 /// If `probe` fails, or on timeout, with the last problem that it reported.
 pub fn wait_for<T>(
-    what: &str,
+    condition: &str,
     bound: Duration,
     mut probe: impl FnMut() -> anyhow::Result<Result<T, String>>,
 ) -> anyhow::Result<T> {
@@ -22,7 +22,7 @@ pub fn wait_for<T>(
         match probe()? {
             Ok(found) => return Ok(found),
             Err(instead) if start.elapsed() >= bound => {
-                anyhow::bail!("waited {} s for {what}; last result: {instead}", bound.as_secs())
+                anyhow::bail!("waited {} s for {condition}; last result: {instead}", bound.as_secs())
             }
             Err(_) => pause(Duration::from_millis(200)),
         }

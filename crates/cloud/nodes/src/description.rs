@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use networks::affected::{NodeChanges, Tracker};
 use networks::node::Describer;
 use networks::{GroupId, NetError, NetworkId, Port, PortId, RouterId};
-use node_spec::{Documents, GroupState, PortLocation, PortLocations, Versioned};
+use node_spec::{Documents, GroupState, PortLocation, PortLocations, VersionedState};
 use proto::agent::v1 as wire;
 use store::{Reader, Revision};
 
@@ -24,7 +24,7 @@ pub fn network(
     network: NetworkId,
 ) -> Result<Option<wire::NetworkState>, NetError> {
     let network = describer.network(network)?;
-    Ok(network.map(|network| (&Versioned::new(reader.revision().as_u64(), network)).into()))
+    Ok(network.map(|network| (&VersionedState::new(reader.revision().as_u64(), network)).into()))
 }
 
 /// A port. `None` if it has no guest.
@@ -35,7 +35,7 @@ pub fn port(
     metadata: Documents,
 ) -> Result<Option<wire::PortState>, NetError> {
     let port = describer.port(port, metadata)?;
-    Ok(port.map(|port| (&Versioned::new(reader.revision().as_u64(), port)).into()))
+    Ok(port.map(|port| (&VersionedState::new(reader.revision().as_u64(), port)).into()))
 }
 
 /// Location updates for ports on nodes other than `node`, as of `revision`: all ports of `parts.remote_networks`, and
@@ -78,12 +78,12 @@ pub(crate) fn routers(
     let mut describer = Describer::new(reader);
     let bridge = |node: &str, physical: &str| underlay::bridge(reader, settings, node, physical);
     let described = routers.iter().map(|id| describer.router(*id, node, bridge)).filter_map(Result::transpose);
-    described.map(|router| Ok((&Versioned::new(reader.revision().as_u64(), router?)).into())).collect()
+    described.map(|router| Ok((&VersionedState::new(reader.revision().as_u64(), router?)).into())).collect()
 }
 
 /// The members of a group as of `revision`.
 pub(crate) fn group(id: GroupId, revision: Revision, members: Vec<IpNet>) -> wire::GroupState {
-    (&Versioned::new(revision.as_u64(), GroupState { id, members })).into()
+    (&VersionedState::new(revision.as_u64(), GroupState { id, members })).into()
 }
 
 /// The descriptions of networks and ports for `node`. Deleted and migrated ones are omitted: a node receives only its

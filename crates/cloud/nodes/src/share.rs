@@ -128,7 +128,7 @@ mod tests {
             let Cell { world, view, sessions, settings, .. } = self;
             let request = AttendRequest { vcpus: 10, memory_mib: 1000, disk_gib: 10, ..AttendRequest::default() };
             assert_eq!(enrol(world, view, settings, node, &request).await, Ok(Enrolment::Yes));
-            view.read(|_| ()).await.expect("the view shows what was enrolled");
+            view.read(|_| ()).await.expect("the view shows the enrolled node");
             sessions.arrived(node, "here:1", None, <_>::default())
         }
 

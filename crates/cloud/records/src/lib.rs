@@ -20,6 +20,7 @@ const CRATES: &[&[Table]] = &[
     identity::TABLES,
     identity::record::NAMES,
     images::TABLES,
+    keypairs::TABLES,
     members::TABLES,
     networks::TABLES,
     nodes::TABLES,

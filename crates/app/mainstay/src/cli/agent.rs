@@ -25,20 +25,20 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
             dir,
             nodes: args.nodes.clone(),
             driver: args.driver,
-            bootstrap: args.found.bootstrap.clone(),
+            bootstrap: args.discovery.bootstrap.clone(),
             machine: args.machine.clone(),
             rpc_listen: args.rpc_listen,
             resume_guests_after_boot: args.resume_guests_after_boot,
             boot_id_file: args.boot_id_file.clone(),
-            part: args.part,
-            processors: args.processors.clone(),
+            share: args.share,
+            cpu: args.cpu.clone(),
             telemetry: args.telemetry.clone(),
             logs,
         };
         let running = agents::start(&world, &plan).await?;
         ready(&format!("{} nodes", args.nodes.len()));
         let input = async {
-            if args.until_input_ends {
+            if args.exit_on_stdin_close {
                 let mut rest = Vec::new();
                 let _ends_either_way = tokio::io::stdin().read_to_end(&mut rest).await;
             } else {

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod configuration;
 mod infrastructure;
 mod joining;
 mod maintenance;
@@ -14,18 +15,18 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand, ValueEnum};
 use pki::Role;
 use proto::join::v1 as join;
-use proto::operator::v1 as wire;
 
-use super::question::{ConfigQuestion, MembersQuestion, Question};
+use super::request::{MembersRequest, Request};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 use crate::process::options::{CpuOptions, EventOptions, MachineShare, TelemetryOptions};
 
+pub use configuration::Config;
 pub use infrastructure::{
     Backup, BackupCommand, Bus, BusCommand, Quorum, QuorumCommand, Restore, StoreArgs, StoreCommand,
 };
 pub use joining::{Init, JoinArgs, Token};
 pub use maintenance::{DrainArgs, Maintenance};
-pub use placements::{Replay, Sched, SchedCommand, WhatIf, Why, WhyNot};
+pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
 pub use reservations::Reservations;
 pub use upgrade::{Upgrade, UpgradeCommand};
@@ -66,8 +67,8 @@ pub enum Command {
     /// Log in to the console in a browser, as an operator.
     Console(Console),
     /// Show operations that are running or stuck, and retry them.
-    #[command(visible_alias = "operation")]
-    Work(Operation),
+    #[command(alias = "work")]
+    Operation(Operation),
     /// List, drain and fence nodes, and remove hosts from the cell.
     Node(Nodes),
     /// Show the progress of an upgrade, and finish it.
@@ -83,7 +84,7 @@ pub enum Command {
     /// Show whether a number of servers would fit now, and on which nodes.
     WhatIf(WhatIf),
     /// Show and try scheduling policies.
-    Sched(Sched),
+    Sched(SchedArgs),
     /// Rotate the keys that sign tokens.
     Keys(Keys),
     /// Check quotas, capacity and nodes against the records. Exits with 0 if they agree.
@@ -186,7 +187,7 @@ pub struct Serve {
     #[arg(long, value_parser = public_url)]
     pub public_url: Option<String>,
     #[command(flatten)]
-    pub found: BootstrapArgs,
+    pub discovery: BootstrapArgs,
     /// The availability zone of this process. Calls prefer processes in their own zone.
     #[arg(long, default_value = "")]
     pub zone: String,
@@ -235,7 +236,7 @@ pub struct Agent {
     #[arg(long)]
     pub driver: DriverKind,
     #[command(flatten)]
-    pub found: BootstrapArgs,
+    pub discovery: BootstrapArgs,
     /// The machine of these nodes. Agents that share a machine give the same name [default: each node is its own machine].
     #[arg(long)]
     pub machine: Option<String>,
@@ -250,12 +251,12 @@ pub struct Agent {
     #[arg(long, default_value = BOOT_ID_FILE)]
     pub boot_id_file: PathBuf,
     /// Exit when standard input closes, for use under a supervising process.
-    #[arg(long)]
-    pub until_input_ends: bool,
+    #[arg(long, alias = "until-input-ends")]
+    pub exit_on_stdin_close: bool,
     #[command(flatten)]
-    pub part: MachineShare,
+    pub share: MachineShare,
     #[command(flatten)]
-    pub processors: CpuOptions,
+    pub cpu: CpuOptions,
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
 }
@@ -277,8 +278,8 @@ pub struct Down {
     pub purge: bool,
     /// Only shut down the guests, in parallel, and kill those still running after this time. For the shutdown of a
     /// host, after its agent has stopped.
-    #[arg(long, value_name = "SECONDS", conflicts_with = "purge")]
-    pub guests_within: Option<u64>,
+    #[arg(long, alias = "guests-within", value_name = "SECONDS", conflicts_with = "purge")]
+    pub guest_shutdown_timeout: Option<u64>,
 }
 
 /// The output format.
@@ -319,11 +320,11 @@ pub struct Operation {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: OperationQuestion,
+    pub command: OperationCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum OperationQuestion {
+pub enum OperationCommand {
     /// List operations in progress.
     List,
     /// Show an operation and its journal.
@@ -338,12 +339,12 @@ pub enum OperationQuestion {
     },
 }
 
-impl From<OperationQuestion> for Question {
-    fn from(question: OperationQuestion) -> Question {
-        match question {
-            OperationQuestion::List => Question::Operations,
-            OperationQuestion::Show { operation } => Question::Operation(operation),
-            OperationQuestion::Retry { operation } => Question::Retry(operation),
+impl From<OperationCommand> for Request {
+    fn from(request: OperationCommand) -> Request {
+        match request {
+            OperationCommand::List => Request::Operations,
+            OperationCommand::Show { operation } => Request::Operation(operation),
+            OperationCommand::Retry { operation } => Request::Retry(operation),
         }
     }
 }
@@ -359,13 +360,13 @@ pub struct Nodes {
 #[derive(Debug, Subcommand)]
 pub enum NodesCommand {
     #[command(flatten)]
-    Question(NodesQuestion),
+    Query(NodesQuery),
     #[command(flatten)]
     Maintenance(Maintenance),
 }
 
 #[derive(Debug, Subcommand)]
-pub enum NodesQuestion {
+pub enum NodesQuery {
     /// List nodes, their capacity, and guests that the cell does not know.
     List,
     /// List processes that joined with a token, and those that were removed.
@@ -384,14 +385,14 @@ pub enum NodesQuestion {
     },
 }
 
-impl From<NodesQuestion> for Question {
-    fn from(question: NodesQuestion) -> Question {
-        match question {
-            NodesQuestion::List => Question::Nodes,
-            NodesQuestion::Members => Question::Members(MembersQuestion::Members),
-            NodesQuestion::Remove { name, role, force } => {
+impl From<NodesQuery> for Request {
+    fn from(request: NodesQuery) -> Request {
+        match request {
+            NodesQuery::List => Request::Nodes,
+            NodesQuery::Members => Request::Members(MembersRequest::Members),
+            NodesQuery::Remove { name, role, force } => {
                 let role = role.to_string();
-                Question::Members(MembersQuestion::Remove(join::RemoveMemberRequest { role, name, force }))
+                Request::Members(MembersRequest::Remove(join::RemoveMemberRequest { role, name, force }))
             }
         }
     }
@@ -402,7 +403,7 @@ pub struct Names {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: NamesCommand,
+    pub command: NamesCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -431,7 +432,7 @@ pub struct Events {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: EventsCommand,
+    pub command: EventsCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -449,136 +450,24 @@ pub struct Keys {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: KeysQuestion,
+    pub command: KeysCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum KeysQuestion {
+pub enum KeysCommand {
     /// Give each API process a new key, used from its next login on. Earlier tokens stay valid until they expire.
     Rotate {
         /// Also revoke all earlier tokens, in case a key was stolen.
-        #[arg(long)]
-        void_tokens: bool,
+        #[arg(long, alias = "void-tokens")]
+        revoke_tokens: bool,
     },
 }
 
-impl From<KeysQuestion> for Question {
-    fn from(question: KeysQuestion) -> Question {
-        match question {
-            KeysQuestion::Rotate { void_tokens } => Question::RotateKeys { void_tokens },
+impl From<KeysCommand> for Request {
+    fn from(request: KeysCommand) -> Request {
+        match request {
+            KeysCommand::Rotate { revoke_tokens } => Request::RotateKeys { revoke_tokens },
         }
-    }
-}
-
-#[derive(Debug, clap::Args)]
-pub struct Config {
-    #[command(flatten)]
-    pub ask: ClientArgs,
-    #[command(subcommand)]
-    pub question: ConfigCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum ConfigCommand {
-    /// Show values that were set.
-    Get {
-        /// The key [default: all that were set].
-        key: Option<String>,
-        /// Include keys with their default value.
-        #[arg(long)]
-        all: bool,
-    },
-    /// Set a key for the cell, a zone, a role or a node. The most specific value wins: node, role, zone, cell.
-    Set {
-        /// The key.
-        key: String,
-        /// The value.
-        #[arg(allow_hyphen_values = true)]
-        value: String,
-        #[command(flatten)]
-        scope: Scope,
-    },
-    /// Remove the value of a key for the cell, a zone, a role or a node.
-    Unset {
-        /// The key.
-        key: String,
-        #[command(flatten)]
-        scope: Scope,
-    },
-    /// Show the history of changes with author and time, newest first.
-    History {
-        /// The key [default: all].
-        key: Option<String>,
-    },
-    /// Set everything as it was at a revision. This is a change like any other and can be rolled back, too.
-    Rollback {
-        /// A revision that `history` shows, or any other of the store.
-        revision: u64,
-    },
-    /// Document a key, and show which value applies and why.
-    Explain {
-        /// The key.
-        key: String,
-        /// The value for this node, in its zone.
-        #[arg(long)]
-        node: Option<String>,
-        /// The value for processes with this role.
-        #[arg(long)]
-        role: Option<Role>,
-        /// For this availability zone.
-        #[arg(long)]
-        zone: Option<String>,
-    },
-}
-
-/// The scope of a key: at most one of these; by default the whole cell.
-#[derive(Debug, clap::Args)]
-#[group(multiple = false)]
-pub struct Scope {
-    /// For this availability zone.
-    #[arg(long)]
-    pub zone: Option<String>,
-    /// For processes with this role.
-    #[arg(long)]
-    pub role: Option<Role>,
-    /// For this node.
-    #[arg(long)]
-    pub node: Option<String>,
-}
-
-impl From<Scope> for config::Scope {
-    fn from(scope: Scope) -> config::Scope {
-        let zone = scope.zone.map(config::Scope::Zone);
-        let role = scope.role.map(config::Scope::Role);
-        let node = scope.node.map(config::Scope::Node);
-        node.or(role).or(zone).unwrap_or(config::Scope::Cell)
-    }
-}
-
-impl From<ConfigCommand> for Question {
-    fn from(command: ConfigCommand) -> Question {
-        let at = |scope: Scope| config::Scope::from(scope).to_string();
-        Question::Config(match command {
-            ConfigCommand::Get { key, all } => {
-                ConfigQuestion::Get(wire::GetConfigRequest { key: key.unwrap_or_default(), all })
-            }
-            ConfigCommand::Set { key, value, scope } => {
-                ConfigQuestion::Set(wire::SetConfigRequest { key, scope: at(scope), value })
-            }
-            ConfigCommand::Unset { key, scope } => {
-                ConfigQuestion::Unset(wire::UnsetConfigRequest { key, scope: at(scope) })
-            }
-            ConfigCommand::History { key } => {
-                ConfigQuestion::History(wire::ConfigHistoryRequest { key: key.unwrap_or_default() })
-            }
-            ConfigCommand::Rollback { revision } => ConfigQuestion::Rollback(wire::RollbackConfigRequest { revision }),
-            ConfigCommand::Explain { key, node, role, zone } => ConfigQuestion::Explain(wire::ExplainConfigRequest {
-                key,
-                zone: zone.unwrap_or_default(),
-                role: role.map(|role| role.to_string()).unwrap_or_default(),
-                node: node.unwrap_or_default(),
-            }),
-        })
     }
 }
 
@@ -608,6 +497,32 @@ pub struct Trace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn released_spellings_are_hidden_aliases() {
+        const AGENT: &str = "agent --home h --node n --driver fake";
+        let parse = |line: String| Args::try_parse_from(line.split(' '));
+        for (command, alias, name, rest) in [
+            ("", "work", "operation", " retry id"),
+            ("node fence n", "--anew", "--rebuild", ""), // alias
+            ("node fence n", "--is-off", "--powered-off", ""),
+            ("node drain n", "--at-once", "--concurrency", " 8"),
+            ("node undrain n", "--back", "--migrate-back", ""),
+            ("keys rotate", "--void-tokens", "--revoke-tokens", ""),
+            ("restore --home h --from f", "--at-least", "--min-generation", " 3"),
+            ("down", "--guests-within", "--guest-shutdown-timeout", " 90"),
+            (AGENT, "--processor", "--cpu-model", " host"),
+            (AGENT, "--parts", "--nodes-per-machine", " 2"),
+            (AGENT, "--until-input-ends", "--exit-on-stdin-close", ""),
+        ] {
+            let command = format!("mainstay {command}");
+            let [old, new] = [alias, name].map(|word| parse(format!("{} {word}{rest}", command.trim())).unwrap());
+            assert_eq!(format!("{old:?}"), format!("{new:?}"));
+            let help = parse(format!("{} --help", command.trim())).unwrap_err().to_string();
+            let is_listed = |word| help.lines().any(|line| line.split_whitespace().next() == Some(word));
+            assert!(is_listed(name) && !is_listed(alias), "{alias}: {help}");
+        }
+    }
 
     #[test]
     fn later_options_override_earlier_ones_and_lists_grow() {

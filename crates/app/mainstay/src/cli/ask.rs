@@ -20,7 +20,7 @@ use world::os::OsHost;
 use super::args::{Audit, ClientArgs, Output};
 use super::client::{Operator, call_error, coordinator};
 use super::colours::Colours;
-use super::question::Question;
+use super::request::Request;
 use super::stdout;
 use super::table;
 use crate::home::{self, Home};
@@ -29,8 +29,8 @@ use crate::home::{self, Home};
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Sends the request and prints the response.
-pub fn run(ask: &ClientArgs, question: Question) -> anyhow::Result<()> {
-    send_and_print(ask, ask.output, question).map(drop)
+pub fn run(ask: &ClientArgs, request: Request) -> anyhow::Result<()> {
+    send_and_print(ask, ask.output, request).map(drop)
 }
 
 /// Runs an audit and prints its findings. Returns `true` if there are none and every node was compared.
@@ -38,7 +38,7 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = if args.json { Output::Json } else { args.ask.output };
     let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
     let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
-    let (text, mut value) = exchange(&home, Question::Audit)?;
+    let (text, mut value) = exchange(&home, Request::Audit)?;
     let is_intact = verified.as_ref().is_none_or(verify::VerifyReport::is_intact);
     if let Some(verified) = verified {
         value["verified"] = verified.to_json();
@@ -53,14 +53,14 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
 }
 
 /// Sends the request to this home's cell and returns the response as JSON, without printing.
-pub fn value(home: &Home, question: Question) -> anyhow::Result<Value> {
-    exchange(home, question).map(|(_, value)| value)
+pub fn value(home: &Home, request: Request) -> anyhow::Result<Value> {
+    exchange(home, request).map(|(_, value)| value)
 }
 
 /// Sends the request, prints the response and returns it as JSON.
-fn send_and_print(ask: &ClientArgs, output: Output, question: Question) -> anyhow::Result<Value> {
+fn send_and_print(ask: &ClientArgs, output: Output, request: Request) -> anyhow::Result<Value> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    let (text, value) = exchange(&home, question)?;
+    let (text, value) = exchange(&home, request)?;
     let text = match output {
         Output::Table => text,
         Output::Json => serde_json::to_string_pretty(&value)? + "\n",
@@ -70,24 +70,24 @@ fn send_and_print(ask: &ClientArgs, output: Output, question: Question) -> anyho
 }
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) fn exchange(home: &Home, question: Question) -> anyhow::Result<(String, Value)> {
+pub(super) fn exchange(home: &Home, request: Request) -> anyhow::Result<(String, Value)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(answer(home, question, Colours::of_stdout()))
+    runtime.block_on(answer(home, request, Colours::of_stdout()))
 }
 
-async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Result<(String, Value)> {
+async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Result<(String, Value)> {
     let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
     let operator = Operator::of(&world, home)?;
     let target = coordinator(&world, home).await?;
     let mut client =
         OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
     let failed = |status: tonic::Status| call_error(&target, status);
-    Ok(match question {
-        Question::Status => {
+    Ok(match request {
+        Request::Status => {
             let status = client.get_status(wire::GetStatusRequest {}).await.map_err(failed)?.into_inner();
             (table::status(&status, world.wall(), colours), status_json(&status))
         }
-        Question::Operations => {
+        Request::Operations => {
             let wire::ListWorkResponse { works: operations, as_of_us } =
                 client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
             (
@@ -95,18 +95,18 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
                 Value::Array(operations.iter().map(operation_json).collect()),
             )
         }
-        Question::Operation(id) => {
+        Request::Operation(id) => {
             let shown = client.show_work(wire::ShowWorkRequest { id }).await.map_err(failed)?.into_inner();
             (table::operation(&shown), operation_detail_json(&shown))
         }
-        Question::Retry(name_or_id) => {
+        Request::Retry(name_or_id) => {
             // The operation may be identified by its server.
             let shown = client.show_work(wire::ShowWorkRequest { id: name_or_id }).await.map_err(failed)?.into_inner();
             let id = shown.work.unwrap_or_default().id;
             client.retry_work(wire::RetryWorkRequest { id: id.clone(), own: false }).await.map_err(failed)?;
             (format!("retrying operation {id}\n"), json!({ "id": id }))
         }
-        Question::Nodes => {
+        Request::Nodes => {
             let wire::ListNodesResponse { nodes, as_of_us } =
                 client.list_nodes(wire::ListNodesRequest {}).await.map_err(failed)?.into_inner();
             (
@@ -114,35 +114,35 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
                 Value::Array(nodes.iter().map(node_json).collect()),
             )
         }
-        Question::Audit => {
+        Request::Audit => {
             let found = client.audit(wire::AuditRequest {}).await.map_err(failed)?.into_inner();
             (table::audit(&found), audit_json(&found))
         }
-        Question::RotateKeys { void_tokens } => {
-            let request = wire::RotateTokenKeysRequest { void_tokens };
+        Request::RotateKeys { revoke_tokens } => {
+            let request = wire::RotateTokenKeysRequest { void_tokens: revoke_tokens };
             let rotated = client.rotate_token_keys(request).await.map_err(failed)?.into_inner();
             (table::rotated(&rotated), rotated_json(&rotated))
         }
-        Question::Members(question) => {
+        Request::Members(request) => {
             let channel = operator.channel(&target, ANSWER_WAIT_MAX);
-            members::ask(channel, question, world.wall(), colours).await.map_err(failed)?
+            members::ask(channel, request, world.wall(), colours).await.map_err(failed)?
         }
-        Question::Maintenance(question) => {
-            maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
+        Request::Maintenance(request) => {
+            maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), request).await.map_err(failed)?
         }
-        Question::Reservations(question) => {
+        Request::Reservations(request) => {
             let channel = operator.channel(&target, ANSWER_WAIT_MAX);
-            reservations::ask(channel, question, world.wall()).await.map_err(failed)?
+            reservations::ask(channel, request, world.wall()).await.map_err(failed)?
         }
-        Question::Placements(question) => {
+        Request::Placements(request) => {
             let channel = operator.channel(&target, ANSWER_WAIT_MAX);
-            placements::ask(channel, question, world.wall()).await.map_err(failed)?
+            placements::ask(channel, request, world.wall()).await.map_err(failed)?
         }
-        Question::Reach(question) => {
-            reach::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
+        Request::Reach(request) => {
+            reach::ask(operator.channel(&target, ANSWER_WAIT_MAX), request).await.map_err(failed)?
         }
-        Question::Config(question) => config::ask(&mut client, question).await.map_err(failed)?,
-        Question::Trace(subject) => {
+        Request::Config(request) => config::ask(&mut client, request).await.map_err(failed)?,
+        Request::Trace(subject) => {
             let request = wire::GetTraceRequest { subject: subject.clone() };
             let trace = client.get_trace(request).await.map_err(failed)?.into_inner();
             if trace.spans.is_empty() && trace.actions.is_empty() {

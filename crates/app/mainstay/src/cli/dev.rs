@@ -67,7 +67,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
             for count in 1..=home.cell.nodes as usize {
                 world.timeout(NODE_WAIT_MAX, running.wait_for_nodes(count)).await?;
             }
-            Ok::<_, world::Elapsed>(())
+            Ok::<_, world::TimeoutError>(())
         };
         let mut ended = std::pin::pin!(wait_for_shutdown());
         tokio::select! {
@@ -144,6 +144,7 @@ async fn agent_process(
         DriverKind::Fake => "fake",
     };
     let mut command = tokio::process::Command::new(program);
+    // `mainstay up` of any release recognizes this process by the alias of `--exit-on-stdin-close`.
     command.arg("agent").arg("--home").arg(home.path("")).args(["--driver", driver, "--until-input-ends"]);
     command.arg("--boot-id-file").arg(boot_id_file);
     if home.cell.resume_guests_after_boot {
@@ -158,7 +159,7 @@ async fn agent_process(
     if let Some(authority) = &telemetry.otlp_ca {
         command.arg("--otlp-ca").arg(authority);
     }
-    command.args(["--parts", &parts(home).to_string()]);
+    command.args(["--nodes-per-machine", &parts(home).to_string()]);
     if home.cell.driver == DriverKind::Qemu {
         command.args(["--machine", &membership::machine()]);
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use driver::Driver;
+use driver::Hypervisor;
 use futures_util::future::join_all;
 use rustix::process::geteuid;
 use steps::Stages;
@@ -26,7 +26,7 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
         println!("there is no cell in {}", cell.dir().display());
         return Ok(());
     }
-    if let Some(seconds) = args.guests_within {
+    if let Some(seconds) = args.guest_shutdown_timeout {
         return guests(cell.dir(), Some(Duration::from_secs(seconds)));
     }
     if !geteuid().is_root() && fs::metadata(cell.dir()).is_ok_and(|dir| std::os::unix::fs::MetadataExt::uid(&dir) == 0)
@@ -58,13 +58,13 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let part = MachineShare { parts: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None };
+        let share = MachineShare { nodes_per_machine: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None };
         let mut failed = Vec::new();
         for entry in fs::read_dir(&agents).context("cannot list the agents")? {
             // Stopping does not depend on the boot id. No guest is started, so KVM need not be tested.
             let boot = String::new();
-            let processors = CpuOptions { acceleration: Acceleration::Tcg, processor: None };
-            let driver = agents::qemu(&world, &home, &entry?.path(), boot, part, &processors).await?;
+            let cpu = CpuOptions { acceleration: Acceleration::Tcg, cpu_model: None };
+            let driver = agents::qemu_driver(&world, &home, &entry?.path(), boot, share, &cpu).await?;
             let ended = driver.find().await?.into_iter().map(|found| {
                 let driver = &driver;
                 async move {

@@ -18,7 +18,7 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Prints one line per event until interrupted.
 pub fn run(args: &Events) -> anyhow::Result<()> {
     let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let EventsCommand::Watch { kind } = &args.question;
+    let EventsCommand::Watch { kind } = &args.command;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));

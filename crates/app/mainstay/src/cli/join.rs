@@ -169,7 +169,7 @@ fn is_rejection(status: &tonic::Status) -> bool {
 /// Describes a failure to reach an address, with a hint for the operator.
 fn explain(at: &str, reason: &str) -> String {
     let low = reason.to_lowercase();
-    let hint = if low.contains("somebody else answers") {
+    let hint = if low.contains("not part of the cell") {
         "; is this the cell's --join-listen address, and is the token for that cell?"
     } else if low.contains("not valid yet") || low.contains("notvalidyet") || low.contains("expired") {
         "; is this machine's clock right?"
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn connection_errors_include_a_hint() {
         for (reason, hint) in [
-            ("cannot connect to h:1: somebody else answers: not the authority", "--join-listen"),
+            ("cannot connect to h:1: the server is not part of the cell", "--join-listen"),
             ("invalid peer certificate: certificate not valid yet", "clock"),
             ("cannot connect to h:1: Connection refused (os error 111)", "refused"),
         ] {

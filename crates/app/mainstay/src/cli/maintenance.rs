@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::args::{ClientArgs, DrainArgs, Maintenance, Output};
 use super::ask::exchange;
-use super::question::{MaintenanceQuestion, Question};
+use super::request::{MaintenanceRequest, Request};
 use super::stdout;
 use crate::home::{self, Home};
 
@@ -17,12 +17,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Returns `true` if no server or volume is left to migrate, or if the command did not wait.
 pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    let (of, reason, question) = split_command(command);
+    let (of, reason, request) = split_command(command);
     let is_table = matches!(ask.output, Output::Table);
     let print = |text: &str| if is_table { stdout::write(text).map(drop) } else { Ok(()) };
     let plan = |since| {
         let request = wire::PlanRequest { node: of.node.clone(), reason: reason.unwrap_or_default().into(), since };
-        exchange(&home, Question::Maintenance(MaintenanceQuestion::Plan(request)))
+        exchange(&home, Request::Maintenance(MaintenanceRequest::Plan(request)))
     };
     let (mut table, mut value) = plan(0)?;
     let since = value["revision"].as_u64().unwrap_or_default();
@@ -30,7 +30,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
         print(&table)?;
     }
     if !of.plan {
-        exchange(&home, Question::Maintenance(question))?;
+        exchange(&home, Request::Maintenance(request))?;
     }
     let waits = !of.plan && !of.no_wait && reason.is_some();
     if waits {
@@ -40,7 +40,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     print(&match (of.plan, reason, waits, table.is_empty()) {
         (true, ..) => "nothing was changed\n".to_owned(),
         (_, None, ..) => format!("{node} is not being drained\n"),
-        (_, _, false, _) => "it is in progress: `mainstay work list` shows the status\n".to_owned(),
+        (_, _, false, _) => "it is in progress: `mainstay operation list` shows the status\n".to_owned(),
         (_, Some(wire::Reason::Return), _, true) => format!("the servers of {node} are back\n"),
         (_, Some(wire::Reason::Drain), _, true) => format!("{node} has no servers and no volumes\n"),
         (_, _, _, true) => format!("{node} has no servers\n"),
@@ -74,22 +74,24 @@ fn wait_for_plan(
 }
 
 /// Splits the command into its arguments, the migration reason, if any, and the request.
-fn split_command(command: Maintenance) -> (DrainArgs, Option<wire::Reason>, MaintenanceQuestion) {
+fn split_command(command: Maintenance) -> (DrainArgs, Option<wire::Reason>, MaintenanceRequest) {
     match command {
         Maintenance::Drain(of) => {
-            let request = wire::DrainRequest { node: of.node.clone(), at_once: of.at_once };
-            (of, Some(wire::Reason::Drain), MaintenanceQuestion::Drain(request))
+            let request = wire::DrainRequest { node: of.node.clone(), at_once: of.concurrency };
+            (of, Some(wire::Reason::Drain), MaintenanceRequest::Drain(request))
         }
-        Maintenance::Undrain { of, back } => {
-            let request =
-                wire::UndrainRequest { node: of.node.clone(), back_at_once: if back { of.at_once } else { 0 } };
-            (of, back.then_some(wire::Reason::Return), MaintenanceQuestion::Undrain(request))
+        Maintenance::Undrain { of, migrate_back } => {
+            let request = wire::UndrainRequest {
+                node: of.node.clone(),
+                back_at_once: if migrate_back { of.concurrency } else { 0 },
+            };
+            (of, migrate_back.then_some(wire::Reason::Return), MaintenanceRequest::Undrain(request))
         }
-        Maintenance::Fence { of, is_off, anew: rebuild } => {
-            let by = if is_off { "an operator" } else { "" }.to_owned();
-            let request = wire::FenceRequest { node: of.node.clone(), by, rebuild, at_once: of.at_once };
+        Maintenance::Fence { of, powered_off, rebuild } => {
+            let by = if powered_off { "an operator" } else { "" }.to_owned();
+            let request = wire::FenceRequest { node: of.node.clone(), by, rebuild, at_once: of.concurrency };
             let reason = if rebuild { wire::Reason::FenceRebuild } else { wire::Reason::Fence };
-            (of, Some(reason), MaintenanceQuestion::Fence(request))
+            (of, Some(reason), MaintenanceRequest::Fence(request))
         }
     }
 }

@@ -35,14 +35,14 @@ pub fn run(args: &Asked) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let role = match &args.question {
+        let role = match &args.command {
             NamesCommand::List { role } | NamesCommand::Watch { role } => *role,
             NamesCommand::Resolve { role } => Some(*role),
         };
         let mut stream = open(&world, &home, role).await?;
         let mut known = Listings::new();
         apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
-        match &args.question {
+        match &args.command {
             NamesCommand::List { .. } => print(args.ask.output, known.values().collect(), &world),
             NamesCommand::Resolve { role } => {
                 let serving = known.values().filter(|listing| listing.takes_calls()).collect::<Vec<_>>();

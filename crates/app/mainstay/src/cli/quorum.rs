@@ -15,13 +15,13 @@ use crate::home::{Home, StoredAt, make_dir, write_private};
 use crate::process::etcd_users;
 
 /// `mainstay quorum`.
-pub fn run(question: &QuorumCommand) -> anyhow::Result<()> {
+pub fn run(request: &QuorumCommand) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (QuorumCommand::Member { home, .. } | QuorumCommand::Users { home, .. } | QuorumCommand::Etcdctl { home, .. }) =
-        question;
+        request;
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    match question {
+    match request {
         QuorumCommand::Member { hosts, to, owner, .. } => {
             service_certs::create_owned_dir(to, owner.as_deref())?;
             member(&world, &home, hosts, to)

@@ -108,7 +108,12 @@ fn configuration() -> String {
             value => format!("`{value}`"),
         };
         let (allowed, doc) = (escaped(&spec.kind.allowed()), escaped(spec.doc.trim()));
-        let _infallible = writeln!(page, "| `{}` | {default} | {allowed} | {} | {doc} |", spec.name, levels.join(", "));
+        let _infallible = writeln!(
+            page,
+            "| `{}` | {default} | {allowed} | {} | {doc} |",
+            config::keys::display_name(spec.name),
+            levels.join(", ")
+        );
     }
     page
 }

@@ -36,11 +36,16 @@ pub fn restore(args: &Restore) -> anyhow::Result<()> {
     if home.cell.name != summary.header.cell {
         bail!("the backup is of the cell {}, and these keys are of {}", summary.header.cell, home.cell.name);
     }
-    let at_least = Generation::new(args.at_least).with_context(|| format!("--at-least {}", args.at_least))?;
+    let min_generation =
+        Generation::new(args.min_generation).with_context(|| format!("--min-generation {}", args.min_generation))?;
     // A restore with the same keys into yet another home must get a later generation.
     let noted = keys.as_ref().map_or(Ok(Generation::FIRST), Home::generation)?;
-    let generation =
-        store_location::next_generation([summary.header.revision.generation(), at_least, home.generation()?, noted])?;
+    let generation = store_location::next_generation([
+        summary.header.revision.generation(),
+        min_generation,
+        home.generation()?,
+        noted,
+    ])?;
     if !args.yes_new_generation {
         bail!(
             "nothing was changed yet. The restored cell is generation {generation}. All changes since the backup are lost, but nodes \
@@ -228,9 +233,9 @@ mod tests {
 
         let into = |home: &Path| {
             let (home, from, keys_from) = (home.to_owned(), from.clone(), Some(keys.clone()));
-            restore(&Restore { home, from, keys_from, at_least: 0, yes_new_generation: true })
+            restore(&Restore { home, from, keys_from, min_generation: 0, yes_new_generation: true })
         };
-        let restored = dir.path().join("anew");
+        let restored = dir.path().join("restored");
         into(&restored).unwrap();
         assert!(Home::open(&restored).unwrap().roles(&[Role::Store]).is_ok());
         let refused = into(&keys).unwrap_err().to_string();

@@ -45,13 +45,13 @@ pub fn replay(args: &Replay) -> anyhow::Result<()> {
     let hosts = args.cell.count();
     let days = trace.span_ms() as f64 / 86_400_000.0;
     stdout::write(&format!("{} servers in {days:.1} days on {hosts} hosts\n\n", trace.arrivals.len()))?;
-    let played = play(&trace, args, &world, players)?;
-    stdout::write(&format!("{}\n{}", report::table(&played), report::times(&played)))?;
+    let results = play(&trace, args, &world, players)?;
+    stdout::write(&format!("{}\n{}", report::table(&results), report::times(&results)))?;
     if let Some(dir) = &args.out {
         let write = |name: &str, text: &str| fs::write(dir.join(name), text);
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        write("series.csv", &report::series(&played)).context("cannot write the series")?;
-        for (name, svg) in report::plots(&played) {
+        write("series.csv", &report::series(&results)).context("cannot write the series")?;
+        for (name, svg) in report::plots(&results) {
             write(name, &svg).with_context(|| format!("cannot write {name}"))?;
         }
         stdout::write(&format!("\nplots and series are in {}\n", dir.display()))?;
@@ -72,7 +72,7 @@ fn trace(args: &Replay) -> anyhow::Result<Trace> {
 }
 
 fn play(trace: &Trace, args: &Replay, world: &World, players: Vec<(String, Player)>) -> anyhow::Result<Vec<PolicyRun>> {
-    let mut played = Vec::new();
+    let mut results = Vec::new();
     let mut rest = players.into_iter().peekable();
     while rest.peek().is_some() {
         let together: Vec<_> =
@@ -91,9 +91,9 @@ fn play(trace: &Trace, args: &Replay, world: &World, players: Vec<(String, Playe
             };
             begun.into_iter().map(ended).collect::<anyhow::Result<Vec<PolicyRun>>>()
         });
-        played.extend(outcomes?);
+        results.extend(outcomes?);
     }
-    Ok(played)
+    Ok(results)
 }
 
 /// The policy or policy program that chooses hosts in a replay.

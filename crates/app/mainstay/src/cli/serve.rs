@@ -20,7 +20,7 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
         home.check_authority()?;
         home.cell.listen = args.listen.unwrap_or(home.cell.listen);
         let plan = Plan {
-            bootstrap: membership::bootstrap(&home, &args.found.bootstrap)?,
+            bootstrap: membership::bootstrap(&home, &args.discovery.bootstrap)?,
             name: home.name_or(args.name.as_deref(), "main"),
             roles: home.roles(&args.roles)?,
             home,

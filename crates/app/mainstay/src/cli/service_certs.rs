@@ -71,8 +71,8 @@ fn nats_configuration(dir: &Path, hosts: &[String]) -> String {
 }
 
 /// `mainstay bus`.
-pub fn bus(question: &BusCommand) -> anyhow::Result<()> {
-    let BusCommand::Server { home, hosts, to, owner } = question;
+pub fn bus(request: &BusCommand) -> anyhow::Result<()> {
+    let BusCommand::Server { home, hosts, to, owner } = request;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));

@@ -174,11 +174,14 @@ pub(super) fn span(secs: u64) -> String {
 
 /// The result of rotating the token signing keys.
 pub(super) fn rotated(rotated: &wire::RotateTokenKeysResponse) -> String {
-    let kept = match rotated.kept {
+    let retained = match rotated.kept {
         0 => "all earlier tokens are revoked".to_owned(),
-        kept => format!("tokens of {kept} earlier keys stay valid until they expire"),
+        count => format!("tokens of {count} earlier keys stay valid until they expire"),
     };
-    format!("each API process signs with a new key from its next login on; {kept}; keys removed: {}\n", rotated.removed)
+    format!(
+        "each API process signs with a new key from its next login on; {retained}; keys removed: {}\n",
+        rotated.removed
+    )
 }
 
 /// Operations in progress.
@@ -318,11 +321,11 @@ mod tests {
             epoch: 2,
             step: "destroy on node".into(),
             failures: 3,
-            error: "the node n1 is away".into(),
+            error: "the node n1 is down".into(),
             ..wire::Operation::default()
         };
         let want = "OPERATION  KIND           SUBJECT  OWNER                   EPOCH  STATE                            LAST ERROR\n\
-                    w          server.delete  s        c1, taken over from c2  2      destroy on node, failed 3 times  the node n1 is away\n";
+                    w          server.delete  s        c1, taken over from c2  2      destroy on node, failed 3 times  the node n1 is down\n";
         assert_eq!(operations(&[operation], Colours::Off), want);
     }
 

@@ -13,9 +13,10 @@ use anyhow::{Context, bail};
 use config::{ConfigLocation, Settings};
 use driver::Driver;
 use driver_fake::FakeMachine;
-use driver_qemu::{Networking, QemuDriver, Share, Tools};
+use driver_qemu::{Networking, QemuDriver, Share};
 use liveness::core::WatchFilter;
 use pki::Role;
+use qemu::tools::Tools;
 use rpc::tls::{Listener, TlsPeers};
 use rpc::{Health, Server, Target};
 use telemetry::Ring;
@@ -52,8 +53,8 @@ pub struct Plan {
     pub resume_guests_after_boot: bool,
     /// The file that contains the machine's boot id.
     pub boot_id_file: PathBuf,
-    pub part: MachineShare,
-    pub processors: CpuOptions,
+    pub share: MachineShare,
+    pub cpu: CpuOptions,
     pub telemetry: TelemetryOptions,
     pub logs: Logs,
 }
@@ -150,9 +151,9 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     let process = Process { world, plan, boot, journal, ring, metrics, health, settings, bootstrap };
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
-        let driver: Arc<dyn Driver> = match &machine {
-            Some(machine) => machine.driver(name),
-            None => Arc::new(qemu(world, home, dir, process.boot.id.clone(), plan.part, &plan.processors).await?),
+        let driver = match &machine {
+            Some(machine) => Driver::new(machine.driver(name)),
+            None => qemu_driver(world, home, dir, process.boot.id.clone(), plan.share, &plan.cpu).await?.driver(),
         };
         let listen = if index == 0 { plan.rpc_listen } else { SocketAddr::new(plan.rpc_listen.ip(), 0) };
         let (member, node) = start_node(&process, name, driver, listen).await?;
@@ -165,13 +166,13 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
 }
 
 /// The driver for the guests under `dir`.
-pub async fn qemu(
+pub async fn qemu_driver(
     world: &World,
     home: &Home,
     dir: &Path,
     boot_id: String,
-    part: MachineShare,
-    processors: &CpuOptions,
+    share: MachineShare,
+    cpu: &CpuOptions,
 ) -> anyhow::Result<QemuDriver> {
     let own = shared_machine::own_name(dir);
     let networking = if rustix::process::geteuid().is_root() {
@@ -180,7 +181,7 @@ pub async fn qemu(
         tracing::warn!("without root: guests get user-mode networking, without security groups, and are not confined");
         Networking::User
     };
-    let MachineShare { parts, vcpus, memory_mib, disk_gib } = part;
+    let MachineShare { nodes_per_machine: parts, vcpus, memory_mib, disk_gib } = share;
     let share = Share { name: own, among: Some(home.path("agents")), parts, vcpus, memory_mib, disk_gib };
     let config = driver_qemu::Config {
         state_dir: dir.to_path_buf(),
@@ -188,12 +189,12 @@ pub async fn qemu(
         tools: Tools::default(),
         networking,
         share,
-        acceleration: match processors.acceleration {
-            Acceleration::Auto => driver_qemu::Acceleration::Auto,
-            Acceleration::Kvm => driver_qemu::Acceleration::Kvm,
-            Acceleration::Tcg => driver_qemu::Acceleration::Tcg,
+        acceleration: match cpu.acceleration {
+            Acceleration::Auto => qemu::accel::Acceleration::Auto,
+            Acceleration::Kvm => qemu::accel::Acceleration::Kvm,
+            Acceleration::Tcg => qemu::accel::Acceleration::Tcg,
         },
-        processor: processors.processor.clone(),
+        processor: cpu.cpu_model.clone(),
     };
     QemuDriver::open(world.clone(), config).await.map_err(Into::into)
 }
@@ -201,7 +202,7 @@ pub async fn qemu(
 async fn start_node(
     process: &Process<'_>,
     name: &str,
-    driver: Arc<dyn Driver>,
+    driver: Driver,
     listen: SocketAddr,
 ) -> anyhow::Result<(Membership, Arc<Node>)> {
     let Process { world, plan, boot, journal, metrics, health, settings, .. } = process;
@@ -229,8 +230,8 @@ async fn start_node(
     });
     membership::remember_instances(world, home, &membership, listener.address());
     match home.is_member(Role::Agent, name) {
-        true => join::keep_fresh(world, home, (Role::Agent, name), &ring, &membership, &credentials),
-        false => renew::keep_agent_fresh(world, home, name, &credentials),
+        true => join::start_renewal(world, home, (Role::Agent, name), &ring, &membership, &credentials),
+        false => renew::start_agent_renewal(world, home, name, &credentials),
     }
     let session = Arc::clone(&membership.session);
     let node = Node::start(

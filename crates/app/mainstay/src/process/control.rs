@@ -20,9 +20,11 @@ use images::exchange::RpcPeers;
 use images::web::client::{SystemResolver, WebClient};
 use images::{Blobs, Images, ServiceContext};
 use liveness::{ConfigDocument, Instance};
+use migration::{Fencer, Migrations};
 use networks::Networks;
 use nodes::router_nodes::CellMembers;
 use nodes::{NodeSessions, NodesContext};
+use operator::{FencePrograms, Operator};
 use pki::Role;
 use rpc::{Target, Views};
 use scheduler::Scheduler;
@@ -34,13 +36,11 @@ use store::{KeyRange, Record, View};
 use tonic::service::Routes;
 use world::World;
 
-use super::fencing::FencePrograms;
 use super::join::JoinServer;
 use super::logs::Logs;
 use super::membership::{self, Membership};
-use super::operator::{self, Operator};
 use super::options::{EventOptions, TelemetryOptions};
-use super::{metrics, otlp, store_check};
+use super::{RELEASE, metrics, otlp, store_check};
 use crate::home::Home;
 
 use base::Base;
@@ -72,8 +72,8 @@ pub struct Plan {
 impl Plan {
     fn has(&self, role: Role) -> bool {
         // On etcd, every process uses the store directly, and none serves it to others.
-        let played = role != Role::Store || self.home.cell.store.is_embedded();
-        played && (self.roles.contains(&role) || self.roles.contains(&Role::Control))
+        let is_needed = role != Role::Store || self.home.cell.store.is_embedded();
+        is_needed && (self.roles.contains(&role) || self.roles.contains(&Role::Control))
     }
 
     fn uses_store(&self) -> bool {
@@ -141,9 +141,9 @@ impl RunningControl {
         server.begin_shutdown();
         self.stop.notify_one();
         if let Some(ended) = self.api_ended {
-            let _gone_is_ended_too = ended.await;
+            let _closed = ended.await;
         }
-        let _what_does_not_end_is_cut_off = world.timeout(DRAIN_WAIT_MAX, server.drained()).await;
+        let _timed_out = world.timeout(DRAIN_WAIT_MAX, server.drained()).await;
         membership.leave().await;
         if let Some(engine) = self.engine {
             engine.close().await;
@@ -165,12 +165,17 @@ impl Process {
     /// The service that accepts server requests.
     fn servers(&self) -> Servers {
         let peers = Arc::clone(&self.base.membership.peers);
-        let scheduler = servers::accept::Scheduler { peers, target: Target::any(Role::Scheduler) };
+        let scheduler = servers::Scheduler { peers, target: Target::any(Role::Scheduler) };
         Servers::new(&self.view, &self.owners()).scheduled_by(scheduler)
     }
 
+    /// The service that accepts migrations, drains and fences.
+    fn migrations(&self) -> Migrations {
+        Migrations::new(&self.view, &self.owners())
+    }
+
     /// The live coordinators.
-    fn owners(&self) -> servers::Owners {
+    fn owners(&self) -> dispatch::Owners {
         let Base { membership, plan, .. } = &self.base;
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
@@ -258,17 +263,30 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.url));
     }
-    let reception = JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target);
-    routes = routes.add_service(reception.service());
-    let operator =
-        Operator::new(view, ring, membership, (&sessions, &process.base.settings), &plan.home.cell.name, health, &bus);
-    etcd.into_iter().for_each(|etcd| operator.set_etcd(etcd));
+    let join_server = JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target);
+    routes = routes.add_service(join_server.service());
+    let operator = Operator::new(operator::Context {
+        cell: plan.home.cell.name.clone(),
+        release: RELEASE,
+        own: membership.own.clone(),
+        view: Arc::clone(view),
+        etcd,
+        ring: Arc::clone(ring),
+        peers: Arc::clone(&membership.peers),
+        directory: Arc::clone(&membership.directory),
+        sessions: Arc::clone(&sessions),
+        settings: Arc::clone(&process.base.settings),
+        health: health.clone(),
+        bus,
+        coordinator: Default::default(),
+        last_audit: Default::default(),
+    });
     if plan.has(Role::Coordinator) {
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
         routes = routes.add_service(operator::reservations::service(process.servers()));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
-        routes = routes.add_service(operator::maintenance::service(process.servers(), directory, programs));
+        routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
         routes = routes.add_service(upgrade::service(world, view, directory));
     }
 
@@ -294,7 +312,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         None => (None, None),
     };
     if let Some(listen) = process.base.plan.join_listen {
-        process.base.accept_joins(listen, &reception).await?;
+        process.base.accept_joins(listen, &join_server).await?;
     }
     // A new cell exists in its store only from this point.
     store_check::note(&process.base.plan.home, &*store).await?;
@@ -307,10 +325,10 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
 async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
     let Process { base: Base { world, plan, ring, membership, settings, .. }, view, .. } = process;
     let own = membership.own.clone();
-    let place = images::ImageDirectory::acquire(world, &plan.home.path("images"))
+    let directory = images::ImageDirectory::acquire(world, &plan.home.path("images"))
         .context("cannot open the directory of images")?;
-    let blobs = Blobs::open(place).context("cannot open the directory of images")?;
-    let among = ServiceContext {
+    let blobs = Blobs::open(directory).context("cannot open the directory of images")?;
+    let context = ServiceContext {
         name: own.to_string(),
         machine: membership::machine(),
         peers: RpcPeers::new(own, ring, &membership.peers, &membership.directory),
@@ -318,7 +336,7 @@ async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
         web: Some(Arc::new(WebClient::new(world, settings, Arc::new(SystemResolver)))),
         buckets: Some(Arc::new(images::S3::new(world))),
     };
-    let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), among).await;
+    let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), context).await;
     opened.context("cannot open the image service")
 }
 
@@ -402,11 +420,12 @@ fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow:
         scheduler: Target::any(Role::Scheduler),
         picks: process.networks.picks().clone(),
         vault: Vault::new(move || home.credentials_key()),
-        fencer: Arc::new(fence_programs(process)),
     };
     let operations_max = |settings: &Settings| count(settings.get(&keys::OPERATIONS_MAX));
     let options = Options { owner: process.base.plan.name.clone(), concurrent: operations_max(&process.base.settings) };
-    let workflows = workflow::all(&context);
+    let fencer: Arc<dyn Fencer> = Arc::new(fence_programs(process));
+    let mut workflows = workflow::all(&context);
+    workflows.extend(migration::workflows(&context, &fencer));
     let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
     let Membership { peers, directory, .. } = membership;
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
@@ -419,7 +438,7 @@ fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow:
     };
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
     servers::reconcile::start(view, ring, peers, sessions);
-    servers::accept::reservations::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
-    fence_programs(process).watch(process.servers(), ring, directory, settings);
+    servers::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
+    fence_programs(process).watch(process.migrations(), ring, directory, settings);
     Ok(coordinator)
 }

@@ -26,8 +26,8 @@ pub async fn open(world: &World, home: &Home, members: &[String], role: Role) ->
     if let Some(fallback) = settings.tls.take() {
         let own = if home.lacks_quorum_client(current) { previous } else { current };
         let tls = tls(home, &home.quorum_client(world, own)?)?;
-        keep_fresh(world, home, current, &tls);
-        keep_fresh(world, home, previous, &fallback);
+        start_renewal(world, home, current, &tls);
+        start_renewal(world, home, previous, &fallback);
         settings.tls = Some(tls.with_fallback(fallback));
     }
     let generation =
@@ -36,7 +36,7 @@ pub async fn open(world: &World, home: &Home, members: &[String], role: Role) ->
 }
 
 /// Loads the certificate of `user` into `tls` as soon as it exists, and again after each renewal.
-fn keep_fresh(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls) {
+fn start_renewal(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls) {
     let (own, home, tls) = (world.clone(), home.clone(), tls.clone());
     world.spawn("etcd certificate", async move {
         while home.lacks_quorum_client(user) {
@@ -48,7 +48,7 @@ fn keep_fresh(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls)
         if let Err(error) = issued().and_then(|issued| load(&issued)) {
             tracing::error!(%user, error = format!("{error:#}"), "cannot load the certificate for etcd");
         }
-        renew::keep_installed(&own, format!("{user}, for the quorum"), issued, load);
+        renew::start_renewal_with(&own, format!("{user}, for the quorum"), issued, load);
     });
 }
 

@@ -7,13 +7,13 @@
 //! The rules and records are in the crate `members`; this module handles certificates, keys and sockets.
 
 mod holdings;
-mod reception;
 mod renewal;
 mod revocation;
+mod server;
 
-pub use reception::{JoinServer, start};
-pub use renewal::keep_fresh;
+pub use renewal::start_renewal;
 pub use revocation::refuse_removed;
+pub use server::{JoinServer, start};
 
 /// The endpoint kind of a process that holds the CA key and serves members.
 pub const AUTHORITY: &str = "authority";

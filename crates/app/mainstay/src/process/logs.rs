@@ -44,6 +44,6 @@ pub fn start() -> Logs {
 fn setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetLevel {
     Arc::new(move |level| {
         // It fails only if logging is off for good.
-        let _nobody_logs = handle.reload(EnvFilter::new(level));
+        let _no_subscriber = handle.reload(EnvFilter::new(level));
     })
 }

@@ -49,11 +49,11 @@ pub struct CpuOptions {
     /// The CPU model of new guests, as QEMU names it [default: Westmere, which every node has]. Newer models make some
     /// programs faster: choose one that all nodes have. `host` is the fastest, but ties guests to nodes with the same
     /// CPU. Guests keep the model of their first start.
-    #[arg(long, env = "MAINSTAY_PROCESSOR", value_parser = processor)]
-    pub processor: Option<String>,
+    #[arg(long, alias = "processor", env = "MAINSTAY_PROCESSOR", value_parser = cpu_model)]
+    pub cpu_model: Option<String>,
 }
 
-fn processor(text: &str) -> Result<String, String> {
+fn cpu_model(text: &str) -> Result<String, String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let named = !text.is_empty() && text.bytes().all(plain);
     named.then(|| text.to_owned()).ok_or_else(|| "a name that `qemu-system-x86_64 -cpu help` lists, or host".to_owned())
@@ -75,8 +75,8 @@ pub enum Acceleration {
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct MachineShare {
     /// The number of nodes that share the machine equally.
-    #[arg(long, default_value = "1")]
-    pub parts: NonZeroU32,
+    #[arg(long, alias = "parts", default_value = "1")]
+    pub nodes_per_machine: NonZeroU32,
     /// vCPUs for guests, instead of an equal share.
     #[arg(long)]
     pub vcpus: Option<u32>,

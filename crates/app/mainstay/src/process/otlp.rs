@@ -183,7 +183,7 @@ mod tests {
         drop(cx.span("POST /servers"));
         let flushed = outbox.flush(Duration::from_secs(60));
         let taken = async {
-            let _away = serve_one(&listener, "503 Service Unavailable").await;
+            let _refused = serve_one(&listener, "503 Service Unavailable").await;
             let started = world.now();
             let _busy = serve_one(&listener, "429 Too Many Requests\r\nretry-after: 1").await;
             let taken = serve_one(&listener, "200 OK").await;

@@ -17,20 +17,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 const AGENT_GRACE: Duration = Duration::from_secs(2 * 86_400);
 
 /// Periodically updates the certificate of `credentials`. `issued` reads the current one, and renews it if due.
-pub fn keep_fresh(
+pub fn start_renewal(
     world: &World,
-    what: String,
+    subject: String,
     credentials: &Credentials,
     issued: impl Fn() -> anyhow::Result<IssuedCertificate> + Send + 'static,
 ) {
     let credentials = credentials.clone();
-    keep_installed(world, what, issued, move |issued| Ok(credentials.replace(issued)?));
+    start_renewal_with(world, subject, issued, move |issued| Ok(credentials.replace(issued)?));
 }
 
-/// Like `keep_fresh`, for any user of a certificate. `install` returns whether the certificate changed.
-pub fn keep_installed(
+/// Like `start_renewal`, for any user of a certificate. `install` returns whether the certificate changed.
+pub fn start_renewal_with(
     world: &World,
-    what: String,
+    subject: String,
     issued: impl Fn() -> anyhow::Result<IssuedCertificate> + Send + 'static,
     install: impl Fn(&IssuedCertificate) -> anyhow::Result<bool> + Send + 'static,
 ) {
@@ -39,19 +39,19 @@ pub fn keep_installed(
         loop {
             own.sleep(CHECK_INTERVAL).await;
             match issued().and_then(|issued| install(&issued)) {
-                Ok(true) => tracing::info!(what, "a certificate was renewed"),
+                Ok(true) => tracing::info!(subject, "a certificate was renewed"),
                 Ok(false) => {}
-                Err(error) => tracing::error!(what, error = format!("{error:#}"), "a certificate cannot be renewed"),
+                Err(error) => tracing::error!(subject, error = format!("{error:#}"), "a certificate cannot be renewed"),
             }
         }
     });
 }
 
-/// Like `keep_fresh`, for the agent of `node`, which first leaves renewal to its supervisor.
-pub fn keep_agent_fresh(world: &World, home: &Home, node: &str, credentials: &Credentials) {
+/// Like `start_renewal`, for the agent of `node`, which first leaves renewal to its supervisor.
+pub fn start_agent_renewal(world: &World, home: &Home, node: &str, credentials: &Credentials) {
     let (own, home, node) = (world.clone(), home.clone(), node.to_owned());
-    let what = format!("{}/{node}", Role::Agent);
-    keep_fresh(world, what, credentials, move || home.issued(&own, Role::Agent, &node, AGENT_GRACE));
+    let subject = format!("{}/{node}", Role::Agent);
+    start_renewal(world, subject, credentials, move || home.issued(&own, Role::Agent, &node, AGENT_GRACE));
 }
 
 /// Renews the certificates of agents in separate processes, which reload them on their own.

@@ -22,7 +22,7 @@ pub fn table(runs: &[PolicyRun]) -> String {
         add(name, &|outcome| per_cent(outcome.mean(of)));
     }
     let large = runs.first().map(|(_, outcome)| outcome.large).unwrap_or_default();
-    add(&format!("room for servers of {}", size(large)), &|outcome| {
+    add(&format!("capacity for servers of {}", size(large)), &|outcome| {
         format!("{:.0}", outcome.mean(|sample| sample.large as f64))
     });
     let sizes = runs.iter().flat_map(|(_, outcome)| outcome.sizes.iter());

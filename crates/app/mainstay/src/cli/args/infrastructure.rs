@@ -42,8 +42,8 @@ pub struct Restore {
     #[arg(long)]
     pub keys_from: Option<PathBuf>,
     /// The generation that nodes report when they reject the restored cell. The cell then starts with a later one.
-    #[arg(long, default_value = "0")]
-    pub at_least: u64,
+    #[arg(long, alias = "at-least", default_value = "0")]
+    pub min_generation: u64,
     /// Confirm that changes after the backup may be lost, and that no other control process of the cell will run.
     #[arg(long)]
     pub yes_new_generation: bool,
@@ -72,7 +72,7 @@ pub enum StoreCommand {
 #[derive(Debug, clap::Args)]
 pub struct Quorum {
     #[command(subcommand)]
-    pub question: QuorumCommand,
+    pub command: QuorumCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -115,7 +115,7 @@ pub enum QuorumCommand {
 #[derive(Debug, clap::Args)]
 pub struct Bus {
     #[command(subcommand)]
-    pub question: BusCommand,
+    pub command: BusCommand,
 }
 
 #[derive(Debug, Subcommand)]

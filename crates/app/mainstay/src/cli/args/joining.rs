@@ -8,7 +8,7 @@ use pki::Role;
 use proto::join::v1 as wire;
 
 use super::ClientArgs;
-use crate::cli::question::{MembersQuestion, Question};
+use crate::cli::request::{MembersRequest, Request};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 
 #[derive(Debug, clap::Args)]
@@ -54,11 +54,11 @@ pub struct Token {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: TokenQuestion,
+    pub command: TokenCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum TokenQuestion {
+pub enum TokenCommand {
     /// Create a token and print it. It cannot be shown again.
     Create {
         /// The role that the token is for: agent for a node, control for a control host, or a single control role.
@@ -95,16 +95,16 @@ fn parse_duration(text: &str) -> Result<u64, String> {
     number.checked_mul(secs).filter(|secs| *secs > 0).ok_or_else(bad)
 }
 
-impl From<TokenQuestion> for Question {
-    fn from(question: TokenQuestion) -> Question {
-        Question::Members(match question {
-            TokenQuestion::Create { role, name, ttl } => MembersQuestion::CreateToken(wire::CreateTokenRequest {
+impl From<TokenCommand> for Request {
+    fn from(request: TokenCommand) -> Request {
+        Request::Members(match request {
+            TokenCommand::Create { role, name, ttl } => MembersRequest::CreateToken(wire::CreateTokenRequest {
                 role: role.to_string(),
                 name: name.unwrap_or_default(),
                 ttl_secs: ttl,
             }),
-            TokenQuestion::List => MembersQuestion::Tokens,
-            TokenQuestion::Revoke { id } => MembersQuestion::RevokeToken(id),
+            TokenCommand::List => MembersRequest::Tokens,
+            TokenCommand::Revoke { id } => MembersRequest::RevokeToken(id),
         })
     }
 }

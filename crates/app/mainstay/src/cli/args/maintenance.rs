@@ -6,8 +6,8 @@ pub struct DrainArgs {
     /// The name of the node.
     pub node: String,
     /// The number of concurrent migrations.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
-    pub at_once: u32,
+    #[arg(long, alias = "at-once", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub concurrency: u32,
     /// Only show the plan for each server and volume.
     #[arg(long)]
     pub plan: bool,
@@ -26,8 +26,8 @@ pub enum Maintenance {
         #[command(flatten)]
         of: DrainArgs,
         /// Migrate the drained servers back to the node.
-        #[arg(long)]
-        back: bool,
+        #[arg(long, alias = "back")]
+        migrate_back: bool,
     },
     /// Power a node off with its fence program, and start its servers elsewhere. Exits with 0 if no server is left.
     Fence {
@@ -35,11 +35,11 @@ pub enum Maintenance {
         of: DrainArgs,
         /// Confirm that the node is powered off, and skip the fence program. If the node is still on, its servers run
         /// twice.
-        #[arg(long)]
-        is_off: bool,
+        #[arg(long, alias = "is-off")]
+        powered_off: bool,
         /// Also evacuate servers with a local disk: they are rebuilt from their images, and the data on that disk is
         /// lost.
-        #[arg(long)]
-        anew: bool,
+        #[arg(long, alias = "anew")]
+        rebuild: bool,
     },
 }

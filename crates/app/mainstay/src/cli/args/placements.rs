@@ -6,7 +6,7 @@ use clap::Subcommand;
 use proto::operator::v1 as wire;
 
 use super::ClientArgs;
-use crate::cli::question::{PlacementsQuestion, Question};
+use crate::cli::request::{PlacementsRequest, Request};
 
 #[derive(Debug, clap::Args)]
 pub struct Why {
@@ -50,9 +50,9 @@ pub struct WhatIf {
     pub group: String,
 }
 
-impl From<WhatIf> for Question {
-    fn from(args: WhatIf) -> Question {
-        Question::Placements(PlacementsQuestion::WhatIf(wire::SimulatePlacementRequest {
+impl From<WhatIf> for Request {
+    fn from(args: WhatIf) -> Request {
+        Request::Placements(PlacementsRequest::WhatIf(wire::SimulatePlacementRequest {
             flavor: args.flavor,
             count: args.count,
             availability_zone: args.zone,
@@ -64,11 +64,11 @@ impl From<WhatIf> for Question {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Sched {
+pub struct SchedArgs {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: SchedCommand,
+    pub command: SchedCommand,
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 use proto::operator::v1 as wire;
 
 use super::ClientArgs;
-use crate::cli::question::Question;
+use crate::cli::request::Request;
 
 #[derive(Debug, clap::Args)]
 pub struct Explain {
@@ -21,9 +21,9 @@ pub struct Explain {
     pub udp: bool,
 }
 
-impl From<Explain> for Question {
-    fn from(args: Explain) -> Question {
-        Question::Reach(wire::ExplainReachRequest {
+impl From<Explain> for Request {
+    fn from(args: Explain) -> Request {
+        Request::Reach(wire::ExplainReachRequest {
             from: args.from,
             to: args.to,
             port: args.port.unwrap_or_default().into(),

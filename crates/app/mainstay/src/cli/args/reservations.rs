@@ -4,14 +4,14 @@ use clap::Subcommand;
 use proto::reservation::v1 as wire;
 
 use super::ClientArgs;
-use crate::cli::question::{Question, ReservationsQuestion};
+use crate::cli::request::{Request, ReservationsRequest};
 
 #[derive(Debug, clap::Args)]
 pub struct Reservations {
     #[command(flatten)]
     pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: ReservationsCommand,
+    pub command: ReservationsCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -72,11 +72,11 @@ fn seconds(text: &str) -> Result<u64, String> {
     number.parse::<u64>().ok().and_then(|number| number.checked_mul(each)).ok_or_else(wrong)
 }
 
-impl From<ReservationsCommand> for Question {
-    fn from(command: ReservationsCommand) -> Question {
-        Question::Reservations(match command {
+impl From<ReservationsCommand> for Request {
+    fn from(command: ReservationsCommand) -> Request {
+        Request::Reservations(match command {
             ReservationsCommand::Create { flavor, count, span, project, name, zone, host } => {
-                ReservationsQuestion::Create(wire::CreateRequest {
+                ReservationsRequest::Create(wire::CreateRequest {
                     project,
                     name,
                     flavor,
@@ -86,11 +86,11 @@ impl From<ReservationsCommand> for Question {
                     host,
                 })
             }
-            ReservationsCommand::List => ReservationsQuestion::List,
+            ReservationsCommand::List => ReservationsRequest::List,
             ReservationsCommand::Extend { reservation, span } => {
-                ReservationsQuestion::Extend(wire::ExtendRequest { id: reservation, seconds: span })
+                ReservationsRequest::Extend(wire::ExtendRequest { id: reservation, seconds: span })
             }
-            ReservationsCommand::Release { reservation } => ReservationsQuestion::Release(reservation),
+            ReservationsCommand::Release { reservation } => ReservationsRequest::Release(reservation),
         })
     }
 }

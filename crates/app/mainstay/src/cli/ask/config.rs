@@ -1,27 +1,28 @@
-//! `mainstay config`: its requests, and the responses as tables and JSON.
+//! `mainstay config`: its requests, and the responses as tables and JSON. JSON has the stored names of keys.
 
 use std::fmt::Write;
 
+use config::keys::display_name;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use rpc::Channel;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::cli::question::ConfigQuestion;
+use crate::cli::request::ConfigRequest;
 use crate::cli::table::columns;
 
 /// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(
     client: &mut OperatorServiceClient<Channel>,
-    question: ConfigQuestion,
+    request: ConfigRequest,
 ) -> Result<(String, Value), Status> {
-    Ok(match question {
-        ConfigQuestion::Get(request) => {
+    Ok(match request {
+        ConfigRequest::Get(request) => {
             let response = client.get_config(request).await?.into_inner();
             (values(&response), values_json(&response))
         }
-        ConfigQuestion::Set(request) => {
+        ConfigRequest::Set(request) => {
             let set = client.set_config(request).await?.into_inner();
             let mut text = applied_changes(set.revision, &set.changes);
             if !set.note.is_empty() {
@@ -31,20 +32,20 @@ pub(super) async fn ask(
             value["note"] = set.note.into();
             (text, value)
         }
-        ConfigQuestion::Unset(request) => {
+        ConfigRequest::Unset(request) => {
             let unset = client.unset_config(request).await?.into_inner();
             (applied_changes(unset.revision, &unset.changes), applied_changes_json(unset.revision, &unset.changes))
         }
-        ConfigQuestion::Rollback(request) => {
+        ConfigRequest::Rollback(request) => {
             let rolled = client.rollback_config(request).await?.into_inner();
             (applied_changes(rolled.revision, &rolled.changes), applied_changes_json(rolled.revision, &rolled.changes))
         }
-        ConfigQuestion::History(request) => {
+        ConfigRequest::History(request) => {
             let history = client.config_history(request).await?.into_inner();
             let all = history.changes.iter().map(change_json).collect::<Vec<_>>();
             (changes(&history), json!({ "changes": all, "reaches": history.reaches }))
         }
-        ConfigQuestion::Explain(request) => {
+        ConfigRequest::Explain(request) => {
             let location = scope_label(&request);
             let explained = client.explain_config(request).await?.into_inner();
             (explanation(&explained, &location), explanation_json(&explained))
@@ -60,7 +61,7 @@ fn values(response: &wire::GetConfigResponse) -> String {
         let scope = if value.scope.is_empty() { "default" } else { &value.scope };
         let unapplied = if value.unapplied.is_empty() { "" } else { "not applied: " };
         vec![
-            value.key.clone(),
+            display_name(&value.key).to_owned(),
             scope.to_owned(),
             value.value.clone(),
             value.unit.clone(),
@@ -79,7 +80,7 @@ fn applied_changes(revision: u64, changes: &[wire::ConfigChange]) -> String {
     let mut text = String::new();
     for change in changes {
         let (old, new) = (or_dash(&change.old), or_dash(&change.new));
-        let _infallible = writeln!(text, "{} for {}: {old} -> {new}", change.key, change.scope);
+        let _infallible = writeln!(text, "{} for {}: {old} -> {new}", display_name(&change.key), change.scope);
     }
     let _infallible = writeln!(text, "revision {revision}");
     text
@@ -99,7 +100,7 @@ fn changes(history: &wire::ConfigHistoryResponse) -> String {
             change.revision.to_string(),
             format_timestamp(change.at_us),
             change.who.clone(),
-            change.key.clone(),
+            display_name(&change.key).to_owned(),
             change.scope.clone(),
             or_dash(&change.old),
             or_dash(&change.new),
@@ -107,29 +108,12 @@ fn changes(history: &wire::ConfigHistoryResponse) -> String {
         ]
     };
     let rows: Vec<_> = history.changes.iter().map(row).collect();
-    columns(&["REVISION", "WHEN", "WHO", "KEY", "SCOPE", "OLD", "NEW", ""], &rows)
+    columns(&["REVISION", "WHEN", "AUTHOR", "KEY", "SCOPE", "OLD", "NEW", ""], &rows)
 }
 
 /// Formats a timestamp as ISO 8601 in UTC.
 fn format_timestamp(micros: u64) -> String {
-    let secs = micros / 1_000_000;
-    let (days, rest) = (secs / 86_400, secs % 86_400);
-    let (year, month, day) = civil(days);
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", rest / 3600, rest / 60 % 60, rest % 60)
-}
-
-/// Converts days since 1970-01-01 to year, month and day.
-fn civil(days: u64) -> (u64, u64, u64) {
-    // Years that begin in March have their leap day at the end, so that months have a regular length.
-    let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let day_of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
+    api::time::rfc3339(world::Wall::from_micros(micros))
 }
 
 fn scope_label(request: &wire::ExplainConfigRequest) -> String {
@@ -140,7 +124,7 @@ fn scope_label(request: &wire::ExplainConfigRequest) -> String {
 }
 
 fn explanation(explained: &wire::ExplainConfigResponse, location: &str) -> String {
-    let mut text = format!("{}\n  {}\n\n", explained.key, explained.doc);
+    let mut text = format!("{}\n  {}\n\n", display_name(&explained.key), explained.doc);
     let unit = if explained.unit.is_empty() { String::new() } else { format!(" ({})", explained.unit) };
     let facts = [
         ("type", format!("{}{unit}, version {} of its schema", explained.r#type, explained.schema)),
@@ -221,9 +205,9 @@ mod tests {
         };
         let explained = wire::ExplainConfigResponse {
             key: "k".into(),
-            doc: "What it is for.".into(),
+            doc: "Its purpose.".into(),
             r#type: "integer".into(),
-            unit: "works".into(),
+            unit: "operations".into(),
             range: "1 to 9".into(),
             default: "3".into(),
             scopes: vec!["cell".into(), "node".into()],
@@ -235,7 +219,7 @@ mod tests {
         };
         let text = explanation(&explained, "node n1");
         for line in [
-            "type     integer (works), version 1 of its schema\n",
+            "type     integer (operations), version 1 of its schema\n",
             "node/n1  5      wins\n",
             "node/n2  6      does not apply here\n",
             "cell     4      overridden by a more specific value\n",

@@ -6,17 +6,17 @@ use rpc::Channel;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::cli::question::MaintenanceQuestion;
+use crate::cli::request::MaintenanceRequest;
 use crate::cli::table::columns;
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) async fn ask(channel: Channel, question: MaintenanceQuestion) -> Result<(String, Value), Status> {
+pub(super) async fn ask(channel: Channel, request: MaintenanceRequest) -> Result<(String, Value), Status> {
     let mut client = MaintenanceServiceClient::new(channel);
-    match question {
-        MaintenanceQuestion::Plan(request) => return Ok(render_plan(&client.plan(request).await?.into_inner())),
-        MaintenanceQuestion::Drain(request) => drop(client.drain(request).await?),
-        MaintenanceQuestion::Undrain(request) => drop(client.undrain(request).await?),
-        MaintenanceQuestion::Fence(request) => drop(client.fence(request).await?),
+    match request {
+        MaintenanceRequest::Plan(request) => return Ok(render_plan(&client.plan(request).await?.into_inner())),
+        MaintenanceRequest::Drain(request) => drop(client.drain(request).await?),
+        MaintenanceRequest::Undrain(request) => drop(client.undrain(request).await?),
+        MaintenanceRequest::Fence(request) => drop(client.fence(request).await?),
     }
     Ok((String::new(), Value::Null))
 }

@@ -8,36 +8,36 @@ use tonic::Status;
 use world::Wall;
 
 use crate::cli::colours::Colours;
-use crate::cli::question::MembersQuestion;
+use crate::cli::request::MembersRequest;
 use crate::cli::table::{columns, columns_in, span};
 
 /// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(
     channel: Channel,
-    question: MembersQuestion,
+    request: MembersRequest,
     now: Wall,
     colours: Colours,
 ) -> Result<(String, Value), Status> {
     let mut client = MembersServiceClient::new(channel);
-    Ok(match question {
-        MembersQuestion::CreateToken(request) => {
+    Ok(match request {
+        MembersRequest::CreateToken(request) => {
             let created = client.create_token(request).await?.into_inner();
             let value = json!({ "token": created.token, "id": created.id, "expires_us": created.expires_us });
             (format!("{}\n", created.token), value)
         }
-        MembersQuestion::Tokens => {
+        MembersRequest::Tokens => {
             let tokens = client.list_tokens(wire::ListTokensRequest {}).await?.into_inner().tokens;
             (tokens_table(&tokens, now, colours), Value::Array(tokens.iter().map(token_json).collect()))
         }
-        MembersQuestion::RevokeToken(id) => {
+        MembersRequest::RevokeToken(id) => {
             let id = client.revoke_token(wire::RevokeTokenRequest { id }).await?.into_inner().id;
             (format!("revoked the join token {id}\n"), json!({ "id": id }))
         }
-        MembersQuestion::Members => {
+        MembersRequest::Members => {
             let members = client.list_members(wire::ListMembersRequest {}).await?.into_inner().members;
             (members_table(&members, now), Value::Array(members.iter().map(member_json).collect()))
         }
-        MembersQuestion::Remove(request) => {
+        MembersRequest::Remove(request) => {
             let member_name = format!("{}/{}", request.role, request.name);
             let key_hash = client.remove_member(request).await?.into_inner().key_hash;
             let text = format!(

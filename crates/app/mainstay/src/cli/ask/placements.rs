@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use world::Wall;
 
-use crate::cli::question::PlacementsQuestion;
+use crate::cli::request::PlacementsRequest;
 use crate::cli::table::{columns, span};
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) async fn ask(channel: Channel, question: PlacementsQuestion, now: Wall) -> Result<(String, Value), Status> {
+pub(super) async fn ask(channel: Channel, request: PlacementsRequest, now: Wall) -> Result<(String, Value), Status> {
     let mut client = PlacementsServiceClient::new(channel);
-    Ok(match question {
-        PlacementsQuestion::Why(server) => {
+    Ok(match request {
+        PlacementsRequest::Why(server) => {
             let request = wire::ExplainPlacementRequest { server: server.clone() };
             match client.explain_placement(request).await {
                 Ok(placement) => {
@@ -36,21 +36,21 @@ pub(super) async fn ask(channel: Channel, question: PlacementsQuestion, now: Wal
                 Err(error) => return Err(error),
             }
         }
-        PlacementsQuestion::WhyNot { server, node } => {
+        PlacementsRequest::WhyNot { server, node } => {
             let request = wire::JudgePlacementRequest { server, node: node.clone() };
             let verdict = client.judge_placement(request).await?.into_inner();
             (why_not(&verdict, &node), why_not_json(&verdict))
         }
-        PlacementsQuestion::WhatIf(request) => {
+        PlacementsRequest::WhatIf(request) => {
             let count = request.count;
             let fit = client.simulate_placement(request).await?.into_inner().fit.unwrap_or_default();
             (what_if(&fit, count), what_if_json(&fit))
         }
-        PlacementsQuestion::Policies => {
+        PlacementsRequest::Policies => {
             let response = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
             (policies(&response), policies_json(&response))
         }
-        PlacementsQuestion::Shadow => {
+        PlacementsRequest::Shadow => {
             let response = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
             (shadow(&response, now), policies_json(&response))
         }
@@ -132,7 +132,7 @@ fn why_volume(response: &wire::ExplainVolumeResponse) -> String {
         line("server", &format!("{} {} {}", response.server, response.server_name, response.phase));
     }
     if !response.work.is_empty() {
-        line("doing", &format!("{}: `mainstay work show {}` shows its progress", response.doing, response.id));
+        line("doing", &format!("{}: `mainstay operation show {}` shows its progress", response.doing, response.id));
     }
     line("fault", &response.fault);
     response.reasons.iter().for_each(|reason| line("so", reason));

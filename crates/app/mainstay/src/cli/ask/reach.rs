@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) async fn ask(channel: Channel, question: wire::ExplainReachRequest) -> Result<(String, Value), Status> {
-    let response = ReachServiceClient::new(channel).explain_reach(question).await?.into_inner();
+pub(super) async fn ask(channel: Channel, request: wire::ExplainReachRequest) -> Result<(String, Value), Status> {
+    let response = ReachServiceClient::new(channel).explain_reach(request).await?.into_inner();
     Ok((render(&response), as_json(&response)))
 }
 

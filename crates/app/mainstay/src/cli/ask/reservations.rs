@@ -8,28 +8,24 @@ use servers::ReservationId;
 use tonic::Status;
 use world::Wall;
 
-use crate::cli::question::ReservationsQuestion;
+use crate::cli::request::ReservationsRequest;
 use crate::cli::table::{columns, span};
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) async fn ask(
-    channel: Channel,
-    question: ReservationsQuestion,
-    now: Wall,
-) -> Result<(String, Value), Status> {
+pub(super) async fn ask(channel: Channel, request: ReservationsRequest, now: Wall) -> Result<(String, Value), Status> {
     let mut client = ReservationsServiceClient::new(channel);
     let one = |reservation: Option<wire::Reservation>| {
         let reservation = reservation.unwrap_or_default();
         (table(std::slice::from_ref(&reservation), now), reservation_json(&reservation))
     };
-    Ok(match question {
-        ReservationsQuestion::Create(request) => one(client.create(request).await?.into_inner().reservation),
-        ReservationsQuestion::Extend(request) => one(client.extend(request).await?.into_inner().reservation),
-        ReservationsQuestion::List => {
+    Ok(match request {
+        ReservationsRequest::Create(request) => one(client.create(request).await?.into_inner().reservation),
+        ReservationsRequest::Extend(request) => one(client.extend(request).await?.into_inner().reservation),
+        ReservationsRequest::List => {
             let all = client.list(wire::ListRequest {}).await?.into_inner().reservations;
             (table(&all, now), Value::Array(all.iter().map(reservation_json).collect()))
         }
-        ReservationsQuestion::Release(name_or_id) => {
+        ReservationsRequest::Release(name_or_id) => {
             client.release(wire::ReleaseRequest { id: name_or_id.clone() }).await?;
             let field = if name_or_id.parse::<ReservationId>().is_ok() { "id" } else { "name" };
             (format!("released the reservation {name_or_id}\n"), json!({ field: name_or_id }))

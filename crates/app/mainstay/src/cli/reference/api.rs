@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use api::describe::{DescribedRoute, Param};
+use api::describe::{DescribedRoute, Param, Support};
 
 use super::{NOTE, escaped, sentence};
 
 /// A reason, and the names of the parameters that are ignored for it.
-type Ignored<'a> = (&'a str, Vec<String>);
+type IgnoredParams<'a> = (&'a str, Vec<String>);
 
 /// The prefix under which block storage serves its routes a second time.
 const BELOW_PROJECT: &str = "/{project_id}/";
@@ -36,13 +36,14 @@ pub(super) fn page() -> String {
     }
     let mut ignored = String::new();
     for (name, prefix, routes) in &families {
-        let mut paths: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut paths: BTreeMap<(&str, Support), Vec<&str>> = BTreeMap::new();
         for route in routes {
-            paths.entry(&route.path).or_default().push(route.method.as_str());
+            paths.entry((&route.path, route.about.support)).or_default().push(route.method.as_str());
         }
-        let _infallible = write!(page, "\n## {name}\n\nBelow `{prefix}`:\n\n| path | methods |\n| --- | --- |\n");
-        for (path, methods) in paths {
-            let _infallible = writeln!(page, "| `{path}` | {} |", methods.join(", "));
+        let _infallible =
+            write!(page, "\n## {name}\n\nBelow `{prefix}`:\n\n| path | methods | support |\n| --- | --- | --- |\n");
+        for ((path, support), methods) in paths {
+            let _infallible = writeln!(page, "| `{path}` | {} | {} |", methods.join(", "), label(support));
         }
         ignored += &without_effect(prefix, routes);
     }
@@ -56,15 +57,15 @@ pub(super) fn page() -> String {
 fn without_effect(prefix: &str, routes: &[DescribedRoute]) -> String {
     let request = |route: &DescribedRoute| format!("`{} {prefix}{}`", route.method, route.path);
     let all: Vec<String> = routes.iter().map(request).collect();
-    let mut rows: Vec<(Ignored<'_>, Vec<&str>)> = Vec::new();
+    let mut rows: Vec<(IgnoredParams<'_>, Vec<&str>)> = Vec::new();
     for (route, request) in routes.iter().zip(all.iter().map(String::as_str)) {
-        let mut reasons: Vec<Ignored<'_>> = Vec::new();
+        let mut reasons: Vec<IgnoredParams<'_>> = Vec::new();
         for param in route.about.params.iter().filter(|param| param.is_ignored) {
             add(&mut reasons, param.doc, named(param));
         }
         reasons.into_iter().for_each(|ignored| add(&mut rows, ignored, request));
     }
-    let row = |((why, names), requests): (Ignored<'_>, Vec<&str>)| {
+    let row = |((why, names), requests): (IgnoredParams<'_>, Vec<&str>)| {
         let (requests, names) = (shortened(prefix, &requests, &all), names.join(", "));
         format!("| {requests} | {names} | {} |\n", escaped(&capital(&sentence(why))))
     };
@@ -76,6 +77,15 @@ fn add<K: PartialEq, V>(groups: &mut Vec<(K, Vec<V>)>, key: K, value: V) {
     match groups.iter_mut().find(|(known, _)| *known == key) {
         Some((_, values)) => values.push(value),
         None => groups.push((key, vec![value])),
+    }
+}
+
+fn label(support: Support) -> &'static str {
+    match support {
+        Support::Works => "works",
+        Support::StoredOnly => "stored without effect",
+        Support::AlwaysEmpty => "always empty",
+        Support::Refused => "refused",
     }
 }
 

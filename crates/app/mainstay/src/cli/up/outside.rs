@@ -17,7 +17,7 @@ use super::bridge::Bridge;
 use super::cell_dir::CellDir;
 use super::daemons;
 use crate::cli::ask;
-use crate::cli::question::{ConfigQuestion, Question};
+use crate::cli::request::{ConfigRequest, Request};
 use crate::home::Home;
 
 /// The name of the network.
@@ -64,7 +64,7 @@ pub fn network(api: &Api, cell: &CellDir) -> anyhow::Result<Option<String>> {
 /// Waits until these nodes accept commands.
 fn wait_for_nodes(home: &Home, names: &[String]) -> anyhow::Result<()> {
     wait_for("the cell's nodes", NODES_WITHIN, || {
-        let all = ask::value(home, Question::Nodes)?;
+        let all = ask::value(home, Request::Nodes)?;
         let is_up = |name: &&String| {
             all.as_array().into_iter().flatten().any(|node| node["name"] == ***name && node["up"] == true)
         };
@@ -77,13 +77,13 @@ fn configure(home: &Home, nodes: &[String], bridge: &str) -> anyhow::Result<()> 
     let key = PHYSNETS.spec().name;
     for node in nodes {
         let request = wire::ExplainConfigRequest { key: key.into(), node: node.clone(), ..Default::default() };
-        let explained = ask::value(home, Question::Config(ConfigQuestion::Explain(request)))?;
+        let explained = ask::value(home, Request::Config(ConfigRequest::Explain(request)))?;
         let Some(value) = with_bridge(&text_at(&explained, "/value")?, bridge) else { continue };
         let winner = text_at(&explained, "/winner")?;
         let scope = if winner.is_empty() { config::Scope::Cell.to_string() } else { winner };
         println!("setting {key} to {value} ({scope})");
         let set = wire::SetConfigRequest { key: key.into(), scope, value };
-        ask::value(home, Question::Config(ConfigQuestion::Set(set)))?;
+        ask::value(home, Request::Config(ConfigRequest::Set(set)))?;
     }
     Ok(())
 }

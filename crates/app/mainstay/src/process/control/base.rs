@@ -54,7 +54,7 @@ impl Base {
         let credentials = plan.home.credentials(world, role, &plan.name)?;
         let joined = plan.home.is_member(role, &plan.name) && !plan.home.holds_authority();
         if !joined {
-            keep_fresh(world, &plan, role, &credentials);
+            start_renewal(world, &plan, role, &credentials);
         }
         let own = plan.home.identity(role, &plan.name);
         let ring = Ring::new(world, own.to_string());
@@ -104,7 +104,7 @@ impl Base {
         membership::report_load(world, &membership, &server);
         membership::remember_instances(world, &plan.home, &membership, address);
         if joined {
-            join::keep_fresh(world, &plan.home, (role, &plan.name), &ring, &membership, &credentials);
+            join::start_renewal(world, &plan.home, (role, &plan.name), &ring, &membership, &credentials);
         }
         let target = Target { role, name: plan.name.clone(), endpoint: address.to_string() };
         let base = Base {
@@ -149,9 +149,10 @@ impl Base {
     }
 
     /// Starts accepting join requests at `listen`.
-    pub(super) async fn accept_joins(&self, listen: SocketAddr, reception: &JoinServer) -> anyhow::Result<()> {
+    pub(super) async fn accept_joins(&self, listen: SocketAddr, join_server: &JoinServer) -> anyhow::Result<()> {
         let home = &self.plan.home;
-        let at = join::start(&self.world, home, listen, reception, (&self.ring, &self.metrics), &self.settings).await?;
+        let at =
+            join::start(&self.world, home, listen, join_server, (&self.ring, &self.metrics), &self.settings).await?;
         tracing::info!(%at, "accepting join requests");
         if !at.ip().is_loopback() && self.plan.rpc_listen.ip().is_loopback() {
             tracing::warn!(
@@ -202,9 +203,9 @@ fn start_instance(
 }
 
 /// Renews this process's certificate while it runs.
-fn keep_fresh(world: &World, plan: &Plan, role: Role, credentials: &rpc::tls::Credentials) {
+fn start_renewal(world: &World, plan: &Plan, role: Role, credentials: &rpc::tls::Credentials) {
     let (own, home, name) = (world.clone(), plan.home.clone(), plan.name.clone());
-    renew::keep_fresh(world, format!("{role}/{name}"), credentials, move || {
+    renew::start_renewal(world, format!("{role}/{name}"), credentials, move || {
         home.issued(&own, role, &name, Duration::ZERO)
     });
 }

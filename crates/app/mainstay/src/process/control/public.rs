@@ -63,11 +63,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let address = advertised_address(listens, plan.rpc_listen.ip());
     let public_url = plan.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
     let passwords = Passwords::start(PASSWORD_THREADS)?;
-    let hanging_on_users = &[servers::keypair::remove_of_user as identity::UserCleanup];
+    let user_cleanups = &[keypairs::remove_of_user as identity::UserCleanup];
     let signer = Signer::new(membership.own.to_string(), plan.home.token_key(world, &membership.own));
     let home = plan.home.clone();
     let secrets = (signer, Vault::new(move || home.credentials_key()));
-    let identity = Identity::with(world, Arc::clone(view), passwords, secrets, hanging_on_users, settings);
+    let identity = Identity::with(world, Arc::clone(view), passwords, secrets, user_cleanups, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
     let platform = Platform {
         world: world.clone(),
@@ -77,12 +77,15 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         public_url: public_url.clone(),
         replays: api::Replays::new(world, view),
     };
+    let volumes = Volumes::new(world, view, &process.owners(), Arc::new(servers::ServerRecords));
     let compute = Arc::new(api_compute::Compute {
         servers: process.servers(),
+        migrations: process.migrations(),
+        key_pairs: keypairs::KeyPairs::new(view),
         hosts: Hosts::new(view, servers::location::has_servers),
         images: Arc::clone(&images),
         networks: networks.clone(),
-        volumes: Volumes::new(world, view),
+        volumes: volumes.clone(),
         view: Arc::clone(view),
         world: world.clone(),
         ring: Arc::clone(ring),
@@ -92,7 +95,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         identity: Arc::clone(&identity),
     });
     let storage = Arc::new(api_volume::BlockStorage {
-        volumes: Volumes::new(world, view),
+        volumes,
         servers: process.servers(),
         images: Arc::clone(&images),
         directory: Arc::clone(&membership.directory),
@@ -141,7 +144,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
             drop(stopped);
         };
         api::serve(listener, tls, router, serving, limits, stop).await;
-        let _nobody_waits = ended.send(());
+        let _no_receiver = ended.send(());
     });
     Ok(Public { url: public_url, images, ended: api_ended, identity })
 }
@@ -152,7 +155,7 @@ fn public_tls(process: &Process, hosts: Vec<String>) -> anyhow::Result<tokio_rus
     let issued = move || home.public_certificate(&world, &hosts);
     // Clients present no certificate, so no CA is needed.
     let credentials = rpc::tls::Credentials::new(&issued()?, "")?;
-    renew::keep_fresh(&process.base.world, "public API".to_owned(), &credentials, issued);
+    renew::start_renewal(&process.base.world, "public API".to_owned(), &credentials, issued);
     Ok(credentials.public_server_config()?)
 }
 

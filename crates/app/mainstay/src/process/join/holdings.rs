@@ -5,15 +5,15 @@ use members::Holdings;
 use names::Directory;
 use servers::BY_NODE;
 use store::Reader;
-use volumes::Volume;
+use volumes::VolumeRecord;
 use volumes::volume::BY_HOST;
 
 /// The servers of a node, and the volumes and snapshots that are on its disk or migrating to it.
 pub(super) fn of_node(reader: &Reader<'_>, node: &str) -> Holdings {
     let keys = reader.keys_by(BY_NODE, node).map(|key| key.to_text().into_owned());
-    let hosted = reader.by::<Volume>(BY_HOST, node).flatten().map(|(volume, _)| volume);
+    let hosted = reader.by::<VolumeRecord>(BY_HOST, node).flatten().map(|(volume, _)| volume);
     let arriving =
-        servers::drain::in_flight(reader).into_iter().filter(|(it, to)| to == node && it.host() != Some(node));
+        migration::volume_plan::in_flight(reader).into_iter().filter(|(it, to)| to == node && it.host() != Some(node));
     let volumes = hosted.chain(arriving.map(|(volume, _)| volume));
     Holdings {
         servers: keys.map(|key| key.rsplit('/').next().unwrap_or_default().to_owned()).collect(),
@@ -23,9 +23,9 @@ pub(super) fn of_node(reader: &Reader<'_>, node: &str) -> Holdings {
 
 /// The images and backups whose only reachable replica is on `process`.
 pub(super) fn of_image_service(reader: &Reader<'_>, directory: &Directory, process: &str) -> Holdings {
-    let company =
+    let membership =
         images::Membership { reachable: images::exchange::reachable(directory), ..images::Membership::default() };
-    let users = users_of(reader, &images::replication::only_on(reader, &company, process));
+    let users = users_of(reader, &images::replication::only_on(reader, &membership, process));
     let users: std::collections::BTreeSet<String> = users.into_values().flatten().collect();
     Holdings { servers: Vec::new(), only_copies: users.into_iter().collect() }
 }

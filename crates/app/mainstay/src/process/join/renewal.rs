@@ -34,7 +34,7 @@ const LACKING_TRY_EVERY: Duration = Duration::from_secs(30);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Renews the certificate of `role`/`name`, the member of `home`, for as long as the process runs.
-pub fn keep_fresh(
+pub fn start_renewal(
     world: &World,
     home: &Home,
     (role, name): (Role, &str),
@@ -68,7 +68,7 @@ struct Renewer {
 
 impl Renewer {
     async fn run(self) {
-        let (mut tries, who) = (0, format!("{}/{}", self.role, self.name));
+        let (mut tries, member) = (0, format!("{}/{}", self.role, self.name));
         loop {
             let listed = self.directory.changes();
             let pause = match self.renew_if_due().await {
@@ -79,7 +79,7 @@ impl Renewer {
                 }
                 Ok(renewed) => {
                     if renewed {
-                        tracing::info!(who, "a certificate was renewed");
+                        tracing::info!(member, "a certificate was renewed");
                     }
                     CHECK_INTERVAL
                 }
@@ -88,7 +88,7 @@ impl Renewer {
                     FIRST_TRY_EVERY
                 }
                 Err(error) => {
-                    tracing::error!(who, error = format!("{error:#}"), "a certificate is due and cannot be renewed");
+                    tracing::error!(member, error = format!("{error:#}"), "a certificate is due and cannot be renewed");
                     RETRY_INTERVAL
                 }
             };
@@ -118,8 +118,8 @@ impl Renewer {
                         answer.into_inner();
                     let for_quorum =
                         [(Format::PREVIOUS, &*quorum_certificate), (Format::CURRENT, &*format_3_quorum_certificate)];
-                    let who = (self.role, self.name.as_str());
-                    match self.home.store_renewed(&self.world, who, certificate, for_quorum) {
+                    let member = (self.role, self.name.as_str());
+                    match self.home.store_renewed(&self.world, member, certificate, for_quorum) {
                         Ok(fresh) => return Ok(fresh),
                         Err(error) => errors.push(format!("{target}: {error:#}")),
                     }

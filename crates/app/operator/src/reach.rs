@@ -15,8 +15,8 @@ use store::Reader;
 use tonic::{Request, Response, Status};
 
 use self::hosts::PortLocation;
-use super::lookup::server;
-use super::{Operator, unavailable};
+use crate::context::{Operator, unavailable};
+use crate::lookup::server;
 
 impl Operator {
     /// The gRPC service for reachability queries.

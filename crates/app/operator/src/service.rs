@@ -1,126 +1,20 @@
 //! The operator service: status, operations, nodes, traces, audits and configuration. Served by coordinators.
 
-mod audit;
-mod backup;
-mod config;
-pub mod console;
-mod content;
-mod events;
-mod lookup;
-pub mod maintenance;
-mod nodes;
-mod operations;
-mod placements;
-mod reach;
-pub mod reservations;
-mod status;
-mod trace;
-mod volumes;
-
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
 
-use ::config::Settings;
-use ::nodes::NodeSessions;
-use bus::Bus;
-use coordinator::Coordinator;
 use futures_util::Stream;
-use names::Directory;
-use pki::{Identity, Role};
-use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_server::{OperatorService, OperatorServiceServer};
-use rpc::{Channel, Health, Peers, Target};
-use store::View;
-use store_etcd::EtcdStore;
-use telemetry::{Cx, Ring};
 use tonic::{Request, Response, Status};
 
-use super::membership::Membership;
-
-/// The operator service. Clones share state.
-#[derive(Clone)]
-pub struct Operator(Arc<Inner>);
-
-struct Inner {
-    view: Arc<View>,
-    ring: Arc<Ring>,
-    peers: Arc<dyn Peers>,
-    sessions: Arc<NodeSessions>,
-    settings: Arc<Settings>,
-    coordinator: OnceLock<Arc<Coordinator>>,
-    etcd: OnceLock<EtcdStore>,
-    last_audit: parking_lot::Mutex<Option<wire::LastAudit>>,
-    health: Health,
-    cell: String,
-    own: Identity,
-    directory: Arc<Directory>,
-    bus: Arc<dyn Bus>,
-}
+use crate::context::{Operator, unavailable};
+use crate::{audit, backup, config, content, events, nodes, operations, status, trace};
 
 impl Operator {
-    /// Creates the service for a process of `cell`.
-    pub fn new(
-        view: &Arc<View>,
-        ring: &Arc<Ring>,
-        membership: &Membership,
-        (sessions, settings): (&Arc<NodeSessions>, &Arc<Settings>),
-        cell: &str,
-        health: &Health,
-        bus: &Arc<dyn Bus>,
-    ) -> Operator {
-        Operator(Arc::new(Inner {
-            view: Arc::clone(view),
-            ring: Arc::clone(ring),
-            peers: Arc::clone(&membership.peers),
-            sessions: Arc::clone(sessions),
-            settings: Arc::clone(settings),
-            coordinator: OnceLock::new(),
-            etcd: OnceLock::new(),
-            last_audit: parking_lot::Mutex::default(),
-            health: health.clone(),
-            cell: cell.to_owned(),
-            own: membership.own.clone(),
-            directory: Arc::clone(&membership.directory),
-            bus: Arc::clone(bus),
-        }))
-    }
-
-    /// Adds the coordinator's state of running operations to responses.
-    pub fn set_coordinator(&self, coordinator: Arc<Coordinator>) {
-        // Set once, during process startup.
-        let _first_wins = self.0.coordinator.set(coordinator);
-    }
-
-    /// Adds etcd's free space to the status, for a store on etcd.
-    pub fn set_etcd(&self, etcd: EtcdStore) {
-        let _first_wins = self.0.etcd.set(etcd);
-    }
-
     /// The gRPC service.
     pub fn service(&self) -> OperatorServiceServer<impl OperatorService + use<>> {
         OperatorServiceServer::new(self.clone())
     }
-}
-
-impl Inner {
-    /// All other processes of the cell that may respond.
-    fn others(&self) -> Vec<Target> {
-        let listed = self.directory.all();
-        let others = listed.iter().filter(|listing| listing.identity != self.own && !listing.status.is_final());
-        others.filter_map(|listing| listing.target()).collect()
-    }
-
-    /// A client for one call to the agent of `node`, or the reason why there is none.
-    fn agent(&self, node: &str) -> Result<AgentServiceClient<Channel>, String> {
-        let target = self.sessions.target(node).ok_or_else(|| "it is not connected".to_owned())?;
-        let cx = Cx::root(&self.ring, None, self.ring.world().now() + trace::ANSWER_WAIT_MAX);
-        Ok(AgentServiceClient::new(self.peers.channel(&target, &cx)))
-    }
-}
-
-pub(super) fn unavailable(error: impl std::fmt::Display) -> Status {
-    rpc::Error::not_now(error).into()
 }
 
 #[async_trait::async_trait]
@@ -195,7 +89,7 @@ impl OperatorService for Operator {
             }
             unavailable(error)
         })?;
-        tracing::info!(kept = rotated.retained, removed = rotated.removed, "token keys were rotated");
+        tracing::info!(retained = rotated.retained, removed = rotated.removed, "token keys were rotated");
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         Ok(Response::new(wire::RotateTokenKeysResponse {
             kept: count(rotated.retained),
@@ -233,16 +127,16 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::SetConfigRequest>,
     ) -> Result<Response<wire::SetConfigResponse>, Status> {
-        let who = rpc::peer_of(&request)?;
-        config::set(&self.0, &who, request.into_inner()).await.map(Response::new)
+        let author = rpc::peer_of(&request)?;
+        config::set(&self.0, &author, request.into_inner()).await.map(Response::new)
     }
 
     async fn unset_config(
         &self,
         request: Request<wire::UnsetConfigRequest>,
     ) -> Result<Response<wire::UnsetConfigResponse>, Status> {
-        let who = rpc::peer_of(&request)?;
-        config::unset(&self.0, &who, request.into_inner()).await.map(Response::new)
+        let author = rpc::peer_of(&request)?;
+        config::unset(&self.0, &author, request.into_inner()).await.map(Response::new)
     }
 
     async fn config_history(
@@ -256,8 +150,8 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::RollbackConfigRequest>,
     ) -> Result<Response<wire::RollbackConfigResponse>, Status> {
-        let who = rpc::peer_of(&request)?;
-        config::roll_back(&self.0, &who, request.into_inner().revision).await.map(Response::new)
+        let author = rpc::peer_of(&request)?;
+        config::roll_back(&self.0, &author, request.into_inner().revision).await.map(Response::new)
     }
 
     async fn explain_config(
@@ -278,20 +172,5 @@ impl OperatorService for Operator {
         request: Request<wire::GetTraceRequest>,
     ) -> Result<Response<wire::GetTraceResponse>, Status> {
         trace::gather(&self.0, &request.into_inner().subject).await.map(Response::new)
-    }
-}
-
-/// Whether processes of `role` hold spans. The match is exhaustive, so a new role forces a decision here.
-pub(super) fn holds_spans(role: Role) -> bool {
-    match role {
-        Role::Control
-        | Role::Store
-        | Role::Api
-        | Role::Coordinator
-        | Role::Scheduler
-        | Role::Liveness
-        | Role::Names
-        | Role::Agent => true,
-        Role::Operator => false,
     }
 }

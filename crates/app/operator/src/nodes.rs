@@ -8,21 +8,21 @@ use placement::{Node, Provider};
 use proto::operator::v1 as wire;
 use store::Reader;
 
-use super::Inner;
+use crate::context::Context;
 
 /// All nodes, by name.
-pub(super) fn all(inner: &Inner, reader: &Reader<'_>) -> Vec<wire::Node> {
+pub(crate) fn all(context: &Context, reader: &Reader<'_>) -> Vec<wire::Node> {
     let nodes = reader.all::<Node>().filter_map(Result::ok);
-    nodes.map(|(node, _)| describe(inner, reader, node)).collect()
+    nodes.map(|(node, _)| describe(context, reader, node)).collect()
 }
 
 /// Describes a guest that the cell has no record of, as its node reports it.
-pub(super) fn describe_unknown_guest(guest: &UnknownGuest) -> String {
+pub(crate) fn describe_unknown_guest(guest: &UnknownGuest) -> String {
     let name = if guest.name.is_empty() { String::new() } else { format!(" {}", guest.name) };
     format!("{} {}{name}", guest.guest, guest.state)
 }
 
-fn describe(inner: &Inner, reader: &Reader<'_>, node: Node) -> wire::Node {
+fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wire::Node {
     let provider = reader.get::<Provider>(&node.provider).ok().flatten();
     let amounts = provider.map(|(provider, _)| {
         let amount = |(class, inventory): (&String, &placement::Inventory)| wire::Amount {
@@ -33,8 +33,8 @@ fn describe(inner: &Inner, reader: &Reader<'_>, node: Node) -> wire::Node {
         provider.inventories.iter().map(amount).collect()
     });
     let servers = reader.keys_by(servers::BY_NODE, &node.name).count();
-    let unknown = inner.sessions.unknown_guests(&node.name);
-    let listing = inner.directory.get(Role::Agent, &node.name);
+    let unknown = context.sessions.unknown_guests(&node.name);
+    let listing = context.directory.get(Role::Agent, &node.name);
     let status = listing.as_ref().map(|listing| &listing.status);
     let endpoint = listing.as_ref().and_then(|listing| listing.endpoints.get(Listing::RPC).cloned());
     wire::Node {
@@ -51,7 +51,7 @@ fn describe(inner: &Inner, reader: &Reader<'_>, node: Node) -> wire::Node {
         servers: u32::try_from(servers).unwrap_or(u32::MAX),
         amounts: amounts.unwrap_or_default(),
         unknown_guests: unknown.into_iter().map(|guest| describe_unknown_guest(&guest)).collect(),
-        refused: inner.sessions.refusal(&node.name).unwrap_or_default(),
+        refused: context.sessions.refusal(&node.name).unwrap_or_default(),
         release: node.release,
         name: node.name,
     }

@@ -7,8 +7,7 @@ use futures_util::{StreamExt, stream};
 use networks::{NetworkId, Port, PortId};
 use proto::agent::v1::{FindPortRequest, FindPortResponse};
 
-use super::super::Inner;
-use super::super::trace::CONCURRENT_QUERIES_MAX;
+use crate::context::{CONCURRENT_QUERIES_MAX, Context};
 
 /// A port on a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,13 +25,13 @@ impl PortLocation {
 }
 
 /// Differences between desired and actual host state that affect traffic between these pairs of ports.
-pub(super) async fn differences(inner: &Inner, pairs: &BTreeSet<(PortLocation, PortLocation)>) -> Vec<String> {
+pub(super) async fn differences(context: &Context, pairs: &BTreeSet<(PortLocation, PortLocation)>) -> Vec<String> {
     // Each end's host must have its own port, and know the location of the other.
     let questions = pairs.iter().flat_map(|(from, to)| [(from, from), (to, to), (from, to), (to, from)]);
     let questions: BTreeSet<(Arc<str>, PortLocation)> =
         questions.map(|(asked, about)| (Arc::clone(&asked.host), about.clone())).collect();
     let asked = questions.into_iter().map(|(host, about)| async move {
-        match find(inner, &host, &about).await {
+        match find(context, &host, &about).await {
             Ok(found) => mismatch(&host, &about, &found),
             Err(reason) => Some(format!("{host} cannot be queried: {reason}")),
         }
@@ -56,9 +55,9 @@ fn mismatch(host: &str, about: &PortLocation, found: &FindPortResponse) -> Optio
     }
 }
 
-async fn find(inner: &Inner, host: &str, about: &PortLocation) -> Result<FindPortResponse, String> {
+async fn find(context: &Context, host: &str, about: &PortLocation) -> Result<FindPortResponse, String> {
     let bytes = |id: &world::ids::uuid::Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
     let question = FindPortRequest { network: bytes(about.network.as_uuid()), port: bytes(about.port.as_uuid()) };
-    let answer = inner.agent(host)?.find_port(question).await.map_err(|status| rpc::Error::from(status).reason)?;
+    let answer = context.agent(host)?.find_port(question).await.map_err(|status| rpc::Error::from(status).reason)?;
     Ok(answer.into_inner())
 }

@@ -10,7 +10,7 @@ use proto::operator::v1 as wire;
 use store::{DecideError, Reader};
 use tonic::Status;
 
-use super::{Inner, unavailable};
+use crate::context::{Context, unavailable};
 
 fn refused(refusal: &plan::Refusal) -> Status {
     Status::invalid_argument(refusal.to_string())
@@ -33,8 +33,11 @@ fn slot(key: String, scope: &str) -> Slot {
 }
 
 /// The values that are set, and with `all` also the defaults.
-pub(super) async fn get(inner: &Inner, request: &wire::GetConfigRequest) -> Result<wire::GetConfigResponse, Status> {
-    let document = inner.view.read(source::document).await.map_err(unavailable)?;
+pub(crate) async fn get(
+    context: &Context,
+    request: &wire::GetConfigRequest,
+) -> Result<wire::GetConfigResponse, Status> {
+    let document = context.view.read(source::document).await.map_err(unavailable)?;
     let only = |key: &str| request.key.is_empty() || request.key == key;
     let mut values: Vec<_> =
         document.values.iter().filter(|(slot, _)| only(&slot.key)).map(|(slot, stored)| value(slot, stored)).collect();
@@ -75,15 +78,15 @@ fn default(spec: &Spec) -> wire::ConfigValue {
     }
 }
 
-pub(super) async fn set(
-    inner: &Inner,
-    who: &Identity,
+pub(crate) async fn set(
+    context: &Context,
+    author: &Identity,
     request: wire::SetConfigRequest,
 ) -> Result<wire::SetConfigResponse, Status> {
     let slot = slot(request.key, &request.scope);
-    let changed = change(inner, who, &ChangeRequest::Set(slot.clone(), request.value)).await?;
-    let (changes, revision) = describe_changes(inner, who, changed, None);
-    let note = inner.view.peek(|reader| note(reader, &slot.scope)).unwrap_or_default();
+    let changed = change(context, author, &ChangeRequest::Set(slot.clone(), request.value)).await?;
+    let (changes, revision) = describe_changes(context, author, changed, None);
+    let note = context.view.peek(|reader| note(reader, &slot.scope)).unwrap_or_default();
     Ok(wire::SetConfigResponse { revision, changes, note })
 }
 
@@ -97,42 +100,47 @@ fn note(reader: &Reader<'_>, scope: &Scope) -> Option<String> {
     }
 }
 
-pub(super) async fn unset(
-    inner: &Inner,
-    who: &Identity,
+pub(crate) async fn unset(
+    context: &Context,
+    author: &Identity,
     request: wire::UnsetConfigRequest,
 ) -> Result<wire::UnsetConfigResponse, Status> {
-    let changed = change(inner, who, &ChangeRequest::Unset(slot(request.key, &request.scope))).await?;
-    let (changes, revision) = describe_changes(inner, who, changed, None);
+    let changed = change(context, author, &ChangeRequest::Unset(slot(request.key, &request.scope))).await?;
+    let (changes, revision) = describe_changes(context, author, changed, None);
     Ok(wire::UnsetConfigResponse { revision, changes })
 }
 
-pub(super) async fn roll_back(inner: &Inner, who: &Identity, to: u64) -> Result<wire::RollbackConfigResponse, Status> {
-    let changed = change(inner, who, &ChangeRequest::RollBack(to)).await?;
-    let (changes, revision) = describe_changes(inner, who, changed, Some(to));
+pub(crate) async fn roll_back(
+    context: &Context,
+    author: &Identity,
+    to: u64,
+) -> Result<wire::RollbackConfigResponse, Status> {
+    let changed = change(context, author, &ChangeRequest::RollBack(to)).await?;
+    let (changes, revision) = describe_changes(context, author, changed, Some(to));
     Ok(wire::RollbackConfigResponse { revision, changes })
 }
 
-async fn change(inner: &Inner, who: &Identity, edit: &ChangeRequest) -> Result<ChangeOutcome, Status> {
-    let changed = config::change(inner.ring.world(), &inner.view, &who.to_string(), edit).await.map_err(failed)?;
+async fn change(context: &Context, author: &Identity, edit: &ChangeRequest) -> Result<ChangeOutcome, Status> {
+    let changed =
+        config::change(context.ring.world(), &context.view, &author.to_string(), edit).await.map_err(failed)?;
     for line in &changed.lines {
         let text =
             |stored: &Option<config::StoredValue>| stored.as_ref().map_or("-".to_owned(), |stored| stored.text.clone());
         let (slot, old, new) = (&line.slot, text(&line.old), text(&line.new));
-        tracing::info!(%slot, old, new, %who, revision = changed.revision, "the configuration was changed");
+        tracing::info!(%slot, old, new, %author, revision = changed.revision, "the configuration was changed");
     }
     Ok(changed)
 }
 
 fn describe_changes(
-    inner: &Inner,
-    who: &Identity,
+    context: &Context,
+    author: &Identity,
     changed: ChangeOutcome,
     back_to: Option<u64>,
 ) -> (Vec<wire::ConfigChange>, u64) {
-    let at = inner.ring.world().wall().as_micros();
-    let (who, revision) = (who.to_string(), changed.revision);
-    let lines = changed.lines.into_iter().map(|line| describe_change(line, revision, at, &who, back_to));
+    let at = context.ring.world().wall().as_micros();
+    let (author, revision) = (author.to_string(), changed.revision);
+    let lines = changed.lines.into_iter().map(|line| describe_change(line, revision, at, &author, back_to));
     (lines.collect(), revision)
 }
 
@@ -140,13 +148,13 @@ fn describe_change(
     line: Line,
     revision: u64,
     at_us: u64,
-    who: &str,
+    author: &str,
     rolled_back_to: Option<u64>,
 ) -> wire::ConfigChange {
     wire::ConfigChange {
         revision,
         at_us,
-        who: who.to_owned(),
+        who: author.to_owned(),
         key: line.slot.key,
         scope: line.slot.scope.to_string(),
         old: line.old.map(|stored| stored.text),
@@ -155,14 +163,14 @@ fn describe_change(
     }
 }
 
-pub(super) async fn history(inner: &Inner, key: &str) -> Result<wire::ConfigHistoryResponse, Status> {
+pub(crate) async fn history(context: &Context, key: &str) -> Result<wire::ConfigHistoryResponse, Status> {
     let read = |reader: &Reader<'_>| Ok::<_, store::DecodeError>((source::history(reader)?, source::reaches(reader)?));
-    let read = inner.view.read(read).await.map_err(unavailable)?;
+    let read = context.view.read(read).await.map_err(unavailable)?;
     let (history, reaches) = read.map_err(|error| Status::failed_precondition(error.to_string()))?;
     let lines = history.into_iter().rev().flat_map(|(change, revision)| {
-        let Change { at, author: who, lines, rolled_back_to, .. } = change;
+        let Change { at, author, lines, rolled_back_to, .. } = change;
         let revision = revision.as_u64();
-        lines.into_iter().map(move |line| describe_change(line, revision, at.as_micros(), &who, rolled_back_to))
+        lines.into_iter().map(move |line| describe_change(line, revision, at.as_micros(), &author, rolled_back_to))
     });
     let changes: Vec<_> = lines.filter(|line| key.is_empty() || line.key == key).collect();
     // The history may contain keys of another release; any other key must be known.
@@ -172,8 +180,8 @@ pub(super) async fn history(inner: &Inner, key: &str) -> Result<wire::ConfigHist
     Ok(wire::ConfigHistoryResponse { changes, reaches: reaches.as_u64() })
 }
 
-pub(super) async fn explain(
-    inner: &Inner,
+pub(crate) async fn explain(
+    context: &Context,
     request: &wire::ExplainConfigRequest,
 ) -> Result<wire::ExplainConfigResponse, Status> {
     let spec = plan::known(&request.key).map_err(|refusal| refused(&refusal))?;
@@ -183,7 +191,7 @@ pub(super) async fn explain(
         let zone = || reader.get::<placement::Node>(&request.node).ok().flatten().map(|(node, _)| node.zone);
         (source::document(reader), non_empty(&request.zone).or_else(zone))
     };
-    let (document, zone) = inner.view.read(read).await.map_err(unavailable)?;
+    let (document, zone) = context.view.read(read).await.map_err(unavailable)?;
     let scopes = ConfigLocation { zone, roles: role.into_iter().collect(), node: non_empty(&request.node) };
     Ok(explained(&document, spec, scopes))
 }

@@ -8,17 +8,17 @@ use servers::list::newest_first;
 use servers::{Flavor, Reservation, Server, ServerId};
 use store::{DecodeError, Reader, Record};
 use tonic::Status;
-use volumes::Volume;
+use volumes::VolumeRecord;
 
 /// The maximum number of same-named resources that an error lists.
 const LISTED_MAX: usize = 20;
 
 /// The id, name and project by which operators identify a resource.
-pub(super) struct NamedResource {
-    pub(super) id: String,
-    pub(super) name: String,
+pub(crate) struct NamedResource {
+    pub(crate) id: String,
+    pub(crate) name: String,
     /// The id of the owning project; empty if there is none.
-    pub(super) project: String,
+    pub(crate) project: String,
 }
 
 impl From<Server> for NamedResource {
@@ -53,8 +53,8 @@ impl From<Project> for NamedResource {
     }
 }
 
-impl From<Volume> for NamedResource {
-    fn from(volume: Volume) -> NamedResource {
+impl From<VolumeRecord> for NamedResource {
+    fn from(volume: VolumeRecord) -> NamedResource {
         NamedResource { id: volume.id.to_string(), name: volume.name, project: volume.project.to_string() }
     }
 }
@@ -66,12 +66,12 @@ impl From<Flavor> for NamedResource {
 }
 
 /// Whether a text has the form of an id. Flavor ids may have other forms.
-pub(super) fn is_id(text: &str) -> bool {
+pub(crate) fn is_id(text: &str) -> bool {
     text.parse::<ServerId>().is_ok()
 }
 
 /// The id of the record with this id, or else of the only one with this name. For tables with few records.
-pub(super) fn named<R: Record + Into<NamedResource>>(reader: &Reader<'_>, name_or_id: &str) -> Result<String, Status> {
+pub(crate) fn named<R: Record + Into<NamedResource>>(reader: &Reader<'_>, name_or_id: &str) -> Result<String, Status> {
     let mut found = Vec::new();
     for record in reader.all::<R>() {
         let one: NamedResource = record.map_err(damaged)?.0.into();
@@ -88,7 +88,7 @@ pub(super) fn named<R: Record + Into<NamedResource>>(reader: &Reader<'_>, name_o
 }
 
 /// The server with this id, or else the only one with this name.
-pub(super) fn server(reader: &Reader<'_>, name_or_id: &str) -> Result<Server, Status> {
+pub(crate) fn server(reader: &Reader<'_>, name_or_id: &str) -> Result<Server, Status> {
     let none = || missing("server", name_or_id);
     let id = match name_or_id.parse::<ServerId>() {
         Ok(id) => id.to_string(),
@@ -98,7 +98,7 @@ pub(super) fn server(reader: &Reader<'_>, name_or_id: &str) -> Result<Server, St
 }
 
 /// The id of the only server with this name, if there is one.
-pub(super) fn server_named(reader: &Reader<'_>, name: &str) -> Result<Option<String>, Status> {
+pub(crate) fn server_named(reader: &Reader<'_>, name: &str) -> Result<Option<String>, Status> {
     let mut found = Vec::new();
     for server in newest_first(reader, None, None, move |other| other == name).take(LISTED_MAX + 1) {
         found.push(NamedResource::from(server.map_err(damaged)?));
@@ -126,11 +126,11 @@ fn label(reader: &Reader<'_>, one: &NamedResource) -> String {
 }
 
 /// The error for an id or name that matches nothing.
-pub(super) fn missing(kind: &str, name_or_id: &str) -> Status {
+pub(crate) fn missing(kind: &str, name_or_id: &str) -> Status {
     Status::not_found(format!("there is no {kind} {name_or_id:?}"))
 }
 
 /// The error for an unreadable record.
-pub(super) fn damaged(error: DecodeError) -> Status {
+pub(crate) fn damaged(error: DecodeError) -> Status {
     Status::failed_precondition(error.to_string())
 }

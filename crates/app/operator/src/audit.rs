@@ -14,8 +14,7 @@ use store::{DecodeError, Reader, Record};
 use tonic::Status;
 use world::ids::uuid::Uuid;
 
-use super::trace::CONCURRENT_QUERIES_MAX;
-use super::{Inner, unavailable};
+use crate::context::{CONCURRENT_QUERIES_MAX, Context, unavailable};
 
 /// The maximum size of a node's inventory.
 const INVENTORY_BYTES_MAX: usize = 64 << 20;
@@ -33,14 +32,14 @@ struct AuditPass {
     silent: BTreeMap<String, String>,
 }
 
-pub(super) async fn run(inner: &Inner) -> Result<wire::AuditResponse, Status> {
-    let (look, content) = futures_util::future::join(confirmed(inner), super::content::audit(inner)).await;
+pub(crate) async fn run(context: &Context) -> Result<wire::AuditResponse, Status> {
+    let (look, content) = futures_util::future::join(confirmed(context), crate::content::audit(context)).await;
     let mut look = look?;
     look.balance.extend(content?);
     let response = to_response(look);
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    *inner.last_audit.lock() = Some(wire::LastAudit {
-        at_us: inner.ring.world().wall().as_micros(),
+    *context.last_audit.lock() = Some(wire::LastAudit {
+        at_us: context.ring.world().wall().as_micros(),
         found: count(response.findings.len()),
         findings: response.findings.iter().take(REMEMBERED_MAX).cloned().collect(),
         silent: count(response.silent.len()),
@@ -48,12 +47,12 @@ pub(super) async fn run(inner: &Inner) -> Result<wire::AuditResponse, Status> {
     Ok(response)
 }
 
-async fn confirmed(inner: &Inner) -> Result<AuditPass, Status> {
-    let first = look(inner).await?;
+async fn confirmed(context: &Context) -> Result<AuditPass, Status> {
+    let first = look(context).await?;
     if first.nodes.values().all(|node| node.findings.is_empty()) {
         return Ok(first);
     }
-    let mut second = look(inner).await?;
+    let mut second = look(context).await?;
     for (name, node) in &mut second.nodes {
         let before = first.nodes.get(name);
         node.findings.retain(|finding| before.is_some_and(|before| before.findings.contains(finding)));
@@ -68,14 +67,14 @@ async fn confirmed(inner: &Inner) -> Result<AuditPass, Status> {
     Ok(second)
 }
 
-async fn look(inner: &Inner) -> Result<AuditPass, Status> {
-    let known = inner.view.read_skipping_unreadable(|reader| {
+async fn look(context: &Context) -> Result<AuditPass, Status> {
+    let known = context.view.read_skipping_unreadable(|reader| {
         let nodes = reader.range(placement::Node::all()).map(|(key, _)| key.to_text());
         let names = nodes.filter_map(|key| key.strip_prefix(placement::Node::TABLE).map(str::to_owned));
         names.filter(|name| !is_retired_and_empty(reader, name)).collect::<Vec<_>>()
     });
     let requests = known.await.map_err(unavailable)?.into_iter().map(|node| async move {
-        let inventory = inventory_of(inner, &node).await;
+        let inventory = inventory_of(context, &node).await;
         (node, inventory)
     });
     let inventories: Vec<_> = stream::iter(requests).buffer_unordered(CONCURRENT_QUERIES_MAX).collect().await;
@@ -87,14 +86,14 @@ async fn look(inner: &Inner) -> Result<AuditPass, Status> {
         }
     }
     let mut pools = BTreeMap::new();
-    for (pool, nodes) in inner.view.read_skipping_unreadable(servers::reach::pools).await.map_err(unavailable)? {
+    for (pool, nodes) in context.view.read_skipping_unreadable(volumes::reach::pools).await.map_err(unavailable)? {
         let node = nodes.into_iter().find(|node| reported.contains_key(node));
-        match pool_inventory(inner, &pool, node).await {
+        match pool_inventory(context, &pool, node).await {
             Ok(volumes) => drop(pools.insert(pool, volumes)),
             Err(reason) => drop(silent.insert(format!("pool {pool}"), reason)),
         }
     }
-    let read = inner.view.read_skipping_unreadable(|reader| {
+    let read = context.view.read_skipping_unreadable(|reader| {
         let accounts = audit::accounts(reader);
         let compared =
             reported.iter().map(|(node, inventory)| Ok((node.clone(), audit::compare(reader, node, inventory)?)));
@@ -152,8 +151,8 @@ fn to_response(look: AuditPass) -> wire::AuditResponse {
 }
 
 /// A node's inventory, or the reason why it is unavailable.
-async fn inventory_of(inner: &Inner, node: &str) -> Result<Inventory, String> {
-    let mut client = inner.agent(node)?.max_decoding_message_size(INVENTORY_BYTES_MAX);
+async fn inventory_of(context: &Context, node: &str) -> Result<Inventory, String> {
+    let mut client = context.agent(node)?.max_decoding_message_size(INVENTORY_BYTES_MAX);
     let response = client
         .take_stock(agent::TakeStockRequest::default())
         .await
@@ -162,9 +161,9 @@ async fn inventory_of(inner: &Inner, node: &str) -> Result<Inventory, String> {
 }
 
 /// The volumes in a pool, as seen by a node with access to it.
-async fn pool_inventory(inner: &Inner, pool: &str, node: Option<String>) -> Result<Vec<VolumeId>, String> {
+async fn pool_inventory(context: &Context, pool: &str, node: Option<String>) -> Result<Vec<VolumeId>, String> {
     let node = node.ok_or("no node with access to it is reachable")?;
-    let mut client = inner.agent(&node)?.max_decoding_message_size(INVENTORY_BYTES_MAX);
+    let mut client = context.agent(&node)?.max_decoding_message_size(INVENTORY_BYTES_MAX);
     let response = client.take_stock(agent::TakeStockRequest { pools: vec![pool.to_owned()] }).await;
     let response = response.map_err(|status| rpc::Error::from(status).reason)?.into_inner().pools.pop();
     let response = response.ok_or_else(|| format!("the agent of {node} runs a release that cannot list pools"))?;

@@ -14,35 +14,34 @@ use store::{Reader, Record};
 use telemetry::Cx;
 use tonic::Status;
 
-use super::Inner;
-use super::lookup::{damaged, missing, server_named};
-use super::trace::ANSWER_WAIT_MAX;
+use crate::context::{ANSWER_WAIT_MAX, Context};
+use crate::lookup::{damaged, missing, server_named};
 
 const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// All operations, oldest first.
-pub(super) fn all(inner: &Inner, reader: &Reader<'_>) -> Vec<wire::Operation> {
+pub(crate) fn all(context: &Context, reader: &Reader<'_>) -> Vec<wire::Operation> {
     let mut operations: Vec<Operation> =
         reader.all::<Operation>().filter_map(Result::ok).map(|(operation, _)| operation).collect();
     operations.sort_by_key(|operation| operation.accepted);
-    operations.iter().map(|operation| describe(inner, reader, operation)).collect()
+    operations.iter().map(|operation| describe(context, reader, operation)).collect()
 }
 
 /// A client of the coordinator with this name, unless that is this one or is not alive.
-pub(super) fn other_owner(inner: &Inner, name: &str) -> Option<OperatorServiceClient<Channel>> {
-    let listing = inner.directory.of(Role::Coordinator).into_iter().find(|it| it.identity.name == name)?;
+pub(crate) fn other_owner(context: &Context, name: &str) -> Option<OperatorServiceClient<Channel>> {
+    let listing = context.directory.of(Role::Coordinator).into_iter().find(|it| it.identity.name == name)?;
     let target =
-        listing.target().filter(|_| listing.identity != inner.own && listing.status == names::Status::Alive)?;
-    let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
-    Some(OperatorServiceClient::new(inner.peers.channel(&target, &cx)).max_decoding_message_size(LIST_BYTES_MAX))
+        listing.target().filter(|_| listing.identity != context.own && listing.status == names::Status::Alive)?;
+    let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
+    Some(OperatorServiceClient::new(context.peers.channel(&target, &cx)).max_decoding_message_size(LIST_BYTES_MAX))
 }
 
 /// Adds the step and the failures to other coordinators' operations, which only their owners know. An owner that does
 /// not respond adds nothing.
-pub(super) async fn ask_owners(inner: &Inner, operations: &mut [wire::Operation]) {
+pub(crate) async fn ask_owners(context: &Context, operations: &mut [wire::Operation]) {
     let owners: BTreeSet<&str> = operations.iter().map(|operation| operation.owner.as_str()).collect();
     let requests = owners.into_iter().map(async |owner| {
-        let reported = other_owner(inner, owner)?.list_work(wire::ListWorkRequest { own: true }).await.ok()?;
+        let reported = other_owner(context, owner)?.list_work(wire::ListWorkRequest { own: true }).await.ok()?;
         // An earlier release returns all operations.
         Some(reported.into_inner().works.into_iter().filter(|operation| operation.owner == owner).collect::<Vec<_>>())
     });
@@ -56,8 +55,9 @@ pub(super) async fn ask_owners(inner: &Inner, operations: &mut [wire::Operation]
     }
 }
 
-fn describe(inner: &Inner, reader: &Reader<'_>, operation: &Operation) -> wire::Operation {
-    let attempt = inner.coordinator.get().and_then(|coordinator| coordinator.attempt(operation.id)).unwrap_or_default();
+fn describe(context: &Context, reader: &Reader<'_>, operation: &Operation) -> wire::Operation {
+    let attempt =
+        context.coordinator.get().and_then(|coordinator| coordinator.attempt(operation.id)).unwrap_or_default();
     let runs = reader.entry(&busy_key(&operation.subject)).and_then(id_in) == Some(operation.id);
     wire::Operation {
         id: operation.id.to_string(),
@@ -78,7 +78,7 @@ fn describe(inner: &Inner, reader: &Reader<'_>, operation: &Operation) -> wire::
 }
 
 /// The operation with this id, or the only one in progress for the server with this id or name.
-pub(super) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Operation, Status> {
+pub(crate) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Operation, Status> {
     let get = |id: &OperationId| {
         Ok::<_, Status>(reader.get::<Operation>(id).map_err(damaged)?.map(|(operation, _)| operation))
     };
@@ -110,9 +110,9 @@ pub(super) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Operation, S
 }
 
 /// One operation with its journal.
-pub(super) fn show(inner: &Inner, reader: &Reader<'_>, name_or_id: &str) -> Result<wire::ShowWorkResponse, Status> {
+pub(crate) fn show(context: &Context, reader: &Reader<'_>, name_or_id: &str) -> Result<wire::ShowWorkResponse, Status> {
     let operation = find(reader, name_or_id)?;
-    let names = inner.coordinator.get().map(|coordinator| coordinator.step_names(&operation)).unwrap_or_default();
+    let names = context.coordinator.get().map(|coordinator| coordinator.step_names(&operation)).unwrap_or_default();
     let entries = reader.range(JournalEntry::of(operation.id)).enumerate();
     let lines = entries.filter_map(|(number, (_, entry))| {
         let (entry, _) = JournalEntry::decode_entry(entry).ok()?;
@@ -132,5 +132,5 @@ pub(super) fn show(inner: &Inner, reader: &Reader<'_>, name_or_id: &str) -> Resu
             step_name: names.get(entry.step).copied().unwrap_or_default().to_owned(),
         })
     });
-    Ok(wire::ShowWorkResponse { journal: lines.collect(), work: Some(describe(inner, reader, &operation)) })
+    Ok(wire::ShowWorkResponse { journal: lines.collect(), work: Some(describe(context, reader, &operation)) })
 }

@@ -11,64 +11,63 @@ use rpc::Target;
 use store::{Record, Staleness};
 use telemetry::Cx;
 
-use super::trace::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX};
-use super::{Inner, content, operations};
-use crate::process::RELEASE;
+use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context};
+use crate::{content, operations};
 
 /// Queries all processes concurrently, so unresponsive ones delay the response by one timeout in total.
-pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
-    let counted = inner.view.read_or_peek(|reader| {
+pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
+    let counted = context.view.read_or_peek(|reader| {
         let servers = reader.range(servers::Server::all()).count();
         let nodes = reader.range(placement::Node::all()).count();
-        (reader.revision().as_u64(), servers, nodes, operations::all(inner, reader))
+        (reader.revision().as_u64(), servers, nodes, operations::all(context, reader))
     });
     let ((revision, servers, node_count, mut operations), stale) = counted.await;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let listed = inner.directory.all();
+    let listed = context.directory.all();
     let checks = listed.into_iter().map(|listing| async move {
         let answer = match listing.target() {
-            _ if listing.identity == inner.own => Some(Ok(inner.health.answer())),
-            Some(target) if !listing.status.is_final() => Some(check(inner, &target).await),
+            _ if listing.identity == context.own => Some(Ok(context.health.answer())),
+            Some(target) if !listing.status.is_final() => Some(check(context, &target).await),
             Some(_) | None => None,
         };
-        process(inner, &listing, answer)
+        process(context, &listing, answer)
     });
     let checks = stream::iter(checks).buffer_unordered(CONCURRENT_QUERIES_MAX).collect();
     let (mut processes, etcd_warning, ()): (Vec<wire::Process>, _, _) =
-        join3(checks, etcd_space_warning(inner), operations::ask_owners(inner, &mut operations)).await;
-    let own = inner.own.to_string();
+        join3(checks, etcd_space_warning(context), operations::ask_owners(context, &mut operations)).await;
+    let own = context.own.to_string();
     processes.sort_by_key(|process| (process.identity != own, process.identity.clone()));
-    let agents = inner.directory.of(Role::Agent);
+    let agents = context.directory.of(Role::Agent);
     let up = agents.iter().filter(|listing| listing.status == names::Status::Alive).count();
     let mut problems =
         problems(stale.as_ref(), &processes, operations.iter().filter(|operation| operation.failures > 0).count());
     problems.extend(etcd_warning);
-    problems.extend(inner.view.peek(|reader| nodes::underlay::concerns(reader, &inner.settings)));
-    problems.extend(concerns(inner));
-    let (images_lacking, lost) = content::status(inner);
+    problems.extend(context.view.peek(|reader| nodes::underlay::concerns(reader, &context.settings)));
+    problems.extend(concerns(context));
+    let (images_lacking, lost) = content::status(context);
     problems.extend(lost);
     wire::GetStatusResponse {
-        cell: inner.cell.clone(),
-        release: RELEASE.to_owned(),
+        cell: context.cell.clone(),
+        release: context.release.to_owned(),
         revision,
         processes,
         works: count(operations.len()),
         works_failing: count(operations.iter().filter(|operation| operation.failures > 0).count()),
         servers: count(servers),
         nodes_up: count(up),
-        config: inner.view.peek(config::source::document).revision,
+        config: context.view.peek(config::source::document).revision,
         nodes: count(node_count),
-        generation: inner.view.revision().generation().as_u64(),
+        generation: context.view.revision().generation().as_u64(),
         as_of_us: as_of_us(stale.as_ref()),
         troubles: problems,
         images_lacking,
-        format: inner.view.peek(store_format::mark::level).0.number(),
-        last_audit: inner.last_audit.lock().clone(),
+        format: context.view.peek(store_format::mark::level).0.number(),
+        last_audit: context.last_audit.lock().clone(),
     }
 }
 
 /// The time from which a response may be stale; 0 if it is current.
-pub(super) fn as_of_us(stale: Option<&Staleness>) -> u64 {
+pub(crate) fn as_of_us(stale: Option<&Staleness>) -> u64 {
     stale.map_or(0, |stale| stale.as_of.as_micros())
 }
 
@@ -89,60 +88,60 @@ fn problems(stale: Option<&Staleness>, processes: &[wire::Process], failing: usi
         .iter()
         .flat_map(|process| process.troubles.iter().map(|problem| format!("{}: {problem}", process.identity)));
     let operations = (failing > 0).then(|| {
-        format!("{failing} operations fail and are retried: `mainstay work list` names them, `work show ID` says why")
+        format!("{failing} operations fail and are retried: `mainstay operation list` names them, `operation show ID` says why")
     });
     store.into_iter().chain(gone).chain(reported).chain(operations).collect()
 }
 
 /// A warning if etcd is running out of space.
-async fn etcd_space_warning(inner: &Inner) -> Option<String> {
-    let response = inner.ring.world().timeout(ANSWER_WAIT_MAX, inner.etcd.get()?.space_warning());
+async fn etcd_space_warning(context: &Context) -> Option<String> {
+    let response = context.ring.world().timeout(ANSWER_WAIT_MAX, context.etcd.as_ref()?.space_warning());
     let concern = response.await.ok()??;
     Some(format!("{concern}; `mainstay quorum etcdctl` runs etcdctl with the rights for that"))
 }
 
 /// Node conditions that need an operator's attention.
-fn concerns(inner: &Inner) -> Vec<String> {
-    let refused = inner.sessions.all_refused().into_iter();
+fn concerns(context: &Context) -> Vec<String> {
+    let refused = context.sessions.all_refused().into_iter();
     let mut lines: Vec<_> = refused.map(|(node, reason)| format!("{node} was refused: {reason}")).collect();
-    let unmet = inner.view.peek(servers::needs::unmet).unwrap_or_default().into_iter();
+    let unmet = context.view.peek(servers::needs::unmet).unwrap_or_default().into_iter();
     lines.extend(unmet.map(|((node, lost), count)| {
         format!(
             "{node} does not have {lost} any more, and {count} servers there rely on it: they keep running; \
          migrate or rebuild them"
         )
     }));
-    lines.extend(inner.view.peek(servers::reports::stalled).into_iter().map(|((node, why), waiting)| {
+    lines.extend(context.view.peek(servers::reports::stalled).into_iter().map(|((node, why), waiting)| {
         format!("{} servers on {node} wait, such as {}: {why}", waiting.len(), waiting[0])
     }));
-    for node in inner.sessions.all() {
-        let unknown = inner.sessions.unknown_guests(&node).into_iter();
+    for node in context.sessions.all() {
+        let unknown = context.sessions.unknown_guests(&node).into_iter();
         lines.extend(unknown.map(|guest| {
             format!(
                 "{node} has the guest {}, which the cell does not know; it is kept",
-                super::nodes::describe_unknown_guest(&guest)
+                crate::nodes::describe_unknown_guest(&guest)
             )
         }));
     }
     lines
 }
 
-async fn check(inner: &Inner, target: &Target) -> Result<health::CheckResponse, rpc::Error> {
-    let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
-    let mut client = HealthServiceClient::new(inner.peers.channel(target, &cx));
+async fn check(context: &Context, target: &Target) -> Result<health::CheckResponse, rpc::Error> {
+    let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
+    let mut client = HealthServiceClient::new(context.peers.channel(target, &cx));
     Ok(client.check(health::CheckRequest {}).await.map_err(rpc::Error::from)?.into_inner())
 }
 
 /// One row: a process's listing, with its health report or the error.
 fn process(
-    inner: &Inner,
+    context: &Context,
     listing: &Listing,
     answer: Option<Result<health::CheckResponse, rpc::Error>>,
 ) -> wire::Process {
     let known = wire::Process {
         identity: listing.identity.to_string(),
         roles: listing.roles.iter().map(Role::to_string).collect(),
-        endpoint: match listing.identity == inner.own {
+        endpoint: match listing.identity == context.own {
             true => String::new(),
             false => listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default(),
         },

@@ -7,26 +7,26 @@ use proto::reservation::v1 as reservation;
 
 /// An operator request.
 #[derive(Debug)]
-pub enum Question {
+pub enum Request {
     Status,
     Operations,
     Operation(String),
     Retry(String),
     Nodes,
-    RotateKeys { void_tokens: bool },
+    RotateKeys { revoke_tokens: bool },
     Trace(String),
     Audit,
-    Config(ConfigQuestion),
-    Members(MembersQuestion),
-    Maintenance(MaintenanceQuestion),
-    Reservations(ReservationsQuestion),
-    Placements(PlacementsQuestion),
+    Config(ConfigRequest),
+    Members(MembersRequest),
+    Maintenance(MaintenanceRequest),
+    Reservations(ReservationsRequest),
+    Placements(PlacementsRequest),
     Reach(wire::ExplainReachRequest),
 }
 
 /// Configuration requests.
 #[derive(Debug)]
-pub enum ConfigQuestion {
+pub enum ConfigRequest {
     Get(wire::GetConfigRequest),
     Set(wire::SetConfigRequest),
     Unset(wire::UnsetConfigRequest),
@@ -37,7 +37,7 @@ pub enum ConfigQuestion {
 
 /// Join token and member requests.
 #[derive(Debug)]
-pub enum MembersQuestion {
+pub enum MembersRequest {
     CreateToken(join::CreateTokenRequest),
     Tokens,
     RevokeToken(String),
@@ -47,7 +47,7 @@ pub enum MembersQuestion {
 
 /// Node drain and fence requests.
 #[derive(Debug)]
-pub enum MaintenanceQuestion {
+pub enum MaintenanceRequest {
     Plan(maintenance::PlanRequest),
     Drain(maintenance::DrainRequest),
     Undrain(maintenance::UndrainRequest),
@@ -56,7 +56,7 @@ pub enum MaintenanceQuestion {
 
 /// Placement explanation and simulation requests.
 #[derive(Debug)]
-pub enum PlacementsQuestion {
+pub enum PlacementsRequest {
     Why(String),
     WhyNot { server: String, node: String },
     WhatIf(wire::SimulatePlacementRequest),
@@ -66,7 +66,7 @@ pub enum PlacementsQuestion {
 
 /// Reservation requests.
 #[derive(Debug)]
-pub enum ReservationsQuestion {
+pub enum ReservationsRequest {
     Create(reservation::CreateRequest),
     List,
     Extend(reservation::ExtendRequest),

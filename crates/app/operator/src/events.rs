@@ -11,7 +11,7 @@ use tonic::Status;
 type EventStream = Pin<Box<dyn Stream<Item = Result<WatchEventsResponse, Status>> + Send>>;
 
 /// Streams new events whose type begins with `prefix`.
-pub(super) fn watch(bus: &dyn Bus, prefix: String) -> Result<EventStream, Status> {
+pub(crate) fn watch(bus: &dyn Bus, prefix: String) -> Result<EventStream, Status> {
     let events = bus
         .subscribe()
         .ok_or_else(|| Status::failed_precondition("this process drops its events: it was started with --bus drop"))?;

@@ -3,51 +3,51 @@
 use std::sync::Arc;
 
 use coordinator::record::running;
+use migration::node_plan::{Reason, ServerPlan, plan};
+use migration::volume_plan::{self, VolumePlan};
+use migration::{Migrations, NODE_DRAIN, NODE_FENCE, on_node};
 use names::Directory;
 use pki::Role;
 use placement::Node;
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_server::{MaintenanceService, MaintenanceServiceServer};
-use servers::drain::{self, VolumePlan};
-use servers::node_plan::{Reason, ServerPlan, plan};
-use servers::operation::{NODE_DRAIN, NODE_FENCE, on_node};
-use servers::{Fence, Server, Servers};
+use servers::{Fence, Server};
 use store::{DecodeError, Reader};
 use tonic::{Request, Response, Status};
-use volumes::Volume;
+use volumes::VolumeRecord;
 
-use super::reservations::refused;
-use super::unavailable;
-use crate::process::fencing::FencePrograms;
+use crate::context::unavailable;
+use crate::fencing::FencePrograms;
+use crate::reservations::refused;
 
 /// The maximum number of concurrent migrations from one node.
-const AT_ONCE_MAX: u32 = 64;
+const CONCURRENCY_MAX: u32 = 64;
 
-/// Creates the service for `servers`.
+/// Creates the service.
 pub fn service(
-    servers: Servers,
+    migrations: Migrations,
     directory: &Arc<Directory>,
     programs: FencePrograms,
 ) -> MaintenanceServiceServer<impl MaintenanceService + use<>> {
-    MaintenanceServiceServer::new(Service { servers, directory: Arc::clone(directory), programs })
+    MaintenanceServiceServer::new(Service { migrations, directory: Arc::clone(directory), programs })
 }
 
 struct Service {
-    servers: Servers,
+    migrations: Migrations,
     directory: Arc<Directory>,
     programs: FencePrograms,
 }
 
-fn planned(server: Server, fate: ServerPlan) -> wire::PlannedServer {
-    let (fate, why) = match fate {
+fn planned(server: Server, plan: ServerPlan) -> wire::PlannedServer {
+    let (plan, why) = match plan {
         ServerPlan::Migrates(migration_type) => (migration_type.as_str(), String::new()),
         ServerPlan::Busy(why) => ("busy", why),
         ServerPlan::Stays(why) => ("stays", why),
     };
-    wire::PlannedServer { server: server.id.to_string(), name: server.name, fate: fate.to_owned(), why }
+    wire::PlannedServer { server: server.id.to_string(), name: server.name, fate: plan.to_owned(), why }
 }
 
-fn planned_volume(volume: Volume, plan: VolumePlan) -> wire::PlannedVolume {
+fn planned_volume(volume: VolumeRecord, plan: VolumePlan) -> wire::PlannedVolume {
     let (plan, why) = match plan {
         VolumePlan::Migrates => ("migration", String::new()),
         VolumePlan::WithServer(server) => ("with-server", format!("it is attached to server {server}")),
@@ -71,42 +71,43 @@ fn plan_response(reader: &Reader<'_>, params: &wire::PlanRequest) -> Result<Opti
     let revision = reader.revision().as_u64();
     let since = if params.since == 0 { revision } else { params.since };
     let all = plan(reader, &params.node, reason, since)?;
-    let volumes = if reason == Reason::Drain { drain::plan(reader, &params.node, since)? } else { Vec::new() };
+    let volumes = if reason == Reason::Drain { volume_plan::plan(reader, &params.node, since)? } else { Vec::new() };
     let is_under_way = running(reader, &on_node(kind, &params.node)).is_some();
     let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
     Ok(Some(wire::PlanResponse {
-        servers: all.into_iter().map(|(server, _, fate)| planned(server, fate)).collect(),
+        servers: all.into_iter().map(|(server, _, plan)| planned(server, plan)).collect(),
         volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
         revision,
         is_under_way,
-        waits_for: if waits { "the fence program; `mainstay work list` shows its output" } else { "" }.to_owned(),
+        waits_for: if waits { "the fence program; `mainstay operation list` shows its output" } else { "" }.to_owned(),
     }))
 }
 
-fn check_concurrency(at_once: u32) -> Result<u32, Status> {
-    let wrong = || Status::invalid_argument(format!("the number of concurrent migrations must be 1 to {AT_ONCE_MAX}"));
-    Some(at_once).filter(|at_once| (1..=AT_ONCE_MAX).contains(at_once)).ok_or_else(wrong)
+fn check_concurrency(concurrency: u32) -> Result<u32, Status> {
+    let wrong =
+        || Status::invalid_argument(format!("the number of concurrent migrations must be 1 to {CONCURRENCY_MAX}"));
+    Some(concurrency).filter(|concurrency| (1..=CONCURRENCY_MAX).contains(concurrency)).ok_or_else(wrong)
 }
 
 #[async_trait::async_trait]
 impl MaintenanceService for Service {
     async fn plan(&self, request: Request<wire::PlanRequest>) -> Result<Response<wire::PlanResponse>, Status> {
         let params = request.into_inner();
-        let found = self.servers.view().read(|reader| plan_response(reader, &params)).await.map_err(unavailable)?;
+        let found = self.migrations.view().read(|reader| plan_response(reader, &params)).await.map_err(unavailable)?;
         let found = found.map_err(|error| Status::failed_precondition(error.to_string()))?;
         found.map(Response::new).ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))
     }
 
     async fn drain(&self, request: Request<wire::DrainRequest>) -> Result<Response<wire::DrainResponse>, Status> {
         let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
-        self.servers.drain(&cx, &params.node, check_concurrency(params.at_once)?).await.map_err(refused)?;
+        self.migrations.drain(&cx, &params.node, check_concurrency(params.at_once)?).await.map_err(refused)?;
         Ok(Response::new(wire::DrainResponse {}))
     }
 
     async fn undrain(&self, request: Request<wire::UndrainRequest>) -> Result<Response<wire::UndrainResponse>, Status> {
         let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
         let back = (params.back_at_once > 0).then(|| check_concurrency(params.back_at_once)).transpose()?;
-        self.servers.undrain(&cx, &params.node, back).await.map_err(refused)?;
+        self.migrations.undrain(&cx, &params.node, back).await.map_err(refused)?;
         Ok(Response::new(wire::UndrainResponse {}))
     }
 
@@ -117,14 +118,16 @@ impl MaintenanceService for Service {
         if by.is_some() && is_alive {
             return Err(Status::failed_precondition(format!("{node} is not off: its agent answers")));
         }
-        let is_fenced = self.servers.view().read(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));
+        let is_fenced = self.migrations.view().read(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));
         if by.is_none() && !self.programs.has(node) && !is_fenced.await.map_err(unavailable)? {
             let file = self.programs.file(node);
-            let text =
-                format!("{node} has no fence program in {}: switch it off yourself, and add --is-off", file.display());
+            let text = format!(
+                "{node} has no fence program in {}: power it off yourself, and add --powered-off",
+                file.display()
+            );
             return Err(Status::failed_precondition(text));
         }
-        self.servers
+        self.migrations
             .fence(&cx, node, by, (params.rebuild, check_concurrency(params.at_once)?))
             .await
             .map_err(refused)?;

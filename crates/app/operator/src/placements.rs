@@ -22,9 +22,9 @@ use telemetry::Cx;
 use tonic::{Request, Response, Status};
 use world::{BoxFuture, World};
 
-use super::lookup::{damaged, named, server};
-use super::trace::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX};
-use super::{Inner, Operator, unavailable, volumes};
+use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context, Operator, unavailable};
+use crate::lookup::{damaged, named, server};
+use crate::volumes;
 
 /// How many alternative hosts are shown beside the requested one.
 const BETTER_SHOWN: u32 = 4;
@@ -131,32 +131,32 @@ impl PlacementsService for Operator {
 }
 
 /// A client of whichever scheduler is nearest.
-fn any_scheduler(inner: &Inner) -> Client {
-    let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + 4 * ANSWER_WAIT_MAX);
-    ReasonsServiceClient::new(inner.peers.channel(&Target::any(Role::Scheduler), &cx))
+fn any_scheduler(context: &Context) -> Client {
+    let cx = Cx::root(&context.ring, None, context.ring.world().now() + 4 * ANSWER_WAIT_MAX);
+    ReasonsServiceClient::new(context.peers.channel(&Target::any(Role::Scheduler), &cx))
 }
 
 /// Calls every scheduler. Returns the responses by process name, and the processes that did not respond.
 async fn schedulers<T: Send + 'static>(
-    inner: &Inner,
+    context: &Context,
     ask: impl Fn(Client) -> BoxFuture<'static, Result<T, Status>>,
 ) -> (BTreeMap<String, T>, Vec<String>) {
-    let listed = inner.directory.of(Role::Scheduler).into_iter().filter(|listing| !listing.status.is_final());
+    let listed = context.directory.of(Role::Scheduler).into_iter().filter(|listing| !listing.status.is_final());
     let asked = listed.filter_map(|listing| {
-        let is_own = listing.identity == inner.own;
+        let is_own = listing.identity == context.own;
         let target = if is_own { Target::any(Role::Scheduler) } else { listing.target()? };
-        let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
-        let answer = ask(ReasonsServiceClient::new(inner.peers.channel(&target, &cx)));
-        let who = listing.identity.to_string();
-        Some(async move { (who, answer.await) })
+        let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
+        let answer = ask(ReasonsServiceClient::new(context.peers.channel(&target, &cx)));
+        let scheduler = listing.identity.to_string();
+        Some(async move { (scheduler, answer.await) })
     });
     let asked: Vec<_> = asked.collect();
     let mut answers = stream::iter(asked).buffer_unordered(CONCURRENT_QUERIES_MAX);
     let (mut responses, mut silent) = (BTreeMap::new(), Vec::new());
-    while let Some((who, answer)) = answers.next().await {
+    while let Some((scheduler, answer)) = answers.next().await {
         match answer {
-            Ok(answer) => drop(responses.insert(who, answer)),
-            Err(_) => silent.push(who),
+            Ok(answer) => drop(responses.insert(scheduler, answer)),
+            Err(_) => silent.push(scheduler),
         }
     }
     silent.sort();
@@ -164,7 +164,7 @@ async fn schedulers<T: Send + 'static>(
 }
 
 /// The allocations of a claim, by provider.
-pub(super) fn taken(reader: &Reader<'_>, claim: Option<&Claim>) -> Result<Vec<wire::Allocation>, DecodeError> {
+pub(crate) fn taken(reader: &Reader<'_>, claim: Option<&Claim>) -> Result<Vec<wire::Allocation>, DecodeError> {
     let all = claim.into_iter().flat_map(|claim| &claim.allocations).map(|(provider, amounts)| {
         let name = reader.get::<Provider>(provider)?.map_or_else(|| provider.to_string(), |(one, _)| one.name);
         Ok(wire::Allocation { provider: name, amounts: amounts.clone() })
@@ -181,7 +181,7 @@ fn recorded_placement(reader: &Reader<'_>, server: &Server) -> Result<wire::Expl
         None => None,
     };
     let holder = claim.as_ref().map(|claim| match claim.holder {
-        Holder::Operation(operation) => format!("work {operation}"),
+        Holder::Operation(operation) => format!("work {operation}"), // compatibility: JSON output
         Holder::Consumer => "the server".to_owned(),
     });
     // Unreadable ports are left for an audit to report.

@@ -6,22 +6,22 @@ use servers::Server;
 use store::{DecodeError, Reader};
 use tonic::Status;
 use volumes::volume::BY_ORIGINAL;
-use volumes::{Attachment, Phase, ResourceKind, Volume, VolumeId};
+use volumes::{Attachment, Phase, ResourceKind, VolumeId, VolumeRecord};
 
-use super::lookup::{damaged, missing, named};
-use super::placements::taken;
+use crate::lookup::{damaged, missing, named};
+use crate::placements::taken;
 
 /// Explains the volume, snapshot or backup with this id or name, from the records.
-pub(super) fn explain(reader: &Reader<'_>, name_or_id: &str) -> Result<wire::ExplainVolumeResponse, Status> {
+pub(crate) fn explain(reader: &Reader<'_>, name_or_id: &str) -> Result<wire::ExplainVolumeResponse, Status> {
     let id = match name_or_id.parse::<VolumeId>() {
         Ok(id) => id.to_string(),
-        Err(_) => named::<Volume>(reader, name_or_id)?,
+        Err(_) => named::<VolumeRecord>(reader, name_or_id)?,
     };
-    let volume = reader.get::<Volume>(&id).map_err(damaged)?.ok_or_else(|| missing("volume", name_or_id))?.0;
+    let volume = reader.get::<VolumeRecord>(&id).map_err(damaged)?.ok_or_else(|| missing("volume", name_or_id))?.0;
     describe(reader, &volume).map_err(damaged)
 }
 
-fn describe(reader: &Reader<'_>, volume: &Volume) -> Result<wire::ExplainVolumeResponse, DecodeError> {
+fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::ExplainVolumeResponse, DecodeError> {
     let claim = reader.get::<Claim>(&volume.consumer())?.map(|(claim, _)| claim);
     let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
     let server = match &attachment {
@@ -48,7 +48,7 @@ fn describe(reader: &Reader<'_>, volume: &Volume) -> Result<wire::ExplainVolumeR
     })
 }
 
-fn kind(volume: &Volume) -> &'static str {
+fn kind(volume: &VolumeRecord) -> &'static str {
     match volume.resource_kind() {
         ResourceKind::Volumes => "volume",
         ResourceKind::Snapshots => "snapshot",
@@ -65,7 +65,7 @@ fn phase(phase: Phase) -> &'static str {
 }
 
 /// Consequences of a volume's state, one line each.
-fn reasons(volume: &Volume, is_attached: bool, snapshots: usize) -> Vec<String> {
+fn reasons(volume: &VolumeRecord, is_attached: bool, snapshots: usize) -> Vec<String> {
     let mut all = Vec::new();
     match (volume.resource_kind(), &volume.node) {
         _ if volume.is_failed_copy => {

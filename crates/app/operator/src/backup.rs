@@ -11,23 +11,23 @@ use store::{Entry, Key};
 use store_copy::backup::{Header, Writer};
 use tonic::Status;
 
-use super::{Inner, unavailable};
-use crate::process::RELEASE;
+use crate::context::{Context, unavailable};
 
 /// Bytes of records after which a page is sent; one more record may still be in it.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The response stream of chunks.
-pub(super) type Chunks = Pin<Box<dyn Stream<Item = Result<wire::BackupResponse, Status>> + Send>>;
+pub(crate) type Chunks = Pin<Box<dyn Stream<Item = Result<wire::BackupResponse, Status>> + Send>>;
 
 /// Starts a backup. The store retains the snapshot for as long as the stream is read.
-pub(super) async fn stream(inner: &Inner) -> Result<Chunks, Status> {
-    let snapshot = inner.view.store().snapshot().await.map_err(unavailable)?;
-    let (cell, revision, at) = (inner.cell.clone(), snapshot.revision(), inner.ring.world().wall());
+pub(crate) async fn stream(context: &Context) -> Result<Chunks, Status> {
+    let snapshot = context.view.store().snapshot().await.map_err(unavailable)?;
+    let (cell, revision, at) = (context.cell.clone(), snapshot.revision(), context.ring.world().wall());
     tracing::info!(%revision, "a backup is being read");
     // Read after the snapshot has begun, so that the level is never lower than that of its records.
-    let (cell_format, _) = inner.view.read(store_format::mark::level).await.map_err(unavailable)?;
-    let (writer, begin) = Writer::begin(&Header { cell, revision, at, release: RELEASE.to_owned(), cell_format });
+    let (cell_format, _) = context.view.read(store_format::mark::level).await.map_err(unavailable)?;
+    let (writer, begin) =
+        Writer::begin(&Header { cell, revision, at, release: context.release.to_owned(), cell_format });
     let state = BackupStreamState { snapshot, writer: Some(writer), ready: VecDeque::from([begin]) };
     Ok(Box::pin(stream::unfold(state, BackupStreamState::next)))
 }

@@ -88,7 +88,7 @@ pub async fn start(
     let issued = home.join_certificate(world)?;
     let credentials = Credentials::new(&issued, &home.read_pki("authority.crt")?)?;
     let (own, renewal_home) = (world.clone(), home.clone());
-    renew::keep_fresh(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
+    renew::start_renewal(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
     let routes = Routes::new(JoinServiceServer::new(join_server.clone())).prepare();
     let server = Server::new(ring, metrics, rpc::Limits { calls: UNAUTHENTICATED_CALLS_MAX }, routes);
     let refusing = server.clone();
@@ -167,7 +167,7 @@ impl JoinService for JoinServer {
         })?;
         let identity = self.0.identity(member.role, &member.name);
         let issued = authority.certify(&self.0.world, &identity, &certificate_request, LEAF_VALID);
-        tracing::info!(%from, who = %identity, token = token.id(), key = %member.key, "a process has joined the cell");
+        tracing::info!(%from, process = %identity, token = token.id(), key = %member.key, "a process has joined the cell");
         let cell = &self.0.home.cell;
         Ok(Response::new(wire::JoinResponse {
             certificate: issued.map_err(failed)?,
@@ -198,7 +198,7 @@ impl MembersService for JoinServer {
         let certificate = authority.certify(&self.0.world, &identity, &read, LEAF_VALID).map_err(failed)?;
         let quorum_certificate = self.0.quorum_certificate(peer.role, Format::PREVIOUS, &read)?;
         let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::CURRENT, &read)?;
-        tracing::info!(who = %identity, "a member's certificate was renewed");
+        tracing::info!(process = %identity, "a member's certificate was renewed");
         Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate }))
     }
 
@@ -213,7 +213,7 @@ impl MembersService for JoinServer {
             true => String::new(),
             false => self.0.home.quorum_authority(&self.0.world).map_err(failed)?.key_pem,
         };
-        tracing::warn!(who = %peer, "the CA key was sent to a control host");
+        tracing::warn!(process = %peer, "the CA key was sent to a control host");
         Ok(Response::new(wire::FetchKeysResponse { authority_key: authority.key_pem, admin_password, quorum_key }))
     }
 
@@ -289,15 +289,15 @@ impl MembersService for JoinServer {
         let params = request.into_inner();
         let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
         let removal = Removal { role, name: params.name, by, force: params.force };
-        let who = self.0.identity(role, &removal.name).to_string();
+        let process = self.0.identity(role, &removal.name).to_string();
         let holdings = |reader: &Reader<'_>| match role == Role::Agent {
             true => holdings::of_node(reader, &removal.name),
-            false => holdings::of_image_service(reader, &self.0.directory, &who),
+            false => holdings::of_image_service(reader, &self.0.directory, &process),
         };
         let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
         // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
         // reaches this point again.
-        identity::keys::forget(&self.0.world, &self.0.view, &who).await.map_err(failed)?;
+        identity::keys::forget(&self.0.world, &self.0.view, &process).await.map_err(failed)?;
         if role == Role::Agent {
             nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;
         }

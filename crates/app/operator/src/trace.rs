@@ -2,9 +2,9 @@
 //! records.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use pki::Role;
 use proto::operator::v1 as wire;
 use proto::telemetry::v1::telemetry_service_client::TelemetryServiceClient;
 use proto::telemetry::v1::{FindSpansRequest, Span};
@@ -14,18 +14,12 @@ use store::Reader;
 use telemetry::{Cx, Query, TraceId};
 use tonic::Status;
 
-use super::lookup::{is_id, server_named};
-use super::{Inner, holds_spans, unavailable};
-
-/// A process that does not respond in time is reported as silent.
-pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// The limit on processes that are queried concurrently.
-pub(super) const CONCURRENT_QUERIES_MAX: usize = 64;
+use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context, unavailable};
+use crate::lookup::{is_id, server_named};
 
 /// Everything that is known of a request, by its id, or of a server, by its id or name.
-pub(super) async fn gather(inner: &Inner, wanted: &str) -> Result<wire::GetTraceResponse, Status> {
-    let read = inner.view.read(|reader| {
+pub(crate) async fn gather(context: &Context, wanted: &str) -> Result<wire::GetTraceResponse, Status> {
+    let read = context.view.read(|reader| {
         let is_named = !is_id(wanted.strip_prefix("req-").unwrap_or(wanted));
         let server = if is_named { server_named(reader, wanted)? } else { None };
         let subject = server.unwrap_or_else(|| wanted.to_owned());
@@ -37,18 +31,18 @@ pub(super) async fn gather(inner: &Inner, wanted: &str) -> Result<wire::GetTrace
     let query =
         |trace: Option<TraceId>| Query { trace, request: Some(subject.to_owned()), subject: Some(subject.to_owned()) };
     let mut spans: Vec<Span> = Vec::new();
-    let own = inner.ring.find(&query(None));
+    let own = context.ring.find(&query(None));
     traces.extend(own.iter().map(|record| record.trace));
     let mut silent = Vec::new();
     for trace in &traces {
-        let found = inner.ring.find(&Query { trace: Some(*trace), ..Query::default() });
+        let found = context.ring.find(&Query { trace: Some(*trace), ..Query::default() });
         spans.extend(found.into_iter().map(telemetry::service::to_wire));
     }
-    let others = inner.others().into_iter().filter(|target| holds_spans(target.role));
+    let others = context.others().into_iter().filter(|target| holds_spans(target.role));
     let queries = others.map(|target| {
         let traces = &traces;
         async move {
-            let found = spans_of(inner, &target, subject, traces).await;
+            let found = spans_of(context, &target, subject, traces).await;
             (target, found)
         }
     });
@@ -95,7 +89,7 @@ fn action_to_wire(action: Action) -> wire::Action {
 
 /// Another process's spans for `subject` or `traces`.
 async fn spans_of(
-    inner: &Inner,
+    context: &Context,
     target: &Target,
     subject: &str,
     traces: &BTreeSet<TraceId>,
@@ -108,13 +102,28 @@ async fn spans_of(
     let wanted: Vec<Option<&TraceId>> = if traces.is_empty() { vec![None] } else { traces.iter().map(Some).collect() };
     let mut spans = Vec::new();
     for trace in wanted {
-        spans.extend(find_spans(inner, target, request(trace)).await?);
+        spans.extend(find_spans(context, target, request(trace)).await?);
     }
     Ok(spans)
 }
 
-async fn find_spans(inner: &Inner, target: &Target, request: FindSpansRequest) -> Result<Vec<Span>, rpc::Error> {
-    let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
-    let mut client = TelemetryServiceClient::new(inner.peers.channel(target, &cx));
+async fn find_spans(context: &Context, target: &Target, request: FindSpansRequest) -> Result<Vec<Span>, rpc::Error> {
+    let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
+    let mut client = TelemetryServiceClient::new(context.peers.channel(target, &cx));
     Ok(client.find_spans(request).await.map_err(rpc::Error::from)?.into_inner().spans)
+}
+
+/// Whether processes of `role` hold spans. The match is exhaustive, so a new role forces a decision here.
+fn holds_spans(role: Role) -> bool {
+    match role {
+        Role::Control
+        | Role::Store
+        | Role::Api
+        | Role::Coordinator
+        | Role::Scheduler
+        | Role::Liveness
+        | Role::Names
+        | Role::Agent => true,
+        Role::Operator => false,
+    }
 }

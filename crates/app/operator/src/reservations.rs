@@ -11,8 +11,8 @@ use servers::{AcceptError, Flavor, NewReservation, Reservation, Servers};
 use store::Reader;
 use tonic::{Request, Response, Status};
 
-use super::lookup::{is_id, named};
-use super::unavailable;
+use crate::context::unavailable;
+use crate::lookup::{is_id, named};
 
 /// Creates the service for `servers`.
 pub fn service(servers: Servers) -> ReservationsServiceServer<impl ReservationsService> {
@@ -21,7 +21,7 @@ pub fn service(servers: Servers) -> ReservationsServiceServer<impl ReservationsS
 
 struct Service(Servers);
 
-pub(super) fn refused(error: AcceptError) -> Status {
+pub(crate) fn refused(error: AcceptError) -> Status {
     match error {
         AcceptError::NotFound { .. } => Status::not_found(error.to_string()),
         AcceptError::Busy(reason) => unavailable(reason),

@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use config::{Settings, keys};
 use coordinator::record::running;
+use migration::{Fencer, Migrations, NODE_FENCE, on_node};
 use names::{Directory, Status};
 use pki::Role;
-use servers::fence::Fencer;
-use servers::operation::{NODE_FENCE, on_node};
-use servers::{Fence, Servers};
+use servers::Fence;
 use telemetry::{Cx, Ring};
 use tokio::io::AsyncWriteExt;
 use world::{Wall, World};
@@ -49,7 +48,7 @@ impl FencePrograms {
     }
 
     /// Starts fencing nodes that have been unreachable for `node.fence_seconds`.
-    pub fn watch(self, servers: Servers, ring: &Arc<Ring>, directory: &Arc<Directory>, settings: &Arc<Settings>) {
+    pub fn watch(self, migrations: Migrations, ring: &Arc<Ring>, directory: &Arc<Directory>, settings: &Arc<Settings>) {
         let (ring, directory, settings) = (Arc::clone(ring), Arc::clone(directory), Arc::clone(settings));
         self.world.clone().spawn("fences", async move {
             loop {
@@ -61,7 +60,7 @@ impl FencePrograms {
                 let agents = directory.of(Role::Agent);
                 let agents: Vec<_> = agents.iter().map(|it| (it.identity.name.as_str(), &it.status)).collect();
                 for node in overdue(&agents, self.world.wall(), settings.get(&keys::FENCE_SPAN)) {
-                    let is_handled = servers.view().peek(|reader| {
+                    let is_handled = migrations.view().peek(|reader| {
                         !matches!(Fence::of(reader, node), Ok(None))
                             || running(reader, &on_node(NODE_FENCE, node)).is_some()
                     });
@@ -70,7 +69,7 @@ impl FencePrograms {
                     }
                     tracing::warn!(node, "fencing an unreachable node");
                     let cx = Cx::root(&ring, None, self.world.now() + POLL_INTERVAL);
-                    if let Err(error) = servers.fence(&cx, node, None, (false, CONCURRENT_EVACUATIONS)).await {
+                    if let Err(error) = migrations.fence(&cx, node, None, (false, CONCURRENT_EVACUATIONS)).await {
                         tracing::warn!(node, %error, "the fence request failed; retrying");
                     }
                 }

@@ -1,0 +1,30 @@
+//! The RPC services that operators use, through the command line and the console.
+//!
+//! [`Operator`] serves status, operations, nodes, traces, audits, configuration and backups, and explains placement and
+//! reachability. [`maintenance`], [`reservations`] and [`console`] are separate services. [`FencePrograms`] powers
+//! nodes off.
+//!
+//! Out of scope: argument parsing and output formats, which are in the binary.
+
+mod audit;
+mod backup;
+mod config;
+pub mod console;
+mod content;
+mod context;
+mod events;
+mod fencing;
+mod lookup;
+pub mod maintenance;
+mod nodes;
+mod operations;
+mod placements;
+mod reach;
+pub mod reservations;
+mod service;
+mod status;
+mod trace;
+mod volumes;
+
+pub use context::{Context, Operator};
+pub use fencing::FencePrograms;
