@@ -80,7 +80,7 @@ impl Endpoint {
     pub async fn connect(&self, token: Option<&str>) -> anyhow::Result<Connection> {
         let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
-        let counted = Counted { socket, traffic: Rc::clone(&self.traffic) };
+        let counted = CountingStream { socket, traffic: Rc::clone(&self.traffic) };
         let stream = self.tls.connect(ServerName::from(self.address.ip()), counted).await?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         // A connection error is reported to the pending request.
@@ -144,18 +144,18 @@ impl Drop for Connection {
 }
 
 /// A socket whose bytes are counted.
-struct Counted {
+struct CountingStream {
     socket: TcpStream,
     traffic: Rc<Cell<u64>>,
 }
 
-impl Counted {
+impl CountingStream {
     fn add(&self, bytes: usize) {
         self.traffic.set(self.traffic.get() + bytes as u64);
     }
 }
 
-impl AsyncRead for Counted {
+impl AsyncRead for CountingStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Task<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.socket).poll_read(cx, buffer);
@@ -164,7 +164,7 @@ impl AsyncRead for Counted {
     }
 }
 
-impl AsyncWrite for Counted {
+impl AsyncWrite for CountingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Task<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.socket).poll_write(cx, bytes);
         if let Poll::Ready(Ok(written)) = &polled {

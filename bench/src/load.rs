@@ -121,14 +121,15 @@ pub async fn create_many(connections: &mut [Connection], count: usize, body: &By
 /// The id in the response to a create.
 pub fn id(answer: &Answer) -> anyhow::Result<String> {
     #[derive(Deserialize)]
-    struct Created {
-        server: Named,
+    struct CreateResponse {
+        server: ServerRef,
     }
     #[derive(Deserialize)]
-    struct Named {
+    struct ServerRef {
         id: String,
     }
-    let created: Created = serde_json::from_slice(&answer.body).context("the response to a create names no server")?;
+    let created: CreateResponse =
+        serde_json::from_slice(&answer.body).context("the response to a create names no server")?;
     Ok(created.server.id)
 }
 

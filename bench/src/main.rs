@@ -24,6 +24,7 @@
 
 mod api;
 mod cell;
+mod echo;
 mod figures;
 mod fleet;
 mod history;

@@ -19,7 +19,6 @@ use tokio::io::AsyncReadExt as _;
 use world::World;
 use world::os::OsHost;
 
-use crate::figures::rpc as own_rpc;
 use crate::peers::{axum, tonic};
 
 /// The cell name in the baselines' certificates.
@@ -61,7 +60,7 @@ fn serve(args: &Serve) -> anyhow::Result<()> {
         let (address, leave) = match args.which {
             ServerKind::Axum => (axum::serve(&args.dir).await?, Box::pin(std::future::ready(())) as Leave),
             ServerKind::Tonic => tonic::serve(&args.dir).await?,
-            ServerKind::Rpc => own_rpc::serve(&args.dir).await?,
+            ServerKind::Rpc => crate::echo::serve(&args.dir).await?,
         };
         println!("ready {address}");
         let mut rest = Vec::new();

@@ -128,7 +128,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     });
     cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));
     let supervisor = Arc::clone(&cell);
-    world.spawn("keeper", async move {
+    world.spawn("supervisor", async move {
         while let Some(daemon) = exited.recv().await {
             supervisor.kill(daemon);
             supervisor.outside.sleep(Duration::from_millis(100)).await;
@@ -143,7 +143,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
-    world.spawn("strangers", unknown_guests::run(Arc::clone(&storm)));
+    world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));
     world.sleep(STORM * u32::try_from(storm.stretch).unwrap_or(1)).await;
     *storm.over.lock() = true;

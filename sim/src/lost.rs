@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use driver::{GuestId, ObservedState};
 use parking_lot::Mutex;
-use servers::accept::ServerAction;
-use servers::{AcceptError, Server};
+use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -54,7 +53,7 @@ struct Scene {
 /// Runs the scenario to its end, and returns the violations.
 pub async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
     let supervisor = Arc::clone(&cell);
-    cell.outside.spawn("keeper", async move {
+    cell.outside.spawn("supervisor", async move {
         while let Some(daemon) = exited.recv().await {
             supervisor.kill(daemon);
             supervisor.outside.sleep(DOWNTIME).await;

@@ -100,7 +100,7 @@ fn survives_at_every_boundary(script: Script, fault: FaultKind, least: usize) {
     }
 }
 
-struct Simulated {
+struct SimulatedCell {
     exec: Exec,
     process: Process,
     world: World,
@@ -114,7 +114,7 @@ impl Faults for Switch {
     }
 }
 
-impl Simulated {
+impl SimulatedCell {
     fn open(&self) -> (Engine, Arc<StoreDisk>) {
         let disk = StoreDisk::new(&self.exec);
         let (core, journal) = disk.open(self.process).expect("no fault was injected");
@@ -125,7 +125,7 @@ impl Simulated {
 }
 
 #[async_trait]
-impl Subject for Simulated {
+impl Subject for SimulatedCell {
     fn world(&self) -> World {
         self.world.clone()
     }
@@ -144,7 +144,7 @@ impl Subject for Simulated {
 fn simulated_store_conforms() {
     let exec = Exec::new(1, false);
     let (process, world) = exec.process("subject", &SimDisk::new(1, "subject"));
-    let subject = Simulated { exec: exec.clone(), process, world };
+    let subject = SimulatedCell { exec: exec.clone(), process, world };
     let limits = Limits { steps: 50_000_000, nanos: 100 * 3600 * 1_000_000_000 };
     exec.block_on(process, limits, async move { conformance::run(&subject).await }).expect("the suite ends");
     exec.end();

@@ -29,7 +29,7 @@ use load::{Load, Tenant};
 use plan::Fault;
 
 /// Steps that a storm must interrupt: an uninterrupted step is untested.
-const STEPS: [&str; 5] = ["claim manifest", "build on node", "hand over", "destroy on node", "return claims"];
+const STEPS: [&str; 5] = ["claim manifest", "build on node", "activate server", "destroy on node", "release claims"];
 /// With real guests, only the steps that run on the node; the rest is the same code.
 const STEPS_OF_GUESTS: [&str; 2] = ["build on node", "destroy on node"];
 /// Maximum number of extra kills if the plan left some step uninterrupted.

@@ -113,8 +113,8 @@ impl Records {
 
 fn step_under_way(kind: &str, journal: &[JournalEntry], guest: &str) -> Option<String> {
     let steps: &[&str] = match kind {
-        "server.boot" => &["claim manifest", "build on node", "hand over"],
-        "server.delete" => &["destroy on node", "return claims"],
+        "server.boot" => &["claim manifest", "build on node", "activate server"],
+        "server.delete" => &["destroy on node", "release claims"],
         _ => return None,
     };
     let done = if kind == "server.boot" { guest.starts_with("running") } else { guest == "gone" };

@@ -38,17 +38,17 @@ const ANSWERS: &str = "answers.json";
 const BOOT: &str = "boot-id";
 
 /// A home written by a released binary, and the responses recorded with it.
-pub struct Released {
+pub struct ReleasedHome {
     dir: PathBuf,
     recorded: Value,
 }
 
-impl Released {
+impl ReleasedHome {
     /// The one in `tests/released/RELEASE`.
-    pub fn find(release: &str) -> Released {
+    pub fn find(release: &str) -> ReleasedHome {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(release);
         let text = std::fs::read_to_string(dir.join(ANSWERS)).expect("the recorded responses of a released cell");
-        Released { dir, recorded: serde_json::from_str(&text).expect("it is JSON") }
+        ReleasedHome { dir, recorded: serde_json::from_str(&text).expect("it is JSON") }
     }
 
     /// A cell with a copy of the home. It does not run yet.

@@ -6,6 +6,7 @@
 
 mod cycles;
 mod dependencies;
+mod dispatch;
 mod documents;
 mod files;
 mod graph;
@@ -41,6 +42,7 @@ fn violations() -> anyhow::Result<Vec<String>> {
         words::check(&sources),
         vocabulary::check(&sources),
         cycles::check(&sources),
+        dispatch::check(&sources),
         methods::check(&sources),
         tables::check(&sources),
         plain::check(&sources),

@@ -4,27 +4,18 @@
 //! sides, and per-call metrics. In both cases the client is this process, with one connection, and the server is a
 //! separate process.
 
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
-use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
-use proto::agent::v1::{
-    ApplyNetworksRequest, ApplyNetworksResponse, Build, ConverseRequest, ConverseResponse, FindPortRequest,
-    FindPortResponse, GuestSpec, GuestState, ListGuestsRequest, ListGuestsResponse, OperationRef, PerformRequest,
-    PerformResponse, ReadConsoleRequest, ReadConsoleResponse, TakeStockRequest, TakeStockResponse, perform_request,
-};
-use rpc::tls::{Listener, TlsPeers};
-use rpc::{Limits, Peers as _, Server, Target};
-use telemetry::metrics::Metrics;
+use proto::agent::v1::{Build, GuestSpec, OperationRef, PerformRequest, PerformResponse, perform_request};
+use rpc::tls::TlsPeers;
+use rpc::{Peers as _, Target};
 use telemetry::{Cx, Ring};
-use tonic::service::Routes;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use crate::peers;
-use crate::serve::{self, Certificates, Leave, Pem, ServerKind, ServerProcess};
+use crate::serve::{self, Certificates, Pem, ServerKind, ServerProcess};
 use crate::stats::median;
 use crate::table::{Aim, Row};
 
@@ -107,101 +98,4 @@ pub fn build_command() -> PerformRequest {
         guest: vec![7; 16].into(),
         action: Some(perform_request::Action::Build(Build { spec: Some(spec), ..Build::default() })),
     }
-}
-
-/// A node that reports every command as already done.
-pub struct Echo {
-    /// Its listening port, which every response includes.
-    pub port: u16,
-}
-
-#[tonic::async_trait]
-impl AgentService for Echo {
-    type ConverseStream = futures_util::stream::Empty<Result<ConverseResponse, Status>>;
-
-    async fn converse(
-        &self,
-        _: Request<tonic::Streaming<ConverseRequest>>,
-    ) -> Result<Response<Self::ConverseStream>, Status> {
-        Err(Status::unimplemented("not measured"))
-    }
-
-    async fn perform(&self, _build_command: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
-        Ok(Response::new(PerformResponse {
-            state: GuestState::Running.into(),
-            run: self.port.into(),
-            port: 0,
-            migration_ports: None,
-        }))
-    }
-
-    async fn describe_guest(
-        &self,
-        _: Request<proto::agent::v1::DescribeGuestRequest>,
-    ) -> Result<Response<proto::agent::v1::DescribeGuestResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn steer_move(
-        &self,
-        _: Request<proto::agent::v1::SteerMoveRequest>,
-    ) -> Result<Response<proto::agent::v1::SteerMoveResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn take_guest(
-        &self,
-        _: Request<proto::agent::v1::TakeGuestRequest>,
-    ) -> Result<Response<proto::agent::v1::TakeGuestResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn set_password(
-        &self,
-        _: Request<proto::agent::v1::SetPasswordRequest>,
-    ) -> Result<Response<proto::agent::v1::SetPasswordResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn apply_networks(
-        &self,
-        _request: Request<ApplyNetworksRequest>,
-    ) -> Result<Response<ApplyNetworksResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn read_console(
-        &self,
-        _request: Request<ReadConsoleRequest>,
-    ) -> Result<Response<ReadConsoleResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn list_guests(&self, _request: Request<ListGuestsRequest>) -> Result<Response<ListGuestsResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn find_port(&self, _request: Request<FindPortRequest>) -> Result<Response<FindPortResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-
-    async fn take_stock(&self, _request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
-        Err(Status::unimplemented("only commands are measured"))
-    }
-}
-
-/// Serves with our stack on a loopback port until the process exits.
-pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
-    let world = serve::world();
-    let ring = Ring::new(&world, "bench-node");
-    let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await?;
-    let address = listener.address();
-    let routes = Routes::new(AgentServiceServer::new(Echo { port: address.port() }));
-    let server = Server::new(&ring, &Metrics::default(), Limits::default(), routes.prepare());
-    listener.serve(&world, server.clone(), &Pem::read(dir, "server")?.credentials()?)?;
-    let leave = async move {
-        server.begin_shutdown();
-        server.drained().await;
-    };
-    Ok((address, Box::pin(leave)))
 }

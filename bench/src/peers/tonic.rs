@@ -8,7 +8,7 @@ use proto::agent::v1::agent_service_server::AgentServiceServer;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity, Server, ServerTlsConfig};
 
 use crate::cell::free_address;
-use crate::figures::rpc::Echo;
+use crate::echo::Echo;
 use crate::serve::{self, Leave, Pem};
 
 /// Serves on a loopback port until the process exits.

@@ -7,8 +7,7 @@ use auth::{Caller, ProjectScope};
 use images::{ContainerFormat, Content, DiskFormat, Image, ImageId, Layout, Project, Sha256, Status, Visibility};
 use networks::Networks;
 use placement::quota::Limits;
-use servers::Flavor;
-use servers::accept::GROUP_MEMBERS;
+use servers::{Flavor, GROUP_MEMBERS};
 use store::{CommitError, Record, Txn, View};
 use world::{Wall, World};
 

@@ -15,9 +15,8 @@ use pki::{Role, UnlockKey};
 use rpc::{Server, Target};
 use scheduler::Scheduler;
 use secrets::Vault;
-use servers::accept::ServerAction;
 use servers::reports::GuestRecords;
-use servers::{AcceptError, Servers, workflow};
+use servers::{AcceptError, ServerAction, Servers, workflow};
 use store::engine::Engine;
 use store::{Store, View};
 use store_remote::RemoteStore;
@@ -44,12 +43,22 @@ pub struct Control {
     pub process: Process,
     /// Accepts requests about servers.
     pub servers: Servers,
+    /// Accepts migrations, drains and fences.
+    pub migrations: migration::Migrations,
+    /// Accepts requests about volumes.
+    pub volumes: volumes::Volumes,
     /// The image service.
     pub images: Arc<Images>,
     /// The processes that it knows.
     pub directory: Arc<Directory>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
+}
+
+/// Every workflow of the product.
+pub(crate) fn workflows(context: &workflow::Context) -> Vec<coordinator::Workflow> {
+    let fencer: Arc<dyn migration::Fencer> = Arc::new(super::NoFencer);
+    workflow::all(context).into_iter().chain(migration::workflows(context, &fencer)).collect()
 }
 
 /// All indexes of a process that holds every role.
@@ -105,7 +114,7 @@ pub(super) async fn run(cell: Arc<Cell>, daemon: Daemon, process: Process, world
 }
 
 /// The live coordinators.
-fn owners(directory: &Arc<Directory>) -> servers::Owners {
+fn owners(directory: &Arc<Directory>) -> dispatch::Owners {
     let directory = Arc::clone(directory);
     Arc::new(move || directory.owners(Role::Coordinator))
 }
@@ -191,11 +200,10 @@ impl ControlProcess {
                 scheduler: Target::any(Role::Scheduler),
                 picks: networks::Picks::default(),
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
-                fencer: Arc::new(super::NoFencer),
             };
             let own_name = name.clone();
             let options = Options { owner: name, concurrent: OPERATIONS_MAX };
-            let coordinator = Coordinator::start(&view, ring, peers, directory, workflow::all(&context), options);
+            let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
             let others = CellMembers {
@@ -205,20 +213,21 @@ impl ControlProcess {
             };
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
-            servers::accept::reservations::spawn_expiry(world, &view, &own_name, &owners(directory));
+            servers::spawn_expiry(world, &view, &own_name, &owners(directory));
             servers::reconcile::start(&view, ring, peers, &sessions);
             upgrade::follow(world, &view, directory);
             cell.register_sessions(*daemon, *process, sessions);
         }
         if let Some(images) = images {
-            let scheduler =
-                servers::accept::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
+            let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
             let servers = Servers::new(&view, &owners(directory)).scheduled_by(scheduler);
             cell.register_frontend(
                 *daemon,
                 Control {
                     process: *process,
                     servers,
+                    migrations: migration::Migrations::new(&view, &owners(directory)),
+                    volumes: volumes::Volumes::new(world, &view, &owners(directory), Arc::new(servers::ServerRecords)),
                     images,
                     directory: Arc::clone(directory),
                     ring: Arc::clone(ring),

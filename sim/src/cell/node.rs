@@ -42,11 +42,12 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
             boot_id: boot.clone(),
             resume_after_boot,
             release: "sim".into(),
-            driver: Arc::new(FaultyDriver {
-                driver: cell.machine.driver(name).with_capacity(VCPUS, MEMORY_MIB, DISK_GIB),
-                exec: cell.exec.clone(),
-                process,
-            }),
+            driver: driver::Driver::new(
+                cell.machine
+                    .driver(name)
+                    .with_capacity(VCPUS, MEMORY_MIB, DISK_GIB)
+                    .with_hook(Arc::new(FaultyDriver { exec: cell.exec.clone(), process })),
+            ),
             peers: Arc::clone(&member.peers),
             directory: Arc::clone(&member.directory),
             named: Arc::new(|| Box::pin(std::future::ready(()))),

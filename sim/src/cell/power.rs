@@ -1,6 +1,6 @@
 //! Only the script cuts the power of simulated hosts.
 
-use servers::fence::Fencer;
+use migration::Fencer;
 
 /// No node has a fence program.
 pub(crate) struct NoFencer;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use images::{ImageError, Visibility};
-use servers::accept::{NicRequest, ServerAction};
-use servers::{AcceptError, NewServer, Server, Task};
+use servers::{AcceptError, NewServer, NicRequest, Server, ServerAction, Task};
 use telemetry::Cx;
 
 use super::oracle::Acceptance;

@@ -42,7 +42,7 @@ async fn fence(storm: &Storm, rng: &mut Rng, node: String) {
     let (request, rebuild, name) = (client::request_id(rng), rng.chance(3, 4), node.clone());
     let answer = storm.cell.ask(move |control| {
         Box::pin(async move {
-            control.servers.fence(&client::cx(&control, &request), &node, Some("an operator"), (rebuild, 2)).await
+            control.migrations.fence(&client::cx(&control, &request), &node, Some("an operator"), (rebuild, 2)).await
         })
     });
     let outcome = match answer.await {

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
+use migration::NewMigration;
 use node_spec::MigrationControl;
-use servers::accept::{NewMigration, Rebuild, ServerChange};
 use servers::migration::MigrationType;
-use servers::{AcceptError, Migration, Server, VmState};
+use servers::{AcceptError, Migration, Rebuild, Server, ServerChange, VmState};
 
 use super::{Storm, client, rng_for};
 use crate::cell::{Answer, Control, FLAVOR, IMAGE, LARGER, caller};
@@ -52,17 +52,17 @@ async fn ask(
     let (cx, caller, servers) = (client::cx(control, request), caller(), &control.servers);
     let (server, _): (Server, _) = servers.visible(&caller, id).await?;
     let migrates = async |new: NewMigration| {
-        servers.migrate_server(&cx, &caller, id, &new).await.map(|()| new.migration_type.as_str())
+        control.migrations.migrate_server(&cx, &caller, id, &new).await.map(|()| new.migration_type.as_str())
     };
     let changes = async |change: ServerChange| servers.change(&cx, &caller, id, &change).await.map(|_| change.name());
     let open = servers.view().peek(|reader| Migration::open(reader, server.id))?;
     match (server.state, open.filter(|(open, _)| open.migration_type == MigrationType::Live), draw) {
         (_, Some((open, _)), 0..70) => {
             let request_flags = MigrationControl { abort: draw < 50, force: draw >= 50 };
-            servers.control_migration(&cx, &caller, (id, open.number), request_flags).await.map(|()| "steer")
+            control.migrations.control_migration(&cx, &caller, (id, open.number), request_flags).await.map(|()| "steer")
         }
         (VmState::Resized, _, 0..50) => changes(ServerChange::ConfirmResize).await,
-        (VmState::Resized, ..) => servers.revert_resize(&cx, &caller, id).await.map(|()| "revert"),
+        (VmState::Resized, ..) => control.migrations.revert_resize(&cx, &caller, id).await.map(|()| "revert"),
         (VmState::Rescued, ..) => changes(ServerChange::Unrescue).await,
         (VmState::Suspended, _, 0..79) => changes(ServerChange::Resume).await,
         (VmState::Shelved, ..) => migrates(NewMigration::of_type(MigrationType::Unshelve)).await,
@@ -79,7 +79,7 @@ async fn ask(
         (_, _, 67..73) => changes(ServerChange::Rescue { image: None, admin_password: String::new() }).await,
         (_, _, 73..79) => changes(ServerChange::Suspend).await,
         (_, _, 79..87) => changes(ServerChange::Shelve).await,
-        (_, _, 87..91) => servers.drain(&cx, node, 2).await.map(|()| "drain"),
-        (..) => servers.undrain(&cx, node, (draw > 96).then_some(2)).await.map(|()| "undrain"),
+        (_, _, 87..91) => control.migrations.drain(&cx, node, 2).await.map(|()| "drain"),
+        (..) => control.migrations.undrain(&cx, node, (draw > 96).then_some(2)).await.map(|()| "undrain"),
     }
 }

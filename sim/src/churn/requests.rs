@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use networks::{Networks, PortRequest};
-use servers::accept::{DiskRequest, NicRequest};
-use servers::{AcceptError, File, Hints, NewServer, Nic, ServerGroup, ServerId};
+use servers::{AcceptError, DiskRequest, File, Hints, NewServer, Nic, NicRequest, ServerGroup, ServerId};
 use telemetry::Cx;
 
 use crate::cell::{Control, FLAVOR, IMAGE, PROJECT, caller};

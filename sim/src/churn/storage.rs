@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use images::Replica;
 use node_spec::VolumeId;
-use servers::AcceptError;
-use servers::accept::{NewAttachment, NewSnapshot};
-use volumes::{Attachment, NewVolume, ResourceKind, Volume};
+use servers::{AcceptError, NewAttachment};
+use volumes::NewSnapshot;
+use volumes::{Attachment, NewVolume, ResourceKind, VolumeRecord};
 
 use super::{Storm, client, rng_for};
 use crate::cell::{Answer, Control, caller};
@@ -38,7 +38,7 @@ pub(super) async fn run(storm: Arc<Storm>) {
         if rng.chance(1, 20) {
             damage(&storm, &mut rng).await;
         }
-        let (known, all) = (storm.oracle.lock().known(true), records::<Volume>(cell));
+        let (known, all) = (storm.oracle.lock().known(true), records::<VolumeRecord>(cell));
         if known.is_empty() {
             continue;
         }
@@ -60,7 +60,7 @@ pub(super) async fn run(storm: Arc<Storm>) {
 async fn ask(
     control: &Control,
     request: &str,
-    (target, server): (Option<Volume>, &str),
+    (target, server): (Option<VolumeRecord>, &str),
     draw: u64,
 ) -> Result<&'static str, AcceptError> {
     let (cx, caller, servers) = (client::cx(control, request), caller(), &control.servers);
@@ -71,20 +71,28 @@ async fn ask(
         return created.await.map(|_| "create");
     };
     let (id, forced) = (target.id.to_string(), NewSnapshot { force: true, ..NewSnapshot::default() });
-    let original = target.snapshot_of.or(target.backup_of).map(|it| it.to_string()).unwrap_or_default();
+    let original = target.snapshot_of().or(target.backup_of()).map(|it| it.to_string()).unwrap_or_default();
     let attachment = servers.view().peek(|reader| reader.get::<Attachment>(&target.id))?;
     match (target.resource_kind(), attachment, draw) {
-        (kind, _, 90..) => servers.delete_volume(&cx, &caller, (kind, &id)).await.map(|()| "delete"),
+        (kind, _, 90..) => Ok(control.volumes.delete_volume(&cx, &caller, (kind, &id)).await.map(|()| "delete")?),
         // The invariant could not distinguish a volume that was emptied on request from one that lost its content.
         (ResourceKind::Snapshots | ResourceKind::Backups, ..) if target.node.is_none() && target.image.is_none() => {
             Ok("nothing")
         }
-        (ResourceKind::Snapshots, ..) => servers.revert(&cx, &caller, &original, &id).await.map(|()| "revert"),
-        (ResourceKind::Backups, ..) => servers.restore(&cx, &caller, &id, &original).await.map(|_| "restore"),
-        (ResourceKind::Volumes, _, 0..12) => servers.snapshot(&cx, &caller, &id, &forced).await.map(|_| "snapshot"),
-        (ResourceKind::Volumes, _, 12..24) => {
-            servers.back_up(&cx, &caller, (ResourceKind::Volumes, &id), &forced, draw < 18).await.map(|_| "backup")
+        (ResourceKind::Snapshots, ..) => {
+            Ok(control.volumes.revert(&cx, &caller, &original, &id).await.map(|()| "revert")?)
         }
+        (ResourceKind::Backups, ..) => {
+            Ok(control.volumes.restore(&cx, &caller, &id, &original).await.map(|_| "restore")?)
+        }
+        (ResourceKind::Volumes, _, 0..12) => {
+            Ok(control.volumes.snapshot(&cx, &caller, &id, &forced).await.map(|_| "snapshot")?)
+        }
+        (ResourceKind::Volumes, _, 12..24) => Ok(control
+            .volumes
+            .back_up(&cx, &caller, (ResourceKind::Volumes, &id), &forced, draw < 18)
+            .await
+            .map(|_| "backup")?),
         (ResourceKind::Volumes, Some((it, _)), _) => {
             servers.detach(&cx, &caller, &it.server.to_string(), &id).await.map(|()| "detach")
         }

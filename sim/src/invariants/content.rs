@@ -4,19 +4,19 @@
 
 use images::Image;
 use node_spec::VolumeLocation;
-use servers::VolumeStatus;
-use volumes::{Attachment, ResourceKind, Volume};
+use volumes::VolumeStatus;
+use volumes::{Attachment, ResourceKind, VolumeRecord};
 
 use super::{Scene, all};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
-    let Ok(volumes) = all::<Volume>(scene.reader) else { return vec!["volumes cannot be read".to_owned()] };
+    let Ok(volumes) = all::<VolumeRecord>(scene.reader) else { return vec!["volumes cannot be read".to_owned()] };
     let stale = scene.machine.stale_volumes().into_iter().filter(|id| !scene.files.damage.volumes.contains(id));
     let stale = stale.map(|volume| format!("a guest has used volume {volume} without its acknowledged content"));
     stale.chain(volumes.iter().filter_map(|volume| complaint(scene, volume))).collect()
 }
 
-fn complaint(scene: &Scene<'_>, volume: &Volume) -> Option<String> {
+fn complaint(scene: &Scene<'_>, volume: &VolumeRecord) -> Option<String> {
     let (id, noun, acknowledged) = (volume.id, volume.resource_kind().noun(), scene.machine.acknowledged(volume.id));
     let Some(node) = &volume.node else {
         // A backup that was restored has replaced the content.

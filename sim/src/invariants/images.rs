@@ -50,7 +50,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     }
     if scene.files.restarted {
         let all = scene.files.images.iter().flat_map(|(daemon, files)| files.keys().map(move |path| (daemon, path)));
-        let unnamed = all.filter(|(_, path)| !named.contains(*path) && !path.starts_with(images::blobs::DAMAGED));
+        let unnamed = all.filter(|(_, path)| !named.contains(*path) && !path.starts_with(blobstore::blobs::DAMAGED));
         complaints.extend(unnamed.map(|(daemon, path)| format!("{daemon}: {path} is left, and no image names it")));
         complaints.extend(not_as_recorded(scene));
         let recorded: BTreeSet<String> = objects.iter().map(|object| object.path().to_string()).collect();

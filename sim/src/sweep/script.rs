@@ -18,8 +18,7 @@ pub use data::Data;
 use disks::VolumeAction;
 use driver::PostOutcome;
 use parking_lot::Mutex;
-use servers::accept::ServerAction;
-use servers::{AcceptError, Server};
+use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
 use telemetry::Cx;
 
@@ -455,12 +454,11 @@ fn has_password(cell: &Cell) -> bool {
 pub fn workflows() -> Vec<coordinator::Workflow> {
     let scheduler = rpc::Target { role: pki::Role::Scheduler, name: String::new(), endpoint: String::new() };
     let sessions = nodes::NodeSessions::new();
-    servers::workflow::all(&servers::workflow::Context {
+    crate::cell::workflows(&servers::workflow::Context {
         sessions,
         scheduler,
         picks: networks::Picks::default(),
         vault: secrets::Vault::new(|| Err("nothing is run here".to_owned())),
-        fencer: Arc::new(crate::cell::NoFencer),
     })
 }
 

@@ -232,7 +232,7 @@ async fn play(
     let world = cell.outside.clone();
     cell.daemons().into_iter().for_each(|who| cell.start(who));
     let supervisor = Arc::clone(&cell);
-    world.spawn("keeper", async move {
+    world.spawn("supervisor", async move {
         while let Some(who) = exited.recv().await {
             supervisor.kill(who);
             supervisor.outside.sleep(RESTART_DELAY).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::{Released, keep_boot, new_boot, pack, unpack};
+use super::{ReleasedHome, keep_boot, new_boot, pack, unpack};
 use crate::{Cell, Client, Machine, Storage, signal, until};
 
 pub(super) const HOME: &str = "guest.tar.gz";
@@ -19,7 +19,7 @@ const SOURCE: &str = "released/counter.S";
 /// The guest is emulated, but only runs firmware.
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
-impl Released {
+impl ReleasedHome {
     /// A stopped cell with a copy of the home that has a guest. The guest is not running.
     pub fn unpack_guest(&self) -> Cell {
         let mut cell = Cell::of_guests();

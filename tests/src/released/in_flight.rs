@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use agent_core::{Action, Entry};
+use agent_core::{Action, Entry, GuestAction};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -100,7 +100,9 @@ fn stop_mid_action(cell: &Cell, agent: u32) -> bool {
         });
         let actions = actions_in_flight(cell);
         let has = |kind: fn(&Action) -> bool| actions.iter().any(kind);
-        if has(|action| matches!(action, Action::Build(_))) && has(|action| matches!(action, Action::Destroy { .. })) {
+        if has(|action| matches!(action, Action::Guest(GuestAction::Build(_))))
+            && has(|action| matches!(action, Action::Guest(GuestAction::Destroy { .. })))
+        {
             return true;
         }
         signal(agent, Signal::CONT);

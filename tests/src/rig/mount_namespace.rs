@@ -11,7 +11,7 @@ use crate::until;
 use std::time::Duration;
 
 /// The PID file of that process, in the host's directory.
-const HOLDER_PID_FILE: &str = "keeper.pid";
+const HOLDER_PID_FILE: &str = "holder.pid";
 const CREATED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Creates the mount namespace of the host `namespace`, whose state directory is `dir`.

@@ -36,7 +36,7 @@ pub fn migrate_and_restore(rig: &mut Rig) {
     control.iter().for_each(|host| rig.start(host, Daemon::Etcd));
     until("the new quorum serves", READY_WITHIN, || rig.command(first, &["quorum", "users"]).map(drop));
     is_refused(rig, &control[1], &["serve", "--home", &second], "is empty, and held the cell before");
-    let restored = rig.host_dir(first).join("anew").display().to_string();
+    let restored = rig.host_dir(first).join("restored").display().to_string();
     let restore = ["restore", "--home", &restored, "--keys-from", &home, "--from", &backup, "--yes-new-generation"];
     output(rig.program(first, &restore));
     copy(rig, first, &format!("embedded:{restored}"), &quorum);

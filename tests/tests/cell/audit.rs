@@ -49,5 +49,5 @@ fn audit_finds_nothing_until_the_store_is_tampered_with() {
     assert_eq!(about(&report, &address)["kind"], "unbalanced");
     assert_eq!(about(&report, &format!("srv/server/{}", servers[0]))["kind"], "not held");
     assert!(about(&report, "p/used/")["text"].as_str().is_some_and(|text| text.contains("come to")), "{report}");
-    assert!(about(&report, "port/")["text"].as_str().is_some_and(|text| text.contains("holds nothing")), "{report}");
+    assert!(about(&report, "port/")["text"].as_str().is_some_and(|text| text.contains("has no claim")), "{report}");
 }

@@ -107,7 +107,7 @@ fn change_is_validated_applied_live_and_rolled_back() {
     becomes(&cell, "node-2", "VCPU", second);
     assert_eq!(values(&cell.operator(&["config", "get"])), Vec::<String>::new());
     let error = cell.try_operator(&["config", "rollback", "9999999999"]).expect_err("the revision does not exist yet");
-    assert!(error.contains("is still to come"), "{error}");
+    assert!(error.contains("does not exist yet"), "{error}");
     cell.audits_clean(WITHIN);
 }
 

@@ -134,7 +134,7 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
         assert!(plan.lines().any(|line| line.starts_with(id) && line.contains(expected)), "{id}: {plan}");
     }
     let (is_empty, output) = node(&["drain", "n1"]);
-    let left = output.split_once("these have not moved").unwrap_or_else(|| panic!("{output}")).1;
+    let left = output.split_once("these were not migrated").unwrap_or_else(|| panic!("{output}")).1;
     assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{output}");
     assert!([&detached, &snapshot, &carried, &earlier].iter().all(|id| !left.contains(*id)), "{output}");
     let (is_removed, output) = node(&["remove", "n1"]);

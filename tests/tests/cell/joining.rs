@@ -52,7 +52,7 @@ fn separate_hosts_join_with_tokens_and_run_servers() {
     );
     let mut other = first.clone();
     other.replace_range(6..10, if &first[6..10] == "AAAA" { "BBBB" } else { "AAAA" });
-    refused(hosts.try_join("thief", &other, "n1", &[]), "somebody else answers");
+    refused(hosts.try_join("thief", &other, "n1", &[]), "not part of the cell");
     refused(hosts.try_join("thief", "ms1.nonsense", "n1", &[]), "no join token");
 
     hosts.join("one", &first, "n1");
@@ -71,7 +71,7 @@ fn separate_hosts_join_with_tokens_and_run_servers() {
     assert_eq!(std::fs::read(hosts.home("one").join("pki/agent-n1.key")).expect("the key"), key);
     let members = hosts.operator("first", &["node", "members"]);
     assert_eq!(members.as_array().map(Vec::len), Some(1), "{members}");
-    refused(hosts.try_join("one", &other, "n1", &[]), "the token is of another cell");
+    refused(hosts.try_join("one", &other, "n1", &[]), "the token is for another cell");
     refused(hosts.try_join("thief", &first, "n1", &[]), "was used by agent/n1");
     refused(hosts.try_join("thief", &hosts.token("first", "agent"), "n1", &[]), "is a member with another key");
 

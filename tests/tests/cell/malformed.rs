@@ -87,12 +87,12 @@ fn other_projects_resources_return_404() {
     let port = admin.get(&format!("/network/v2.0/ports?device_id={}", fixture.server)).is(200).text("/ports/0/id");
     let project = json!({ "project": { "name": "others" } });
     let project = admin.post("/identity/v3/projects", &project).is(201).text("/project/id");
-    let user = json!({ "user": { "name": "stranger", "password": "s3cret-enough" } });
+    let user = json!({ "user": { "name": "outsider", "password": "s3cret-enough" } });
     let user = admin.post("/identity/v3/users", &user).is(201).text("/user/id");
     let role = admin.get("/identity/v3/roles?name=member").is(200).text("/roles/0/id");
     let grant = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
     admin.ask("PUT", &grant, None).expect("an answer").is(204);
-    let other_user = fixture.cell.anonymous().login("stranger", "s3cret-enough", "others");
+    let other_user = fixture.cell.anonymous().login("outsider", "s3cret-enough", "others");
 
     let server = format!("/compute/v2.1/servers/{}", fixture.server);
     let absent = |method: &str, path: &str, body: Option<Value>| {

@@ -134,7 +134,7 @@ fn drain_reports_leftovers_and_can_be_undone() {
         "{output}"
     );
     let (is_empty, output) = cell.operator_text(&["node", "drain", &here]);
-    let stay = output.split_once("these have not moved").unwrap_or_else(|| panic!("{output}")).1;
+    let stay = output.split_once("these were not migrated").unwrap_or_else(|| panic!("{output}")).1;
     assert!(!is_empty && stay.contains(&bound) && stay.contains(&asleep) && !stay.contains(&free), "{output}");
     assert_eq!(wait_idle(&admin, &free), ("ACTIVE".to_owned(), there.clone()));
 

@@ -41,12 +41,12 @@ fn request_is_traced_through_every_healthy_process() {
     });
     let (processes, names) = (texts(&trace["spans"], "process"), texts(&trace["spans"], "name"));
     assert!(processes.contains(&&*host), "three nodes share a process, and the span names its own: {processes:?}");
-    let steps = ["POST /servers", "claim manifest", "build on node", "driver.run", "hand over", "commit"];
+    let steps = ["POST /servers", "claim manifest", "build on node", "driver.run", "activate server", "commit"];
     let calls = ["/mainstay.scheduler.v1.SchedulerService/Select", "/mainstay.agent.v1.AgentService/Perform"];
     for name in steps.iter().chain(&calls) {
         assert!(names.contains(name), "{name} is missing: {names:?}");
     }
-    assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "hand over"]);
+    assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "activate server"]);
 
     let status = until("every process reports its health", WITHIN, || {
         let status = cell.try_operator(&["status"])?;
@@ -74,9 +74,9 @@ fn request_is_traced_through_every_healthy_process() {
     cell.run();
     cell.all_nodes_up();
     let trace = cell.operator(&["trace", &server]);
-    assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "hand over"]);
+    assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "activate server"]);
     let error = cell.try_operator(&["trace", "req-unknown"]).expect_err("the request id is unknown");
-    assert!(error.contains("nothing is known of req-unknown"), "{error}");
+    assert!(error.contains("no record or recent span refers to req-unknown"), "{error}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use cell_tests::released::{self, Released};
+use cell_tests::released::{self, ReleasedHome};
 use cell_tests::{Cell, Client, Storage, token_key, until};
 use identity::token::{self, Claims};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ fn released_homes_open_intact() {
 }
 
 fn opens_intact(release: &str) {
-    let released = &Released::find(release);
+    let released = &ReleasedHome::find(release);
     let mut cell = released.unpack();
     let stored = blobs(&cell);
     assert!(!stored.is_empty(), "the home of {release} has blobs");
@@ -48,12 +48,12 @@ fn blobs(cell: &Cell) -> BTreeSet<OsString> {
 }
 
 #[track_caller]
-fn id(released: &Released, name: &str) -> String {
+fn id(released: &ReleasedHome, name: &str) -> String {
     released.id(name).unwrap_or_else(|| panic!("the release created no `{name}`"))
 }
 
 /// Servers leave the states in which the release left them.
-fn servers_become_active(released: &Released, admin: &Client) {
+fn servers_become_active(released: &ReleasedHome, admin: &Client) {
     for (name, status, action) in [
         ("shelved", "SHELVED_OFFLOADED", "unshelve"),
         ("suspended", "SUSPENDED", "resume"),
@@ -72,7 +72,7 @@ fn servers_become_active(released: &Released, admin: &Client) {
 }
 
 /// Attaching a restored volume makes the node download the backup and verify its hash.
-fn volumes_are_usable(released: &Released, storage: &Storage) {
+fn volumes_are_usable(released: &ReleasedHome, storage: &Storage) {
     let server = id(released, "database");
     let restored = ["full", "incremental"].map(|backup| storage.restore(&id(released, backup), None));
     let copy = storage.create(&json!({ "size": 2, "snapshot_id": id(released, "snapshot") }));
@@ -85,7 +85,7 @@ fn volumes_are_usable(released: &Released, storage: &Storage) {
 }
 
 /// A password, an application credential, and a token that the release has signed.
-fn secrets_are_valid(released: &Released, cell: &Cell) {
+fn secrets_are_valid(released: &ReleasedHome, cell: &Cell) {
     let ann = cell.anonymous().login("ann", "second-of-ann", "shop");
     assert_eq!(ann.project, *released.recorded("/made/shop/project/id"));
     let robot = released.recorded("/made/robot/application_credential/id");
@@ -107,7 +107,7 @@ fn secrets_are_valid(released: &Released, cell: &Cell) {
 }
 
 /// A request repeated with its `Idempotency-Key` gets the recorded response and has no second effect.
-fn retries_are_replayed(released: &Released, admin: &Client) {
+fn retries_are_replayed(released: &ReleasedHome, admin: &Client) {
     for recorded in released.recorded("/repeats").as_array().into_iter().flatten() {
         let text = |name: &str| recorded[name].as_str().expect("a text");
         let headers = [("idempotency-key", text("key")), ("openstack-api-version", "compute 2.96, placement 1.39")];
@@ -118,7 +118,7 @@ fn retries_are_replayed(released: &Released, admin: &Client) {
 }
 
 /// Checks that interrupted operations finish with the expected result, then deletes their resources.
-fn operations_end(released: &Released, cell: &Cell, admin: &Client) {
+fn operations_end(released: &ReleasedHome, cell: &Cell, admin: &Client) {
     until("all operations end", WITHIN, || {
         let operations = cell.try_operator(&["work", "list"])?;
         if operations == Value::Array(Vec::new()) { Ok(()) } else { Err(operations.to_string()) }

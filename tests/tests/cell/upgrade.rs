@@ -1,7 +1,7 @@
 //! The format level of new cells, and of a cell that the previous release has written. Two binaries side by side are the subject
 //! of `cargo xtask upgrade`.
 
-use cell_tests::released::Released;
+use cell_tests::released::ReleasedHome;
 use cell_tests::{Cell, records};
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn new_cell_starts_at_the_newest_format() {
 
 #[test]
 fn previous_format_stays_until_finish() {
-    let mut cell = Released::find("c1c52ec").unpack();
+    let mut cell = ReleasedHome::find("c1c52ec").unpack();
     cell.run();
     cell.all_nodes_up();
     let status = cell.operator(&["upgrade", "status"]);

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use cell_tests::Storage;
-use cell_tests::released::{self, Released, boot_from, has_started};
+use cell_tests::released::{self, ReleasedHome, boot_from, has_started};
 use serde_json::json;
 
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn guests_of_releases_start_from_their_disks() {
-    let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(&Released::find(release))).collect();
+    let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(&ReleasedHome::find(release))).collect();
     assert_eq!(restored[..2], [0, 2], "the first release had no backups");
 }
 
 /// Returns the number of backups that were restored.
-fn starts_again(released: &Released) -> usize {
+fn starts_again(released: &ReleasedHome) -> usize {
     let mut cell = released.unpack_guest();
     cell.run();
     cell.all_nodes_up();

@@ -39,6 +39,7 @@ const TWICE: &[Exception] = &[
     ("itertools", "prost-build is behind prost-derive; only while building"),
     ("rand", "the WebSockets of axum are one version behind"),
     ("rand_core", ARGON2),
+    ("sha1", "the WebSockets of axum are one version behind"),
     ("syn", "authors of derive macros are moving from one to the next; only while building"),
     ("synstructure", "comes with syn"),
 ];

@@ -1,4 +1,4 @@
-//! Names and texts use the field's terms, sentences have a noun as their subject, and a type's name says what it is.
+//! Names and texts use the field's terms, sentences have a noun as their subject, and so does the name of a type.
 //!
 //! A released name keeps its word on a line that says `compatibility` or `alias`.
 
@@ -95,6 +95,7 @@ mod tests {
         assert_eq!(count(&format!("const KEY: &str = \"{word}\"; // compatibility\nfn un{word}() {{}}")), 0);
         assert_eq!(count("/// Who is there."), 1);
         assert_eq!(count("/// The field `who`.\nlet what = 1;"), 0);
-        assert_eq!(count(concat!("pub struct", " Wanted;\nenum", " Kind {}\nstruct VolumeKind;\nstruct Seed;")), 2);
+        let declare = |name: &str| format!("pub struct {name};\n");
+        assert_eq!(count(&["Wanted", "Kind", "VolumeKind", "Seed"].map(declare).concat()), 2);
     }
 }

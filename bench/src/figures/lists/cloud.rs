@@ -9,6 +9,7 @@ use auth::{AuthError, Caller, ProjectScope};
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
+use dispatch::Owners;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
 use identity::{BootstrapParams, Identity, Passwords};
@@ -18,7 +19,7 @@ use nodes::Hosts;
 use pki::Role;
 use placement::Placement;
 use rpc::{Channel, Peers, Target};
-use servers::{Owners, Server, Servers};
+use servers::{Server, Servers};
 use store::port::LIMITS;
 use store::{Index, Record, Store, Txn, View};
 use telemetry::{Cx, Ring};
@@ -61,7 +62,9 @@ impl Cloud {
             hosts: Hosts::new(&view, servers::location::has_servers),
             images: Arc::clone(&images),
             networks: networks.clone(),
-            volumes: Volumes::new(&world, &view),
+            volumes: Volumes::new(&world, &view, &owners, Arc::new(servers::ServerRecords)),
+            migrations: migration::Migrations::new(&view, &owners),
+            key_pairs: keypairs::KeyPairs::new(&view),
             identity: Arc::clone(&identity),
             view: Arc::clone(&view),
             world: world.clone(),

@@ -14,6 +14,7 @@ use auth::{BadName, DomainId, ProjectId, UserId};
 use bytes::Bytes;
 use identity::record::{self, Actor, Grant, NameClaim, NameOf, Role, Target};
 use images::{ContainerFormat, DiskFormat, Image, ImageId, Sha256, Status, Visibility};
+use keypairs::KeyPair;
 use networks::address::Pool;
 use networks::{
     FixedIp, GroupId, Holder, Mac, Network, NetworkId, Port, PortId, PortRequest, Remote, Router, RouterId,
@@ -21,7 +22,7 @@ use networks::{
 };
 use nodes::{Aggregate, DEFAULT_ZONE};
 use placement::{Inventory, Node, Provider, ProviderId};
-use servers::{Access, Content, Flavor, Hints, KeyPair, Nic, Server, ServerGroup, ServerGroupId, ServerId, VmState};
+use servers::{Access, Content, Flavor, Hints, Nic, Server, ServerGroup, ServerGroupId, ServerId, VmState};
 use store::{Key, Record};
 use world::Wall;
 use world::ids::uuid::Uuid;

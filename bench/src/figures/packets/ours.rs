@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use node_net::lab::hosts::{Hosts, parts};
-use node_net::lab::joined::Joined;
 use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
 use node_net::lab::samples;
+use node_net::lab::topology::Topology;
 
 use super::traffic::TrafficPath;
 
@@ -53,38 +53,38 @@ pub fn encrypted(mtu: u16) -> TrafficPath {
 /// Between two networks that a router joins, each on a host of its own.
 pub fn routed(mtu: u16) -> TrafficPath {
     let hosts = hosts();
-    let mut joined = Joined::new(2, &[&[0], &[1]], hosts.count());
-    for (network, _) in &mut joined.networks {
+    let mut topology = Topology::new(2, &[&[0], &[1]], hosts.count());
+    for (network, _) in &mut topology.networks {
         samples::spec(network).mtu = mtu;
     }
-    joined.ensure(&hosts);
-    let (from, to) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 1, 0));
+    topology.ensure(&hosts);
+    let (from, to) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 1, 0));
     TrafficPath { at: to.v4(), from, to, _hosts: hosts }
 }
 
 /// A network whose router has an external gateway. The other host is the gateway node for SNAT.
-fn with_external_gateway(floating: bool) -> (Hosts, Physical, Joined) {
+fn with_external_gateway(floating: bool) -> (Hosts, Physical, Topology) {
     let hosts = hosts();
     let physical = Physical::new(&hosts, &[0, 1]);
-    let mut joined = Joined::new(4, &[&[0, 1]], hosts.count());
-    gateway(&mut joined, "10", 1);
+    let mut topology = Topology::new(4, &[&[0, 1]], hosts.count());
+    gateway(&mut topology, "10", 1);
     if floating {
-        assign_floating_ip(&mut joined, (0, 0), 50);
+        assign_floating_ip(&mut topology, (0, 0), 50);
     }
-    joined.ensure(&hosts);
-    (hosts, physical, joined)
+    topology.ensure(&hosts);
+    (hosts, physical, topology)
 }
 
 /// From outside to a floating IP.
 pub fn floating() -> TrafficPath {
-    let (hosts, Physical(from), joined) = with_external_gateway(true);
-    let to = joined.guest(&hosts, 0, 0);
+    let (hosts, Physical(from), topology) = with_external_gateway(true);
+    let to = topology.guest(&hosts, 0, 0);
     TrafficPath { from, to, at: external_address(50), _hosts: hosts }
 }
 
 /// To outside, through the router's SNAT address.
 pub fn snat() -> TrafficPath {
-    let (hosts, Physical(to), joined) = with_external_gateway(false);
-    let from = joined.guest(&hosts, 0, 0);
+    let (hosts, Physical(to), topology) = with_external_gateway(false);
+    let from = topology.guest(&hosts, 0, 0);
     TrafficPath { from, to, at: IpAddr::V4(WORLD), _hosts: hosts }
 }

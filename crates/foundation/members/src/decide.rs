@@ -112,7 +112,7 @@ fn only_copies(removal: &Removal, copies: &[String]) -> Refusal {
         .extend((copies.len() > COPIES_NAMED_MAX).then(|| format!("  and {} more\n", copies.len() - COPIES_NAMED_MAX)));
     let fix = match removal.role == Role::Agent {
         true => format!("run `mainstay node drain {}` first", removal.name),
-        false => "start another control host, set image.copies to 2 or more, and wait for the replicas".to_owned(),
+        false => "start another control host, set image.replicas to 2 or more, and wait for the replicas".to_owned(),
     };
     let (name, lines) = (&removal.name, lines.concat());
     Refusal::HasOnlyCopies(format!(

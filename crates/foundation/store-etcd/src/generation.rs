@@ -5,7 +5,8 @@ use world::World;
 
 use crate::cluster::{CallError, Cluster};
 use crate::keys::Keys;
-use crate::open::{self, OpenError, Settings};
+use crate::open;
+use crate::settings::{OpenError, Settings};
 use crate::wire::{self, pb};
 
 /// The generation cannot be read or written.

@@ -24,6 +24,7 @@ mod merge;
 mod open;
 mod read;
 mod revision;
+mod settings;
 mod space;
 mod tls;
 pub mod users;
@@ -35,5 +36,6 @@ mod wire;
 mod tests;
 
 pub use generation::{GenerationError, generation, raise};
-pub use open::{EtcdStore, OpenError, Settings, User, open};
+pub use open::{EtcdStore, open};
+pub use settings::{OpenError, Settings, User};
 pub use tls::Tls;

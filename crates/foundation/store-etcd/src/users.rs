@@ -9,7 +9,8 @@ use world::{BoxFuture, World};
 
 use crate::cluster::{Call, CallError, Cluster};
 use crate::keys::Keys;
-use crate::open::{self, OpenError, Settings};
+use crate::open;
+use crate::settings::{OpenError, Settings};
 use crate::wire::authpb::permission::Type;
 use crate::wire::authpb::{Permission, UserAddOptions};
 use crate::wire::pb::auth_client::AuthClient;

@@ -209,7 +209,8 @@ mod tests {
     use world::os::OsHost;
 
     use super::*;
-    use crate::open::{self, Settings};
+    use crate::open;
+    use crate::settings::Settings;
 
     #[tokio::test]
     async fn old_events_are_not_delivered_again() {

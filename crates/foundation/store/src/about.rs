@@ -139,7 +139,7 @@ fn counted<R: Record>(bytes: &[u8]) -> Counts {
 }
 
 /// Implemented only by [`tables!`](crate::tables), so that no table can be missing from its list.
-pub trait Listed {}
+pub trait ListedTable {}
 
 /// Lists all tables of a crate.
 #[macro_export]
@@ -147,6 +147,6 @@ macro_rules! tables {
     ($(#[doc = $doc:literal])* $vis:vis $name:ident: $($record:ty),+ $(,)?) => {
         $(#[doc = $doc])*
         $vis const $name: &[$crate::Table] = &[$($crate::Table::of::<$record>()),+];
-        $(impl $crate::about::Listed for $record {})+
+        $(impl $crate::about::ListedTable for $record {})+
     };
 }

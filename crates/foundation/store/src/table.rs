@@ -10,7 +10,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-use crate::about::{About, Listed};
+use crate::about::{About, ListedTable};
 use crate::port::{Entry, Key, KeyRange, Revision};
 
 /// Stored bytes cannot be decoded.
@@ -40,7 +40,7 @@ pub enum DecodeError {
 ///
 /// The key is `TABLE` + `id`, so `TABLE` ends with `/` and is not a prefix of another table's name. Each table is in
 /// its crate's list of [`tables!`](crate::tables).
-pub trait Record: Listed + Sized + 'static {
+pub trait Record: ListedTable + Sized + 'static {
     /// The prefix of its keys, with the `/` at the end. Persisted: never reused for something else.
     const TABLE: &'static str;
     /// The table's metadata for the rest of the cell.

@@ -2,7 +2,7 @@
 
 use driver::{NetworkSpec, PortState};
 use node_spec::message::{all, decode_error, id};
-use node_spec::{DecodeError, Versioned};
+use node_spec::{DecodeError, VersionedState};
 use proto::agent::v1::PerformRequest;
 
 use crate::action::Action;
@@ -26,9 +26,9 @@ pub struct Command {
     /// The action.
     pub action: Action,
     /// The desired state of the guest's networks.
-    pub networks: Vec<Versioned<NetworkSpec>>,
+    pub networks: Vec<VersionedState<NetworkSpec>>,
     /// The guest's ports. Those of other guests are unchanged.
-    pub ports: Vec<Versioned<PortState>>,
+    pub ports: Vec<VersionedState<PortState>>,
 }
 
 impl TryFrom<PerformRequest> for Command {

@@ -1,6 +1,6 @@
 //! The decision on an admitted command: the rules of its action, and conflicts with other subjects on the node.
 
-use driver::{NetworkId, Nic, PortState, Versioned, Volume, VolumeId};
+use driver::{NetworkId, Nic, PortState, VersionedState, Volume, VolumeId};
 
 use crate::action::rules::{Decision, PortChecks};
 use crate::command::Command;
@@ -61,7 +61,8 @@ impl Core {
             command.networks.iter().any(|given| given.value.id == *id) || described.networks.contains_key(id)
         };
         let plugged = |nic: &Nic| {
-            let named = |given: &Versioned<PortState>| given.value.id == nic.port && given.value.network == nic.network;
+            let named =
+                |given: &VersionedState<PortState>| given.value.id == nic.port && given.value.network == nic.network;
             command.ports.iter().any(named) || described.has_port(nic.network, nic.port)
         };
         let reason = if !nics.iter().all(|nic| given(&nic.network)) {

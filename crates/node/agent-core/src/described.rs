@@ -11,7 +11,7 @@ use driver::{
     GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState, Remote,
 };
 
-use node_spec::{PortLocations, RouterState, Underlay, Versioned};
+use node_spec::{PortLocations, RouterState, Underlay, VersionedState};
 
 use crate::entry::Entry;
 use crate::ids::Generation;
@@ -21,15 +21,15 @@ use crate::remote::RemoteCache;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Descriptions {
     /// Networks, without their ports.
-    pub networks: Vec<Versioned<NetworkSpec>>,
+    pub networks: Vec<VersionedState<NetworkSpec>>,
     /// Ports of guests of this node.
-    pub ports: Vec<Versioned<PortState>>,
+    pub ports: Vec<VersionedState<PortState>>,
     /// Members of groups.
-    pub groups: Vec<Versioned<GroupState>>,
+    pub groups: Vec<VersionedState<GroupState>>,
     /// Groups that no rule here refers to, as of these revisions.
     pub groups_gone: Vec<(GroupId, u64)>,
     /// Routers that connect networks on this node.
-    pub routers: Vec<Versioned<RouterState>>,
+    pub routers: Vec<VersionedState<RouterState>>,
     /// The VXLAN endpoints of the nodes, if included.
     pub underlay: Option<Underlay>,
     /// Updates of ports on other nodes.
@@ -54,7 +54,7 @@ impl Descriptions {
 }
 
 /// Whether `update` changes `known`. If only its revision is newer, that revision is stored.
-fn is_change<T: PartialEq>(known: Option<&mut Versioned<T>>, update: &Versioned<T>) -> bool {
+fn is_change<T: PartialEq>(known: Option<&mut VersionedState<T>>, update: &VersionedState<T>) -> bool {
     match known {
         None => true,
         Some(known) if known.revision >= update.revision => false,
@@ -67,32 +67,32 @@ fn is_change<T: PartialEq>(known: Option<&mut Versioned<T>>, update: &Versioned<
 }
 
 /// Applies `update` if it is newer.
-fn update_if_newer<T>(known: &mut Versioned<T>, update: &Versioned<T>) {
+fn update_if_newer<T>(known: &mut VersionedState<T>, update: &VersionedState<T>) {
     if known.revision < update.revision {
-        *known = Versioned { revision: update.revision, value: Arc::clone(&update.value) };
+        *known = VersionedState { revision: update.revision, value: Arc::clone(&update.value) };
     }
 }
 
 /// The logged network state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkStore {
-    pub(crate) networks: BTreeMap<NetworkId, Versioned<NetworkSpec>>,
-    ports: BTreeMap<NetworkId, BTreeMap<PortId, Versioned<PortState>>>,
-    groups: BTreeMap<GroupId, Versioned<GroupState>>,
-    routers: BTreeMap<String, Versioned<RouterState>>,
+    pub(crate) networks: BTreeMap<NetworkId, VersionedState<NetworkSpec>>,
+    ports: BTreeMap<NetworkId, BTreeMap<PortId, VersionedState<PortState>>>,
+    groups: BTreeMap<GroupId, VersionedState<GroupState>>,
+    routers: BTreeMap<String, VersionedState<RouterState>>,
 }
 
 impl NetworkStore {
-    pub(crate) fn network_changed(&mut self, update: &Versioned<NetworkSpec>) -> bool {
+    pub(crate) fn network_changed(&mut self, update: &VersionedState<NetworkSpec>) -> bool {
         is_change(self.networks.get_mut(&update.value.id), update)
     }
 
-    pub(crate) fn port_changed(&mut self, update: &Versioned<PortState>) -> bool {
+    pub(crate) fn port_changed(&mut self, update: &VersionedState<PortState>) -> bool {
         let known = self.ports.get_mut(&update.value.network).and_then(|ports| ports.get_mut(&update.value.id));
         is_change(known, update)
     }
 
-    pub(crate) fn group_changed(&mut self, update: &Versioned<GroupState>) -> bool {
+    pub(crate) fn group_changed(&mut self, update: &VersionedState<GroupState>) -> bool {
         is_change(self.groups.get_mut(&update.value.id), update)
     }
 
@@ -110,7 +110,7 @@ impl NetworkStore {
     pub(crate) fn address_conflict(
         &self,
         guest: GuestId,
-        ports: &[Versioned<PortState>],
+        ports: &[VersionedState<PortState>],
     ) -> Option<(NetworkId, String, GuestId)> {
         ports.iter().map(|port| &port.value).find_map(|wanted| {
             let others = self.ports.get(&wanted.network)?.values().map(|port| &port.value);
@@ -124,24 +124,24 @@ impl NetworkStore {
         })
     }
 
-    pub(crate) fn network(&mut self, update: &Versioned<NetworkSpec>) {
+    pub(crate) fn network(&mut self, update: &VersionedState<NetworkSpec>) {
         update_if_newer(self.networks.entry(update.value.id).or_insert_with(|| update.clone()), update);
     }
 
-    pub(crate) fn port(&mut self, update: &Versioned<PortState>) {
+    pub(crate) fn port(&mut self, update: &VersionedState<PortState>) {
         let ports = self.ports.entry(update.value.network).or_default();
         update_if_newer(ports.entry(update.value.id).or_insert_with(|| update.clone()), update);
     }
 
-    pub(crate) fn group(&mut self, update: &Versioned<GroupState>) {
+    pub(crate) fn group(&mut self, update: &VersionedState<GroupState>) {
         update_if_newer(self.groups.entry(update.value.id).or_insert_with(|| update.clone()), update);
     }
 
-    pub(crate) fn router_changed(&mut self, update: &Versioned<RouterState>) -> bool {
+    pub(crate) fn router_changed(&mut self, update: &VersionedState<RouterState>) -> bool {
         is_change(self.routers.get_mut(&update.value.id), update)
     }
 
-    pub(crate) fn router(&mut self, update: &Versioned<RouterState>) {
+    pub(crate) fn router(&mut self, update: &VersionedState<RouterState>) {
         update_if_newer(self.routers.entry(update.value.id.clone()).or_insert_with(|| update.clone()), update);
     }
 
@@ -200,7 +200,7 @@ impl NetworkStore {
 
     /// The networks with ports whose rules refer to `group`.
     pub(crate) fn networks_naming(&self, group: GroupId) -> BTreeSet<NetworkId> {
-        let names = |port: &Versioned<PortState>| groups_named(&port.value).any(|named| named == group);
+        let names = |port: &VersionedState<PortState>| groups_named(&port.value).any(|named| named == group);
         self.ports.iter().filter(|(_, ports)| ports.values().any(names)).map(|(network, _)| *network).collect()
     }
 
@@ -226,7 +226,7 @@ impl NetworkStore {
         self.all_ports().cloned().map(Entry::Port)
     }
 
-    fn all_ports(&self) -> impl Iterator<Item = &Versioned<PortState>> {
+    fn all_ports(&self) -> impl Iterator<Item = &VersionedState<PortState>> {
         self.ports.values().flat_map(BTreeMap::values)
     }
 }

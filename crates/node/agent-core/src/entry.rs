@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, Versioned};
+use driver::{
+    GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, VersionedState,
+};
 
 use crate::action::Action;
 use crate::ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
@@ -29,9 +31,9 @@ pub struct ActionBegun {
     pub run: Run,
     /// The desired state of its networks, unless already in the log. Part of the same record, so that no crash leaves a
     /// network that no action is responsible for.
-    pub networks: Vec<Versioned<NetworkSpec>>,
+    pub networks: Vec<VersionedState<NetworkSpec>>,
     /// The guest's ports, likewise.
-    pub ports: Vec<Versioned<PortState>>,
+    pub ports: Vec<VersionedState<PortState>>,
 }
 
 /// One record of a node's log.
@@ -51,13 +53,13 @@ pub enum Entry {
         generation: Generation,
     },
     /// The desired state of a network, without its ports.
-    Network(Versioned<NetworkSpec>),
+    Network(VersionedState<NetworkSpec>),
     /// A port of a guest of this node. Ignored if the guest is gone.
-    Port(Versioned<PortState>),
+    Port(VersionedState<PortState>),
     /// The members of a group that rules refer to.
-    Group(Versioned<GroupState>),
+    Group(VersionedState<GroupState>),
     /// A router that connects networks on this node.
-    Router(Versioned<RouterState>),
+    Router(VersionedState<RouterState>),
     /// No rule here refers to the group any more.
     GroupGone(GroupId),
     /// An action begins.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use driver::{DriverError, NetworkId, NetworkSpec, Op, PortId};
-use node_spec::{PortLocations, Underlay, Versioned};
+use node_spec::{PortLocations, Underlay, VersionedState};
 
 use crate::core::Core;
 use crate::described::Descriptions;
@@ -72,7 +72,7 @@ impl Net {
 impl Core {
     /// Whether a description sent with a command must be logged: it is newer, or its network may be about to leave the
     /// log.
-    pub(crate) fn must_log(&mut self, network: &Versioned<NetworkSpec>) -> bool {
+    pub(crate) fn must_log(&mut self, network: &VersionedState<NetworkSpec>) -> bool {
         let newer = self.state.described.network_changed(network);
         newer || self.nets.get(&network.value.id).is_some_and(|net| net.leaving)
     }
@@ -141,7 +141,7 @@ impl Core {
         let touched = self.apply_remote_updates(update.underlay, &update.locations, out);
         let mut networks: BTreeSet<_> =
             update.networks.iter().map(|network| network.value.id).chain(of_ports).collect();
-        let known = |port: &Versioned<driver::PortState>| self.state.has_nic(&port.value);
+        let known = |port: &VersionedState<driver::PortState>| self.state.has_nic(&port.value);
         let (ports, orphans): (Vec<_>, Vec<_>) = update.ports.into_iter().partition(known);
         let unknown = orphans.iter().map(|port| port.value.id).collect();
 

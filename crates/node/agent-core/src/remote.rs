@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{NetworkId, PortId, RemoteRouter};
-use node_spec::{PortLocation, PortLocations, RemoteState, RouterState, Underlay, Versioned};
+use node_spec::{PortLocation, PortLocations, RemoteState, RouterState, Underlay, VersionedState};
 
 /// The number of tombstones stored per network, so that late updates of removed ports are recognized as stale.
 const TOMBSTONES_MAX: usize = 256;
@@ -152,10 +152,10 @@ impl RemoteCache {
     pub(crate) fn of<'r>(
         &self,
         network: NetworkId,
-        routers: impl Iterator<Item = &'r Versioned<RouterState>>,
+        routers: impl Iterator<Item = &'r VersionedState<RouterState>>,
     ) -> RemoteState {
         let known = |network: &NetworkId| self.networks.get(network).filter(|known| known.complete_revision > 0);
-        let remote_router = |router: &Versioned<RouterState>| {
+        let remote_router = |router: &VersionedState<RouterState>| {
             let locations =
                 router.value.networks.iter().map(|network| Some(known(network)?.locations.values().cloned()));
             let locations = locations.collect::<Option<Vec<_>>>().map(|all| all.into_iter().flatten().collect());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, Versioned};
+use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
 
 use crate::described::NetworkStore;
 use crate::entry::{ActionBegun, Entry};
@@ -129,7 +129,7 @@ impl State {
     }
 
     /// A port described just as its guest or NIC was removed stays forgotten.
-    fn port(&mut self, port: &Versioned<PortState>) {
+    fn port(&mut self, port: &VersionedState<PortState>) {
         if self.has_nic(&port.value) {
             self.described.port(port);
         }

@@ -20,7 +20,7 @@ pub use node_spec::{
     FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,
     ImageRef, IncomingMigration, Inventory, MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId,
     NetworkSpec, NetworkState, Nic, ObservedState, OutgoingMigration, PortId, PortLocation, PortState, Power, Progress,
-    Protocol, Reconfigure, Remote, RemoteRouter, RemoteState, RouterState, Rule, Run, Subnet, Underlay, Versioned,
+    Protocol, Reconfigure, Remote, RemoteRouter, RemoteState, RouterState, Rule, Run, Subnet, Underlay, VersionedState,
     Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port, router, underlay,
 };
 

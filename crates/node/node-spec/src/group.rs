@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Versioned;
+use crate::VersionedState;
 use crate::ids::GroupId;
 use crate::message::{DecodeError, Result, bytes, decode_error, id, parse};
 
@@ -18,8 +18,8 @@ pub struct GroupState {
     pub members: Vec<IpNet>,
 }
 
-impl From<&Versioned<GroupState>> for message::GroupState {
-    fn from(group: &Versioned<GroupState>) -> message::GroupState {
+impl From<&VersionedState<GroupState>> for message::GroupState {
+    fn from(group: &VersionedState<GroupState>) -> message::GroupState {
         let (mut hosts_v4, mut hosts_v6, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
         for member in &group.value.members {
             match member {
@@ -38,9 +38,9 @@ impl From<&Versioned<GroupState>> for message::GroupState {
     }
 }
 
-impl TryFrom<message::GroupState> for Versioned<GroupState> {
+impl TryFrom<message::GroupState> for VersionedState<GroupState> {
     type Error = DecodeError;
-    fn try_from(group: message::GroupState) -> Result<Versioned<GroupState>> {
+    fn try_from(group: message::GroupState) -> Result<VersionedState<GroupState>> {
         let (v4, rest_v4) = group.hosts_v4.as_chunks::<4>();
         let (v6, rest_v6) = group.hosts_v6.as_chunks::<16>();
         if !rest_v4.is_empty() || !rest_v6.is_empty() {
@@ -53,6 +53,6 @@ impl TryFrom<message::GroupState> for Versioned<GroupState> {
         }
         members.sort_unstable();
         members.dedup();
-        Ok(Versioned::new(group.revision, GroupState { id: GroupId::from_uuid(id(&group.id)?), members }))
+        Ok(VersionedState::new(group.revision, GroupState { id: GroupId::from_uuid(id(&group.id)?), members }))
     }
 }

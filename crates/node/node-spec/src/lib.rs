@@ -55,16 +55,16 @@ pub use volume::{CEPH, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter, Volum
 
 /// A description with the cell revision it was derived from. The revision orders descriptions of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Versioned<T> {
+pub struct VersionedState<T> {
     /// The revision.
     pub revision: u64,
     /// The description.
     pub value: Arc<T>,
 }
 
-impl<T> Versioned<T> {
+impl<T> VersionedState<T> {
     /// `value` as of `revision`.
-    pub fn new(revision: u64, value: T) -> Versioned<T> {
-        Versioned { revision, value: Arc::new(value) }
+    pub fn new(revision: u64, value: T) -> VersionedState<T> {
+        VersionedState { revision, value: Arc::new(value) }
     }
 }

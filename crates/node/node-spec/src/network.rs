@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Versioned;
+use crate::VersionedState;
 use crate::group::GroupState;
 use crate::ids::{GroupId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
@@ -100,13 +100,13 @@ pub struct RemoteState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteRouter {
     /// The router. Of two descriptions, the one with the higher revision wins.
-    pub state: Versioned<RouterState>,
+    pub state: VersionedState<RouterState>,
     /// The ports on other nodes of all its networks; `None`: not received yet.
     pub locations: Option<Vec<Arc<PortLocation>>>,
 }
 
-impl From<&Versioned<NetworkSpec>> for message::NetworkState {
-    fn from(network: &Versioned<NetworkSpec>) -> message::NetworkState {
+impl From<&VersionedState<NetworkSpec>> for message::NetworkState {
+    fn from(network: &VersionedState<NetworkSpec>) -> message::NetworkState {
         let value = &network.value;
         message::NetworkState {
             id: bytes(value.id.as_uuid()),
@@ -123,9 +123,9 @@ impl From<&Versioned<NetworkSpec>> for message::NetworkState {
     }
 }
 
-impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
+impl TryFrom<message::NetworkState> for VersionedState<NetworkSpec> {
     type Error = DecodeError;
-    fn try_from(network: message::NetworkState) -> Result<Versioned<NetworkSpec>> {
+    fn try_from(network: message::NetworkState) -> Result<VersionedState<NetworkSpec>> {
         let value = NetworkSpec {
             id: NetworkId::from_uuid(id(&network.id)?),
             name: network.name,
@@ -137,7 +137,7 @@ impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
             segment: (network.segment > 0).then_some(network.segment),
             domain: network.domain,
         };
-        Ok(Versioned::new(network.revision, value))
+        Ok(VersionedState::new(network.revision, value))
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Versioned;
+use crate::VersionedState;
 use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
 use crate::router::FloatingAddress;
@@ -148,8 +148,8 @@ impl DhcpOption {
     }
 }
 
-impl From<&Versioned<PortState>> for message::PortState {
-    fn from(port: &Versioned<PortState>) -> message::PortState {
+impl From<&VersionedState<PortState>> for message::PortState {
+    fn from(port: &VersionedState<PortState>) -> message::PortState {
         let value = &port.value;
         let document = |(path, content): (&str, &[u8])| message::MetadataFile {
             path: path.to_owned(),
@@ -184,9 +184,9 @@ impl From<&Versioned<PortState>> for message::PortState {
     }
 }
 
-impl TryFrom<message::PortState> for Versioned<PortState> {
+impl TryFrom<message::PortState> for VersionedState<PortState> {
     type Error = DecodeError;
-    fn try_from(port: message::PortState) -> Result<Versioned<PortState>> {
+    fn try_from(port: message::PortState) -> Result<VersionedState<PortState>> {
         let option =
             |option: &message::DhcpOption| Ok(DhcpOption { code: to_u8(option.code)?, value: option.value.to_vec() });
         let own = parse_all::<IpNet>(&port.allowed_pairs)?.into_iter().map(AllowedPair::from);
@@ -208,7 +208,7 @@ impl TryFrom<message::PortState> for Versioned<PortState> {
             dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
             floating: all(port.floating)?,
         };
-        Ok(Versioned::new(port.revision, value))
+        Ok(VersionedState::new(port.revision, value))
     }
 }
 

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Versioned;
+use crate::VersionedState;
 use crate::ids::NetworkId;
 use crate::message::{DecodeError, Result, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 
@@ -84,8 +84,8 @@ impl TryFrom<message::FloatingAddress> for FloatingAddress {
     }
 }
 
-impl From<&Versioned<RouterState>> for message::RouterState {
-    fn from(router: &Versioned<RouterState>) -> message::RouterState {
+impl From<&VersionedState<RouterState>> for message::RouterState {
+    fn from(router: &VersionedState<RouterState>) -> message::RouterState {
         let value = &router.value;
         let route =
             |(to, by): &(IpNet, IpAddr)| message::Route { destination: to.to_string(), next_hop: by.to_string() };
@@ -111,9 +111,9 @@ impl From<&Versioned<RouterState>> for message::RouterState {
     }
 }
 
-impl TryFrom<message::RouterState> for Versioned<RouterState> {
+impl TryFrom<message::RouterState> for VersionedState<RouterState> {
     type Error = DecodeError;
-    fn try_from(router: message::RouterState) -> Result<Versioned<RouterState>> {
+    fn try_from(router: message::RouterState) -> Result<VersionedState<RouterState>> {
         let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
         let value = RouterState {
             id: router.id,
@@ -129,7 +129,7 @@ impl TryFrom<message::RouterState> for Versioned<RouterState> {
                 .map(|it| Ok((parse(&it.range)?, to_u16(it.node_index)?)))
                 .collect::<Result<_>>()?,
         };
-        Ok(Versioned::new(router.revision, value))
+        Ok(VersionedState::new(router.revision, value))
     }
 }
 

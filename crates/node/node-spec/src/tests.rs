@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proto::agent::v1 as message;
 
-use crate::{GroupId, GroupState, GuestSpec, Protocol, Remote, Rule, Versioned};
+use crate::{GroupId, GroupState, GuestSpec, Protocol, Remote, Rule, VersionedState};
 
 fn protocols() -> impl Strategy<Value = Protocol> {
     prop_oneof![
@@ -42,12 +42,12 @@ fn old_nodes_reject_a_guest_with_injected_files() {
 fn group_members_are_sorted_and_deduplicated() {
     let id = GroupId::from_uuid(world::ids::uuid::Uuid::from_u128(4));
     let members = ["10.0.0.5/32", "10.1.0.0/16", "fd00::/64", "fd00::1/128"].map(|net| net.parse().unwrap());
-    let group = Versioned::new(9, GroupState { id, members: members.to_vec() });
+    let group = VersionedState::new(9, GroupState { id, members: members.to_vec() });
     let mut sent = message::GroupState::from(&group);
     sent.ranges.push("10.1.0.0/16".into());
-    assert_eq!(Versioned::try_from(sent.clone()), Ok(group));
+    assert_eq!(VersionedState::try_from(sent.clone()), Ok(group));
     sent.hosts_v4 = vec![10, 0, 0].into();
-    assert!(Versioned::<GroupState>::try_from(sent).is_err());
+    assert!(VersionedState::<GroupState>::try_from(sent).is_err());
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use api::body::{ByName, Name, Nullable, OrNull, Text};
 use api::time::iso_micro;
-use api::{Body, Caller, Dialect, Fault, Json, Microversion, One, Path, Repeat, ReplayPath, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Microversion, One, Path, Repeat, ReplayPath, RequestCx, Routes, Support,
+};
 use axum::extract::State;
 use http::StatusCode;
 use nodes::aggregate::{self, Aggregate, AggregateChange};
@@ -24,6 +26,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .delete("/os-aggregates/{id}", delete)
         .post("/os-aggregates/{id}/action", run_action, Repeat::updates(ReplayPath::Parent))
         .post("/os-aggregates/{id}/images", cache_images, Repeat::harmless())
+        .is(Support::Refused)
 }
 
 fn shown(aggregate: &Aggregate, version: Microversion) -> Value {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use api::time::rfc3339;
-use api::{Caller, Dialect, Fault, Json, Path, Routes};
+use api::{Caller, Dialect, Fault, Json, Path, Routes, Support};
 use axum::extract::State;
 use placement::Node;
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-instance_usage_audit_log", list)
         .get("/os-instance_usage_audit_log/{before}", show)
+        .all_are(Support::AlwaysEmpty)
 }
 
 /// The beginning and the end of the last whole month before a moment.

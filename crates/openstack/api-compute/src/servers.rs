@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use ::servers::Server;
 use ::volumes::Attachment;
-use api::{Dialect, Repeat, ReplayPath, Routes};
+use api::{Dialect, Repeat, ReplayPath, Routes, Support};
 use http::StatusCode;
 use store::Record;
 
@@ -77,6 +77,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .post("/servers/{id}/migrations/{number}/action", migrations::force, Repeat::custom())
         .replay("/servers/{id}/migrations/{number}/action", migrations::replay_force)
         .get("/servers/{id}/diagnostics", parts::diagnostics)
+        .is(Support::Refused)
         .post("/servers/{id}/remote-consoles", consoles::create, Repeat::custom())
         .replay("/servers/{id}/remote-consoles", consoles::replay)
         .get("/servers/{id}/os-server-password", parts::password)

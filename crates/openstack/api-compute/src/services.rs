@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use api::body::{LenientBool, OrNull, Text};
-use api::{Body, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support,
+};
 use axum::extract::State;
 use names::{Listing, Status};
 use pki::Role;
@@ -24,6 +26,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/os-services", list)
         .put("/os-services/{what}", update)
         .delete("/os-services/{what}", delete)
+        .is(Support::Refused)
 }
 
 /// The id of a node's `nova-compute`.

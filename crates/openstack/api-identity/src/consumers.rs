@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use api::body::Rest;
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes, Support,
+};
 use http::StatusCode;
 use identity::Identity;
 use identity::record::Consumer;
@@ -25,7 +27,9 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .get("/OS-OAUTH1/consumers/{consumer_id}", show)
         .patch("/OS-OAUTH1/consumers/{consumer_id}", update)
         .delete("/OS-OAUTH1/consumers/{consumer_id}", delete)
+        .all_are(Support::StoredOnly)
         .get("/users/{user_id}/OS-OAUTH1/access_tokens", access_tokens)
+        .is(Support::AlwaysEmpty)
 }
 
 impl Resource for Consumer {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::body::{Any, ByName};
-use api::{Body, Caller, Dialect, Fault, Json, Path, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Path, Routes, Support};
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::configs::{ConfigSelector, KNOWN};
@@ -31,6 +31,7 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .get("/domains/{domain_id}/config/{group}/{option}", show_option)
         .patch("/domains/{domain_id}/config/{group}/{option}", update_option)
         .delete("/domains/{domain_id}/config/{group}/{option}", delete_option)
+        .all_are(Support::StoredOnly)
 }
 
 /// The password rules, which every user may read for the default domain.

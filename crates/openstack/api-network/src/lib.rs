@@ -39,7 +39,7 @@ mod zone;
 
 use std::sync::Arc;
 
-use api::{Dialect, Repeat, Routes};
+use api::{Dialect, Repeat, Routes, Support};
 use axum::extract::FromRef;
 use names::Directory;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
@@ -112,13 +112,19 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/agents", agent::list)
         .get("/v2.0/agents/{id}", agent::show)
         .put("/v2.0/agents/{id}", agent::refuse)
+        .is(Support::Refused)
         .delete("/v2.0/agents/{id}", agent::refuse)
+        .is(Support::Refused)
         .get("/v2.0/agents/{id}/dhcp-networks", hosted::networks)
         .post("/v2.0/agents/{id}/dhcp-networks", hosted::refuse, Repeat::harmless())
+        .is(Support::Refused)
         .delete("/v2.0/agents/{id}/dhcp-networks/{network}", hosted::refuse)
+        .is(Support::Refused)
         .get("/v2.0/agents/{id}/l3-routers", hosted::routers)
         .post("/v2.0/agents/{id}/l3-routers", hosted::refuse, Repeat::harmless())
+        .is(Support::Refused)
         .delete("/v2.0/agents/{id}/l3-routers/{router}", hosted::refuse)
+        .is(Support::Refused)
         .get("/v2.0/availability_zones", common::list::<Zone>)
         .get("/v2.0/network-ip-availabilities", common::list::<Availability>)
         .get("/v2.0/network-ip-availabilities/{id}", common::show::<Availability>)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::{Dialect, Fault, Json, Repeat, Routes};
+use api::{Dialect, Fault, Json, Repeat, Routes, Support};
 use serde_json::{Value, json};
 
 use crate::BlockStorage;
@@ -55,11 +55,11 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let mut routes = Routes::new(Dialect::Cinder).get(&format!("{at}/extensions"), extensions);
     for (path, name) in LISTS {
         let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
-        routes = routes.get(&format!("{at}{path}"), list);
+        routes = routes.get(&format!("{at}{path}"), list).is(Support::AlwaysEmpty);
     }
     for (path, message) in UNSUPPORTED {
         let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)));
-        routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless());
+        routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless()).is(Support::Refused);
     }
     routes
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver_fake::{DriverCall, Latency};
+use migration::NewMigration;
 use node_spec::MigrationControl;
 use parking_lot::Mutex;
-use servers::accept::{NewMigration, Rebuild, ServerAction, ServerChange};
 use servers::migration::{MigrationStage, MigrationType};
-use servers::{Migration, Server, VmState};
+use servers::{Migration, Rebuild, Server, ServerAction, ServerChange, VmState};
 
 use super::create::{ServerVariant, create_with};
 use super::disks::{self, VolumeAction};
@@ -288,18 +288,19 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
                         host: other.filter(|_| is_named),
                         ..NewMigration::of_type(migration_type)
                     };
-                    servers.migrate_server(&cx, &caller, &id, &new).await
+                    control.migrations.migrate_server(&cx, &caller, &id, &new).await
                 }
                 Request::Change(change) => servers.change(&cx, &caller, &id, &change).await.map(drop),
-                Request::Revert => servers.revert_resize(&cx, &caller, &id).await,
+                Request::Revert => control.migrations.revert_resize(&cx, &caller, &id).await,
                 Request::Abort => {
-                    servers
+                    control
+                        .migrations
                         .control_migration(&cx, &caller, (&id, number), MigrationControl { abort: true, force: false })
                         .await
                 }
-                Request::Drain => servers.drain(&cx, &node, 2).await,
+                Request::Drain => control.migrations.drain(&cx, &node, 2).await,
                 Request::Fence(named, at_once) => {
-                    servers.fence(&cx, &named.unwrap_or(node), Some("an operator"), (true, at_once)).await
+                    control.migrations.fence(&cx, &named.unwrap_or(node), Some("an operator"), (true, at_once)).await
                 }
             }
         })

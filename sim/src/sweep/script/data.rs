@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use images::{Image, Replica};
 use parking_lot::Mutex;
-use volumes::{ResourceKind, Volume};
+use volumes::{ResourceKind, VolumeRecord};
 
 use super::create::create;
 use super::disks::{self, VolumeAction};
@@ -81,14 +81,14 @@ impl Data {
     }
 
     pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
-        let host = records::<Volume>(cell).into_iter().find_map(|volume| volume.node).unwrap_or_default();
+        let host = records::<VolumeRecord>(cell).into_iter().find_map(|volume| volume.node).unwrap_or_default();
         match self {
             Data::RestoreVerified | Data::RestoreCorrupt | Data::RestoreLost => {
                 disks::ask(cell, oracle, VolumeAction::Restore).await
             }
             Data::Drain => {
                 let drain = cell.ask(|control| {
-                    Box::pin(async move { control.servers.drain(&cx(&control, "req-drain"), &host, 2).await })
+                    Box::pin(async move { control.migrations.drain(&cx(&control, "req-drain"), &host, 2).await })
                 });
                 cell.exec.note("operator", "drain", &format!("{:?}", outcome_of(&drain.await)));
             }
@@ -98,7 +98,7 @@ impl Data {
     }
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
-        let all = records::<Volume>(cell);
+        let all = records::<VolumeRecord>(cell);
         let volume = all.iter().find(|it| it.resource_kind() == ResourceKind::Volumes);
         let is_enabled =
             |host: &str| records::<placement::Node>(cell).iter().any(|it| it.name == host && it.disabled.is_none());

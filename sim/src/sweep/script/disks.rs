@@ -10,10 +10,10 @@ use images::{Change, ContainerFormat, DiskFormat, Project};
 use node_spec::VolumeId;
 use parking_lot::Mutex;
 use placement::quota;
-use servers::accept::{NewAttachment, NewCopy, NewSnapshot, VolumeRequest, VolumeSource};
-use servers::{AcceptError, Server};
+use servers::{AcceptError, NewAttachment, Server, VolumeRequest, VolumeSource};
 use store::Record;
-use volumes::{Attachment, Phase, ResourceKind, Volume, VolumeType, VolumeTypeId};
+use volumes::{Attachment, Phase, ResourceKind, VolumeRecord, VolumeType, VolumeTypeId};
+use volumes::{NewCopy, NewSnapshot};
 
 use super::{cx, id_of, outcome_of};
 use crate::cell::{Cell, Control, Daemon, IMAGE, PROJECT, caller, tenant};
@@ -88,8 +88,8 @@ pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>,
 
 async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
     let found = control.servers.view().read(|reader| {
-        let mut all = reader.all::<Volume>().filter_map(Result::ok);
-        all.find(|(volume, _)| volume.snapshot_of.is_some()).map(|(snapshot, _)| snapshot.id.to_string())
+        let mut all = reader.all::<VolumeRecord>().filter_map(Result::ok);
+        all.find(|(volume, _)| volume.snapshot_of().is_some()).map(|(snapshot, _)| snapshot.id.to_string())
     });
     Ok(found.await?.unwrap_or_default())
 }
@@ -173,7 +173,7 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             let now = control.ring.world().wall();
-            let volume = Volume {
+            let volume = VolumeRecord {
                 id: id.parse::<VolumeId>().expect("the constant is a UUID"),
                 project: PROJECT.parse().expect("a plain word is an id"),
                 user: caller().user_id,
@@ -187,15 +187,10 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
                 metadata: BTreeMap::new(),
                 bootable: false,
                 fault: None,
-                snapshot_of: None,
-                backup_of: None,
-                source_metadata: BTreeMap::new(),
-                copy_of: None,
-                pending_snapshot: None,
+                resource: volumes::Resource::Volume(volumes::Volume::default()),
                 is_failed_copy: false,
                 volume_type: None,
                 encryption: None,
-                is_read_only: None,
                 properties: None,
                 failed_migration: None,
                 created: now,
@@ -242,32 +237,43 @@ pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask:
                     VolumeAction::Detach => servers.detach(&cx, &caller(), &server, VOLUME).await,
                     VolumeAction::ForceDetach => servers.force_detach(&cx, &caller(), &server, VOLUME).await,
                     VolumeAction::Revert => {
-                        servers.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await
+                        Ok(control.volumes.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await?)
                     }
-                    VolumeAction::Extend => servers.extend_volume(&cx, &caller(), VOLUME, MORE_GIB).await,
+                    VolumeAction::Extend => Ok(control.volumes.extend_volume(&cx, &caller(), VOLUME, MORE_GIB).await?),
                     VolumeAction::Snapshot => {
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
-                        servers.snapshot(&cx, &caller(), VOLUME, &new).await.map(drop)
+                        Ok(control.volumes.snapshot(&cx, &caller(), VOLUME, &new).await.map(drop)?)
                     }
                     VolumeAction::Clone => {
                         let new = NewCopy { gib: Some(MORE_GIB), ..NewCopy::default() };
-                        servers.copy_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new).await.map(drop)
+                        Ok(control
+                            .volumes
+                            .copy_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new)
+                            .await
+                            .map(drop)?)
                     }
                     VolumeAction::BackUp => {
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
-                        servers.back_up(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new, true).await.map(drop)
+                        Ok(control
+                            .volumes
+                            .back_up(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new, true)
+                            .await
+                            .map(drop)?)
                     }
                     VolumeAction::Restore => {
                         let found = servers.view().read(|reader| {
-                            let mut all = reader.all::<Volume>().filter_map(Result::ok);
-                            all.find(|(volume, _)| volume.backup_of.is_some()).map(|(backup, _)| backup.id.to_string())
+                            let mut all = reader.all::<VolumeRecord>().filter_map(Result::ok);
+                            all.find(|(volume, _)| volume.backup_of().is_some())
+                                .map(|(backup, _)| backup.id.to_string())
                         });
                         let backup = found.await?.unwrap_or_default();
-                        servers.restore(&cx, &caller(), &backup, VOLUME).await.map(drop)
+                        Ok(control.volumes.restore(&cx, &caller(), &backup, VOLUME).await.map(drop)?)
                     }
-                    VolumeAction::Retype => servers.retype(&cx, &caller(), VOLUME, OTHER_TYPE, true).await,
+                    VolumeAction::Retype => {
+                        Ok(control.volumes.retype(&cx, &caller(), VOLUME, OTHER_TYPE, true).await?)
+                    }
                     VolumeAction::Delete => {
-                        servers.delete_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME)).await
+                        Ok(control.volumes.delete_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME)).await?)
                     }
                 }
             })
@@ -288,7 +294,7 @@ pub(super) async fn upload(cell: &Cell) {
                 ];
                 let image = images.create(&tenant(), owner, None, changes).await.map_err(|error| error.to_string())?;
                 let asked = (image.id, DiskFormat::Qcow2);
-                let accepted = control.servers.upload_volume(&cx, &caller(), VOLUME, asked, false).await;
+                let accepted = control.volumes.upload_volume(&cx, &caller(), VOLUME, asked, false).await;
                 accepted.map_err(|error| error.to_string())
             })
         })
@@ -298,18 +304,19 @@ pub(super) async fn upload(cell: &Cell) {
 
 /// Whether a server has a copy of the snapshot.
 pub(super) fn has_copied(cell: &Cell) -> bool {
-    all::<Volume>(cell).iter().any(|volume| volume.pending_snapshot.is_some() && volume.node.is_some())
+    all::<VolumeRecord>(cell).iter().any(|volume| volume.pending_snapshot().is_some() && volume.node.is_some())
 }
 
 /// Whether the volume is still in its pool with its original type, and records a fault.
 pub(super) fn has_stayed(cell: &Cell) -> bool {
-    let stayed = |volume: &Volume| volume.pool.is_some() && volume.volume_type.is_none() && volume.fault.is_some();
-    all::<Volume>(cell).iter().any(stayed)
+    let stayed =
+        |volume: &VolumeRecord| volume.pool.is_some() && volume.volume_type.is_none() && volume.fault.is_some();
+    all::<VolumeRecord>(cell).iter().any(stayed)
 }
 
 /// Whether the request had its expected result in a fault-free run.
 pub(super) fn has_expected_result(cell: &Cell, ask: VolumeAction) -> bool {
-    let (volumes, attachment) = (all::<Volume>(cell), all::<Attachment>(cell).pop());
+    let (volumes, attachment) = (all::<VolumeRecord>(cell), all::<Attachment>(cell).pop());
     let copy = volumes
         .iter()
         .find(|volume| volume.id.to_string() != VOLUME && volume.node.is_some() && !volume.is_failed_copy);
@@ -321,10 +328,10 @@ pub(super) fn has_expected_result(cell: &Cell, ask: VolumeAction) -> bool {
         VolumeAction::Detach | VolumeAction::ForceDetach => volume.is_some() && attachment.is_none(),
         VolumeAction::Revert => volume.is_some_and(|volume| volume.node.is_some() && volume.fault.is_none()),
         VolumeAction::Extend => volume.is_some_and(|volume| volume.gib == MORE_GIB),
-        VolumeAction::Snapshot => copy.is_some_and(|copy| copy.snapshot_of.is_some()),
+        VolumeAction::Snapshot => copy.is_some_and(|copy| copy.snapshot_of().is_some()),
         VolumeAction::Clone => copy.is_some_and(|copy| copy.gib == MORE_GIB),
         VolumeAction::BackUp => {
-            volumes.iter().filter(|volume| volume.backup_of.is_some() && !volume.is_failed_copy).count() == 2
+            volumes.iter().filter(|volume| volume.backup_of().is_some() && !volume.is_failed_copy).count() == 2
         }
         VolumeAction::Restore => volume.is_some_and(|volume| volume.node.is_none() && volume.image.is_some()),
         VolumeAction::Retype => volume.is_some_and(|volume| volume.volume_type.is_some()),

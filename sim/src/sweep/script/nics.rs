@@ -2,7 +2,7 @@
 
 use networks::{Port, PortId};
 use parking_lot::Mutex;
-use servers::accept::NewNic;
+use servers::NewNic;
 use store::{KeyRange, Record};
 
 use super::{cx, id_of, outcome_of};

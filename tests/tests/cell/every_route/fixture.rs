@@ -53,12 +53,12 @@ impl Fixture {
         let admin = &self.admin;
         let project = json!({ "project": { "name": "others" } });
         let project = admin.post("/identity/v3/projects", &project).is(201).text("/project/id");
-        let user = json!({ "user": { "name": "stranger", "password": "s3cret-enough" } });
+        let user = json!({ "user": { "name": "outsider", "password": "s3cret-enough" } });
         let user = admin.post("/identity/v3/users", &user).is(201).text("/user/id");
         let role = admin.get("/identity/v3/roles?name=member").is(200).text("/roles/0/id");
         let grant = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
         admin.ask("PUT", &grant, None).expect("an answer").is(204);
-        let other_user = self.cell.anonymous().login("stranger", "s3cret-enough", "others");
+        let other_user = self.cell.anonymous().login("outsider", "s3cret-enough", "others");
         format!("x-auth-token: {}\r\n", other_user.token())
     }
 

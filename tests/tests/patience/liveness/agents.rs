@@ -47,7 +47,7 @@ fn killed_agent_gets_no_servers_and_guests_keep_running() {
 
     processes.kill("a");
     let shown = becomes(&cell, "node-1", "dead");
-    assert!(shown["evidence"].as_str().is_some_and(|text| text.contains("nobody listens at its address")), "{shown}");
+    assert!(shown["evidence"].as_str().is_some_and(|text| text.contains("nothing listens at its address")), "{shown}");
     assert!(shown["since_us"].as_u64().is_some_and(|since| since > 0) && shown["up"] == false, "{shown}");
     assert_eq!((state(&admin, "node-1"), state(&admin, "node-2")), ("down".into(), "up".into()));
     let elsewhere = admin.create("elsewhere");

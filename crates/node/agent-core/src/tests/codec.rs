@@ -9,7 +9,7 @@ use driver::{
     Direction, GroupId, GroupState, GuestSpec, ImageId, NetworkSpec, PortState, Protocol, Remote, Rule, Run, Subnet,
     Volume, VolumeLocation,
 };
-use node_spec::{FloatingAddress, Gateway, RouterState, Versioned};
+use node_spec::{FloatingAddress, Gateway, RouterState, VersionedState};
 use world::ids::uuid::Uuid;
 
 use super::model::{disk, guest, network, network_at, nic, port_at, spec, volume};
@@ -18,7 +18,7 @@ use crate::{
     Subject, VolumeAction,
 };
 
-fn full_network() -> Versioned<NetworkSpec> {
+fn full_network() -> VersionedState<NetworkSpec> {
     let value = NetworkSpec {
         subnets: vec![Subnet {
             cidr: "fd00::/64".parse().unwrap(),
@@ -41,14 +41,14 @@ fn full_network() -> Versioned<NetworkSpec> {
         domain: "example.org".into(),
         ..(*network_at(1, 7).value).clone()
     };
-    Versioned { revision: 7, value: Arc::new(value) }
+    VersionedState { revision: 7, value: Arc::new(value) }
 }
 
 fn group(number: u128) -> GroupId {
     GroupId::from_uuid(Uuid::from_u128(number))
 }
 
-fn full_port() -> Versioned<PortState> {
+fn full_port() -> VersionedState<PortState> {
     let protocols = [
         Protocol::Any,
         Protocol::Tcp(22, 65535),
@@ -72,26 +72,26 @@ fn full_port() -> Versioned<PortState> {
         metadata: [("latest/x", &[0, 255][..]), ("latest/empty", &[])].into_iter().collect(),
         ..(*port_at(11, 8, "g").value).clone()
     };
-    Versioned { revision: 8, value: Arc::new(value) }
+    VersionedState { revision: 8, value: Arc::new(value) }
 }
 
 fn pair(address: &str, mac: Option<&str>) -> AllowedPair {
     AllowedPair { address: address.parse().unwrap(), mac: mac.map(str::to_owned) }
 }
 
-fn port_with_foreign_pair() -> Versioned<PortState> {
+fn port_with_foreign_pair() -> VersionedState<PortState> {
     let allowed_pairs = vec![pair("10.0.0.6/32", None), pair("fd00::/64", Some("02:00:00:00:00:07"))];
     let (domain, project) = ("example.net".into(), "p1".into());
-    Versioned::new(9, PortState { allowed_pairs, domain, project, ..(*full_port().value).clone() })
+    VersionedState::new(9, PortState { allowed_pairs, domain, project, ..(*full_port().value).clone() })
 }
 
-fn full_group() -> Versioned<GroupState> {
+fn full_group() -> VersionedState<GroupState> {
     let members = ["10.0.0.5/32", "10.1.0.0/16", "10.2.0.9/32", "fd00::/64", "fd00::1/128"];
     let members = members.into_iter().map(|member| member.parse().unwrap()).collect();
-    Versioned { revision: 9, value: Arc::new(GroupState { id: group(4), members }) }
+    VersionedState { revision: 9, value: Arc::new(GroupState { id: group(4), members }) }
 }
 
-fn router() -> Versioned<RouterState> {
+fn router() -> VersionedState<RouterState> {
     let gateway = Gateway {
         bridge: Some("br-ex".into()),
         vlan: Some(7),
@@ -117,7 +117,7 @@ fn router() -> Versioned<RouterState> {
         routes: vec![("10.8.0.0/16".parse().unwrap(), "10.0.0.9".parse().unwrap())],
         finders: [("10.0.0.0/24".parse().unwrap(), 3)].into(),
     };
-    Versioned::new(10, value)
+    VersionedState::new(10, value)
 }
 
 fn full_volume() -> Volume {
@@ -279,7 +279,7 @@ fn large_log_is_rewritten_after_doubling() {
 #[test]
 fn ports_of_first_releases_are_read() {
     use proto::agent::state::v1 as first;
-    let Versioned { revision, value: port_state } = full_port();
+    let VersionedState { revision, value: port_state } = full_port();
     let rule = |rule: &Rule| {
         let up = |value: Option<u8>| value.map_or(0, |value| u32::from(value) + 1);
         let (protocol, first, second) = match rule.protocol {

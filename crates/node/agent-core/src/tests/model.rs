@@ -7,7 +7,7 @@ use driver::{
     DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState, Op,
     PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
 };
-use node_spec::Versioned;
+use node_spec::VersionedState;
 use world::Mono;
 use world::ids::uuid::Uuid;
 
@@ -86,7 +86,7 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
     })
 }
 
-pub(super) fn network_at(number: u128, revision: u64) -> Versioned<NetworkSpec> {
+pub(super) fn network_at(number: u128, revision: u64) -> VersionedState<NetworkSpec> {
     let value = NetworkSpec {
         id: network(number),
         name: format!("n{number}"),
@@ -98,11 +98,11 @@ pub(super) fn network_at(number: u128, revision: u64) -> Versioned<NetworkSpec> 
         segment: None,
         domain: String::new(),
     };
-    Versioned { revision, value: Arc::new(value) }
+    VersionedState { revision, value: Arc::new(value) }
 }
 
 /// The port of guest `number`, called `name` in DHCP.
-pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Versioned<PortState> {
+pub(super) fn port_at(number: u128, revision: u64, name: &str) -> VersionedState<PortState> {
     let value = PortState {
         id: PortId::from_uuid(Uuid::from_u128(number)),
         network: network(number / 10),
@@ -119,7 +119,7 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Versioned<Port
         dhcp_options: Vec::new(),
         floating: Vec::new(),
     };
-    Versioned { revision, value: Arc::new(value) }
+    VersionedState { revision, value: Arc::new(value) }
 }
 
 pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, action: Action) -> Command {
@@ -129,7 +129,7 @@ pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, acti
         let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
         let value = PortState { guest: guest(number), ..(*port.value).clone() };
         let network = network_at(nic.network.as_uuid().as_u128(), step.into());
-        (vec![network], vec![Versioned { value: Arc::new(value), ..port }])
+        (vec![network], vec![VersionedState { value: Arc::new(value), ..port }])
     } else {
         (Vec::new(), Vec::new())
     };

@@ -481,7 +481,7 @@ fn duplicate_address_on_a_node_is_rejected() {
             mac: port_at(like, 1, "").value.mac.clone(),
             ..(*port_at(number, 1, "").value).clone()
         };
-        command.ports = vec![node_spec::Versioned { revision: 1, value: port.into() }];
+        command.ports = vec![node_spec::VersionedState { revision: 1, value: port.into() }];
         let ticket = world.send(command);
         world.settle();
         show(&world.answers[&ticket])

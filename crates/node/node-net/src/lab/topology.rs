@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::{NetworkState, PortLocation, RemoteRouter, RemoteState, RouterState, Versioned};
+use driver::{NetworkState, PortLocation, RemoteRouter, RemoteState, RouterState, VersionedState};
 use ipnet::IpNet;
 
 use super::Guest;
@@ -59,7 +59,8 @@ impl Topology {
         let ports = self.networks.iter().flat_map(|(network, at)| network.ports.iter().zip(at));
         let locations: Vec<Arc<PortLocation>> =
             ports.filter(|(_, at)| **at != host).map(|(port, at)| port_location(port, *at)).collect();
-        let remote_router = RemoteRouter { state: Versioned::new(self.revision, state), locations: Some(locations) };
+        let remote_router =
+            RemoteRouter { state: VersionedState::new(self.revision, state), locations: Some(locations) };
         let remote_router = BTreeMap::from([(self.router.id.clone(), remote_router)]);
         let here = self.networks.iter().filter(|(_, at)| at.contains(&host));
         let part = |(network, at): &(NetworkState, Vec<usize>)| {

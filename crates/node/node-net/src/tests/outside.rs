@@ -163,7 +163,7 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     let router = missing[0].remote.routers.get_mut("r94").unwrap();
     let mut state = (*router.state.value).clone();
     state.gateway.as_mut().unwrap().bridge = Some("br-none".into());
-    router.state = driver::Versioned::new(3, state);
+    router.state = driver::VersionedState::new(3, state);
     hosts.ensure(1, &missing[0]).unwrap();
     let namespace = names::Tag::parse("oz", Some("node-2")).unwrap().router("r94");
     assert_eq!(rtnetlink::link(Some(&namespace), names::ROUTER_UPLINK).unwrap(), None);

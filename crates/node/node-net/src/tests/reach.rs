@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{GroupState, NetworkState, RemoteRouter, RemoteState, Versioned};
+use driver::{GroupState, NetworkState, RemoteRouter, RemoteState, VersionedState};
 use ipnet::IpNet;
 use networks::affected::Tracker;
 use networks::group::NewRule;
@@ -226,7 +226,7 @@ impl Cell {
             for router in tracker.routers() {
                 let Some(state) = describer.router(router, node, |_, _| None)? else { continue };
                 let locations = Some(tracker.joined_by(router).flat_map(elsewhere).collect());
-                routers.insert(state.id.clone(), RemoteRouter { state: Versioned::new(1, state), locations });
+                routers.insert(state.id.clone(), RemoteRouter { state: VersionedState::new(1, state), locations });
             }
             let all = reader.all::<networks::SecurityGroup>().map(|found| Ok(found?.0.id));
             let all = all.collect::<Result<Vec<GroupId>, networks::NetError>>()?;

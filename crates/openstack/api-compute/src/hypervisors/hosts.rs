@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
 use axum::extract::State;
 use placement::Node;
 use serde_json::{Value, json};
@@ -24,6 +24,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/os-hosts/{host}", show)
         .put("/os-hosts/{host}", update)
         .get("/os-hosts/{host}/{what}", power)
+        .is(Support::Refused)
 }
 
 fn permit(cx: &RequestCx, caller: &Caller, action: &str) -> Result<(), Fault> {

@@ -45,7 +45,7 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
             println!("{report}");
             tenant.ssh_output(&web, "touch /tmp/end");
             assert!(open.join().unwrap().expect("the session stays open").ends_with("ended"));
-            assert!(!report.contains("have not moved"));
+            assert!(!report.contains("were not migrated"));
         });
     };
     through(&rig, &["node", "drain", &n1.name()]);
@@ -81,7 +81,7 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     assert_eq!((it.wait_idle().as_str(), &it.next_report()["from"]), ("ACTIVE", &json!(0)));
     #[expect(clippy::disallowed_methods, reason = "it is printed, and nothing depends on it")]
     let fenced = std::time::Instant::now();
-    println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--anew"]).expect("none is left"));
+    println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--rebuild"]).expect("none is left"));
     assert_ne!(tenant.ssh_output(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
     println!("from the fence to a login elsewhere: {:.1} s", fenced.elapsed().as_secs_f64());
 

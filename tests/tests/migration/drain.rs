@@ -57,7 +57,7 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
     let drain = ["node", "drain", &n1.name()];
     let output = rig.stdout_of(&control, &drain);
     println!("{output}");
-    let left = output.split_once("these have not moved").expect("one volume stays").1;
+    let left = output.split_once("these were not migrated").expect("one volume stays").1;
     assert!(left.lines().count() == 3 && left.contains(&format!("server remove volume {b} {exported}")), "{output}");
     assert!(rig.command(&control, &["node", "remove", &n1.name()]).expect_err("it has a volume").contains(&exported));
     storage.detach(&b, &exported);
