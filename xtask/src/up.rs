@@ -19,8 +19,10 @@ pub(crate) fn up(home: Option<&Path>) -> anyhow::Result<()> {
     let mut stages = Stages::new();
     stages.run("packages", packages::for_a_cell)?;
     stages.run("binary", || {
-        println!("The first build takes some six minutes on two cores; later ones take seconds.");
-        run::check(&mut run::cargo(["build", "--locked", "-p", "mainstay"]))
+        println!("The first build takes about four minutes on two cores.");
+        // Neither debug information nor incremental state helps a first look, and both take time to write.
+        let quick = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "none")];
+        run::check(run::cargo(["build", "--locked", "-p", "mainstay"]).envs(quick))
     })?;
     stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
     mainstay(home, &["up"])

@@ -87,7 +87,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         let beside = format!("{CHANGES} servers, minus their cost without a port");
         rows.extend([
             Row::new(format!("{label}: all nodes know"), median(&known_ms), "ms").aim(Aim::AtMost(500.0)).against(how),
-            Row::new(format!("{label}: told"), (cost.bytes - alone.bytes) / 1e3, "kB")
+            Row::new(format!("{label}: sent"), (cost.bytes - alone.bytes) / 1e3, "kB")
                 .aim(Aim::AtMost(20.0))
                 .against(format!("bytes on `lo`, headers included; {beside}")),
             Row::new(format!("{label}: CPU of the control process"), cost.cpu_ms - alone.cpu_ms, "ms")

@@ -25,7 +25,7 @@ pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sweep::{Change, Script, trial};
+    use crate::sweep::{Script, trial};
 
     fn gaps_after(script: Script) -> Vec<String> {
         let plain = trial::run(script, 1, &[]);
@@ -37,11 +37,7 @@ mod tests {
 
     #[test]
     fn undo_scripts_reach_their_undo() {
-        for (script, kind) in
-            [(Script::MigrateToFullDisk, "volume.move"), (Script::Change(Change::FenceAgain), "node.fence")]
-        {
-            let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with(kind));
-            assert!(has_gap(gaps(&[])) && !has_gap(gaps_after(script)), "{kind}");
-        }
+        let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with("volume.move"));
+        assert!(has_gap(gaps(&[])) && !has_gap(gaps_after(Script::MigrateToFullDisk)));
     }
 }

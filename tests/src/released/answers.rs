@@ -150,7 +150,12 @@ fn is_ignored(location: &str, name: &str) -> bool {
 fn compare(location: &str, recorded: &Value, now: &Value, grows: bool, found: &mut Vec<String>) {
     match (recorded, now) {
         (Value::Object(recorded), Value::Object(now)) => {
-            for (name, value) in recorded.iter().filter(|(name, _)| !is_ignored(location, name)) {
+            // The description of a built-in resource is help text, not stored data.
+            let has = |name: &str, value: &str| recorded.get(name).is_some_and(|found| found == value);
+            let is_built_in =
+                has("name", "__DEFAULT__") || (location.contains("/metadefs/") && has("owner", "mainstay"));
+            let is_compared = |name: &str| !(is_ignored(location, name) || is_built_in && name == "description");
+            for (name, value) in recorded.iter().filter(|(name, _)| is_compared(name)) {
                 match now.get(name) {
                     Some(now) => compare(&format!("{location} {name}"), value, now, grows, found),
                     None => found.push(format!("{location}: {name} is missing; it was {value}")),

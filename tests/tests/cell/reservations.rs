@@ -21,7 +21,7 @@ fn reservation_serves_its_users_and_ends_by_itself() {
     let mut too_many = planned.clone();
     (too_many["server"]["min_count"], too_many["server"]["max_count"]) = (json!(5), json!(6));
     let refused = admin.post("/compute/v2.1/servers", &too_many).is(409).body.to_string();
-    assert!(refused.contains("room for 4 more servers, not for 5"), "{refused}");
+    assert!(refused.contains("capacity for 4 more servers, not for 5"), "{refused}");
     let server = admin.post("/compute/v2.1/servers", &planned).is(202).text("/server/id");
     admin.reaches(&server, "ACTIVE");
     let left = cell.operator(&["reservation", "list"]);

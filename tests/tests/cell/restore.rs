@@ -131,7 +131,7 @@ fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     drop(admin.delete(&format!("/compute/v2.1/servers/{survivor}")).is(204));
     until("the command waits for the node", WITHIN, || {
         let operations = operator(&old, &["work", "list"])?;
-        let fails = operations[0]["error"].as_str().is_some_and(|error| error.contains("is away"));
+        let fails = operations[0]["error"].as_str().is_some_and(|error| error.contains("is unreachable"));
         if fails { Ok(()) } else { Err(operations.to_string()) }
     });
     assert_eq!(cell.guests(), guests);

@@ -1,7 +1,7 @@
 //! The upload of an image: claim, receive and measure, check, publish, copy, commit.
 //!
 //! ```text
-//!   queued ──claim──▶ saving(token) ── received and synced ── checked ── blob in place ── copied ──commit──▶ active
+//!   queued ──claim──▶ saving(token) ── received and synced ── checked ── published ── replicated ──commit──▶ active
 //!      ▲                  │ refused, interrupted, too large, idle
 //!      └──────────────────┘
 //! ```

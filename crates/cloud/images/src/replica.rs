@@ -1,7 +1,7 @@
 //! Local replicas of blobs: serving, fetching from other services, recording, and dropping them.
 //!
 //! ```text
-//!   pulled and synced ── hash is right ── blob in place ──commit: held──▶ on record ──commit: not held──▶ removed
+//!   pulled and synced ── hash verified ── blob published ──commit──▶ recorded as a replica ──commit──▶ unrecorded, then removed
 //! ```
 //! The blob lock covers each of the two commits together with its change to the directory, so that no task removes a
 //! file that another has just promised to hold.

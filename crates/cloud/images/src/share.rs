@@ -1,7 +1,7 @@
 //! Stores the new chunks of a backup's data, and reassembles the data for readers.
 //!
 //! ```text
-//!   received and checked ── compared with the earlier data ── new pieces and table written ── their blobs in place, as with all data
+//!   received and checked ── compared with the earlier data ── new chunks and table written ── blobs published
 //! ```
 //! Until the blobs are published, all of this is in the upload's temporary files, which the next start removes. On any
 //! failure the data is stored in one blob, which already exists.

@@ -94,7 +94,7 @@ fn only_one_of_two_attempts_commits() {
         assert_eq!(second.outcome(), Outcome::Another);
         assert_eq!(cell.things().await, 1);
         // Another caller's key is another key.
-        let name = Name::new("blue", "somebody else", b"key").unwrap();
+        let name = Name::new("blue", "another user", b"key").unwrap();
         let third = Arc::new(Attempt::new(&cell.world, &name, b"digest", "req-2", Some("thing/")));
         cell.commit(&third, thing("c")).await.unwrap();
         // Later creations are recorded as well.
@@ -118,7 +118,7 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
         assert!(matches!(attempt.outcome(), Outcome::Happened(..)));
         // A recomputed transaction would create another thing: it is not committed, and the handler's answer is not
         // used.
-        let attempt = cell.attempt("again");
+        let attempt = cell.attempt("recomputed");
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("b")).await, Err(CommitError::Unknown { .. })));
         assert!(cell.commit(&attempt, thing("c")).await.is_err());

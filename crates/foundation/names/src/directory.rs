@@ -30,10 +30,10 @@ pub enum Change {
 
 /// A change that does not continue the current version: the full state must be requested again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a change of instance {:x} after number {after} was applied to a directory at {have:?}", told.instance)]
+#[error("a change of instance {:x} after number {after} was applied to a directory at {have:?}", received.instance)]
 pub struct OutOfOrder {
     /// The version of the change.
-    pub told: Version,
+    pub received: Version,
     /// The number that it continues.
     pub after: u64,
     /// The present version.
@@ -118,7 +118,7 @@ impl Directory {
         let mut inside = self.inside.lock();
         let have = inside.version;
         if have.instance != version.instance || have.number != after || version.number < after {
-            return Err(OutOfOrder { told: version, after, have });
+            return Err(OutOfOrder { received: version, after, have });
         }
         for change in changes {
             match change {
@@ -219,8 +219,8 @@ mod tests {
         let at = |instance, number| Version { instance, number };
         directory.replace(at(7, 10), [listing(Role::Control, "main", &[Role::Api, Role::Scheduler])]);
         let agent = || Change::Put(listing(Role::Agent, "n1", &[Role::Agent]));
-        for (after, told) in [(10, at(8, 11)), (9, at(7, 11)), (11, at(7, 12))] {
-            assert!(directory.apply(after, told, [agent()]).is_err());
+        for (after, received) in [(10, at(8, 11)), (9, at(7, 11)), (11, at(7, 12))] {
+            assert!(directory.apply(after, received, [agent()]).is_err());
         }
         assert_eq!((directory.version(), directory.all().len()), (at(7, 10), 1));
         directory.apply(10, at(7, 14), [agent()]).unwrap();

@@ -99,7 +99,7 @@ pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colou
     );
     out.push_str(&as_of(status.as_of_us, now));
     for problem in &status.troubles {
-        let _infallible = writeln!(out, "trouble: {problem}");
+        let _infallible = writeln!(out, "trouble: {problem}"); // The prefix is kept for compatibility.
     }
     if !status.troubles.is_empty() {
         out.push('\n');
