@@ -126,6 +126,7 @@ fn indexes() -> Vec<Index> {
         placement::indexes(),
         candidates::indexes(),
         servers::indexes(),
+        volumes::indexes(),
         idempotency::indexes(),
     ];
     all.into_iter().flatten().collect()

@@ -131,7 +131,7 @@ replies! {
     ChardevInfo { label: String }
     CpuInfoFast { qom_path: String }
     CpuExpansion { model: CpuModelInfo }
-    CpuModelInfo { props: Value }
+    CpuModelInfo { #[serde(default)] props: Value }
     MemoryInfo { base_memory: u64 }
     ObjectPropertyInfo { name: String }
     PciInfo { devices: Vec<PciDeviceInfo> }
@@ -141,16 +141,29 @@ replies! {
     FdsetInfo { fdset_id: u64, fds: Vec<FdsetFdInfo> }
     FdsetFdInfo { opaque: Option<String> }
     BlockInfo { io_status: Option<String>, inserted: Option<BlockDeviceInfo> }
-    BlockDeviceInfo { node_name: String, image: ImageInfo }
+    BlockDeviceInfo { #[serde(default)] node_name: String, image: ImageInfo }
     ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
     ImageInfoSpecific { data: ImageInfoSpecificData }
     ImageInfoSpecificData { payload_offset: Option<u64> }
     BlockJobInfo { device: String }
-    JobInfo { id: String, status: String, current_progress: u64, total_progress: u64, error: Option<String> }
+    JobInfo {
+        id: String, status: String, error: Option<String>,
+        #[serde(deserialize_with = "counter")] current_progress: u64,
+        #[serde(deserialize_with = "counter")] total_progress: u64
+    }
     MigrationInfo {
         status: Option<String>, ram: Option<MigrationStats>, expected_downtime: Option<i64>, error_desc: Option<String>
     }
-    MigrationStats { total: u64, transferred: u64, remaining: u64, dirty_sync_count: u64 }
+    MigrationStats {
+        total: u64, dirty_sync_count: u64,
+        #[serde(deserialize_with = "counter")] transferred: u64,
+        #[serde(deserialize_with = "counter")] remaining: u64
+    }
+}
+
+/// QEMU's progress counters are signed. One that has underflowed reads as zero, and does not fail the migration.
+fn counter<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    Ok(u64::try_from(i64::deserialize(from)?).unwrap_or(0))
 }
 
 /// The state of a guest's vCPUs.
