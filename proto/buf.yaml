@@ -8,6 +8,13 @@ lint:
     - COMMENT_SERVICE
     - COMMENT_RPC
     - COMMENT_ENUM
+  # Some methods keep a released name, which is on the wire. Their messages have the standard term.
+  ignore_only:
+    RPC_REQUEST_STANDARD_NAME: &released_methods
+      - mainstay/agent/v1/agent.proto
+      - mainstay/coordinator/v1
+      - mainstay/liveness/v1/liveness.proto
+    RPC_RESPONSE_STANDARD_NAME: *released_methods
 breaking:
   use:
     - WIRE_JSON

@@ -22,11 +22,11 @@ pub struct Echo {
 
 #[tonic::async_trait]
 impl AgentService for Echo {
-    type ConverseStream = futures_util::stream::Empty<Result<wire::ConverseResponse, Status>>;
+    type ConverseStream = futures_util::stream::Empty<Result<wire::ConsoleSessionResponse, Status>>;
 
     async fn converse(
         &self,
-        _: Request<tonic::Streaming<wire::ConverseRequest>>,
+        _: Request<tonic::Streaming<wire::ConsoleSessionRequest>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
         Err(Status::unimplemented("not measured"))
     }

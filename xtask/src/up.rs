@@ -19,7 +19,7 @@ pub(crate) fn up(home: Option<&Path>) -> anyhow::Result<()> {
     let mut stages = Stages::new();
     stages.run("packages", packages::for_a_cell)?;
     stages.run("binary", || {
-        println!("The first build takes about four minutes on two cores.");
+        println!("The first build takes several minutes on two cores; later ones take seconds.");
         // Neither debug information nor incremental state helps a first look, and both take time to write.
         let quick = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "none")];
         run::check(run::cargo(["build", "--locked", "-p", "mainstay"]).envs(quick))

@@ -9,7 +9,7 @@ use super::sources::{File, Sources};
 /// Lines of `WORD… = TERM`.
 const INVENTED: &str = include_str!("vocabulary.txt");
 /// RPC methods, whose names are on the wire, and the names generated from them.
-const RPC_METHODS: &[&str] = &["Attend", "attend(", "attend_response", "list_attendance", "Converse", "converse("]; // compatibility
+const RPC_METHODS: &[&str] = &["Attend", "attend(", "list_attendance", "Converse", "converse("]; // compatibility
 const VAGUE: &[&str] = &["who", "whom", "whoever", "what", "whatever", "nobody", "somebody", "everybody", "anybody"];
 /// For the comments of all sources together, and for all pages together.
 const VAGUE_PER_1000_WORDS_MAX: usize = 1;

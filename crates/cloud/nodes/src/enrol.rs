@@ -11,7 +11,7 @@ use pki::Role;
 use placement::catalog::{self, CatalogKind};
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, generation_key, name_key};
 use placement::{Inventory, Node, Provider, ProviderId};
-use proto::coordinator::v1::AttendRequest;
+use proto::coordinator::v1::SessionRequest;
 use store::{DecodeError, Reader, Record, Revision, Txn, View};
 use world::World;
 
@@ -35,7 +35,7 @@ pub(crate) async fn enrol(
     view: &View,
     settings: &Settings,
     name: &str,
-    request: &AttendRequest,
+    request: &SessionRequest,
 ) -> Result<Enrolment, String> {
     let enrolled = view.decide(|reader, txn| match plan(world, reader, settings, name, request) {
         Ok(EnrolmentPlan::Write(planned)) => {
@@ -63,7 +63,7 @@ fn plan(
     reader: &Reader<'_>,
     settings: &Settings,
     name: &str,
-    request: &AttendRequest,
+    request: &SessionRequest,
 ) -> Result<EnrolmentPlan, DecodeError> {
     let mut txn = Txn::new();
     let found = reader.get::<Node>(&name)?;
@@ -282,7 +282,7 @@ mod tests {
                 };
                 let parts = parts.iter().map(part).collect();
                 let request =
-                    AttendRequest { vcpus: 1, incarnation: Some(1), offer, parts, ..AttendRequest::default() };
+                    SessionRequest { vcpus: 1, incarnation: Some(1), offer, parts, ..SessionRequest::default() };
                 assert_eq!(enrol(&world, &view, &settings, "n1", &request).await, Ok(Enrolment::Yes));
             };
             report(0, &[("a", 2), ("b", 1)]).await;
@@ -324,7 +324,7 @@ mod tests {
             let (view, settings) = (opened(&world).await, Settings::defaults());
             let part = proto::coordinator::v1::NodePart { name: "a".into(), ..Default::default() };
             let request =
-                AttendRequest { vcpus: 1, incarnation: Some(1), parts: vec![part], ..AttendRequest::default() };
+                SessionRequest { vcpus: 1, incarnation: Some(1), parts: vec![part], ..SessionRequest::default() };
             for name in ["n1", "n1_a"] {
                 let clients =
                     register::ProviderSpec { id: ProviderId::random(&world), name: name.into(), parent: None };
@@ -352,12 +352,12 @@ mod tests {
             let (view, settings) = (opened(&world).await, Settings::defaults());
             let report = async |incarnation, offer, traits: &[&str]| {
                 let traits = traits.iter().map(|name| (*name).to_owned()).collect();
-                let request = AttendRequest {
+                let request = SessionRequest {
                     vcpus: 1,
                     incarnation: Some(incarnation),
                     offer,
                     traits,
-                    ..AttendRequest::default()
+                    ..SessionRequest::default()
                 };
                 enrol(&world, &view, &settings, "n1", &request).await.unwrap()
             };

@@ -56,14 +56,14 @@ pub fn service(context: &NodesContext) -> NodesServiceServer<impl NodesService> 
 
 /// Sends one welcome message and then stays open. Dropping it ends the node's session.
 struct SessionStream {
-    welcome: Option<wire::AttendResponse>,
+    welcome: Option<wire::SessionResponse>,
     sessions: Arc<NodeSessions>,
     node: String,
     number: u64,
 }
 
 impl Stream for SessionStream {
-    type Item = Result<wire::AttendResponse, Status>;
+    type Item = Result<wire::SessionResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.welcome.take() {
@@ -83,9 +83,9 @@ impl Drop for SessionStream {
 
 #[async_trait::async_trait]
 impl NodesService for Service {
-    type AttendStream = Pin<Box<dyn Stream<Item = Result<wire::AttendResponse, Status>> + Send>>;
+    type AttendStream = Pin<Box<dyn Stream<Item = Result<wire::SessionResponse, Status>> + Send>>;
 
-    async fn attend(&self, request: Request<wire::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
+    async fn attend(&self, request: Request<wire::SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = peer_of(&request)?.name;
         let hello = request.into_inner();
         let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.0;
@@ -102,7 +102,7 @@ impl NodesService for Service {
             enrol::enrol(world, view, settings, &node, &hello).await.map_err(not_now)?
         {
             let (coordinator, elsewhere) = (coordinator.clone(), Vec::new());
-            let response = wire::AttendResponse { coordinator, known_incarnation: Some(known), generation, elsewhere };
+            let response = wire::SessionResponse { coordinator, known_incarnation: Some(known), generation, elsewhere };
             return Ok(Response::new(Box::pin(futures_util::stream::once(std::future::ready(Ok(response))))));
         }
         // After its new incarnation is stored: that ends a fence, so no further server is evacuated from it unnoticed.
@@ -124,7 +124,7 @@ impl NodesService for Service {
             share::update_node(world, view, settings, &node).await;
         }
         tracing::info!(node, endpoint = hello.endpoint, guests = hello.guests.len(), "a node connected");
-        let welcome = Some(wire::AttendResponse {
+        let welcome = Some(wire::SessionResponse {
             coordinator: coordinator.clone(),
             known_incarnation: None,
             generation,

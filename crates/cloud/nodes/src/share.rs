@@ -98,7 +98,7 @@ mod tests {
     use config::{Document, Scope, Slot, StoredValue};
     use placement::Provider;
     use placement::provider::{MEMORY_MB, VCPU};
-    use proto::coordinator::v1::AttendRequest;
+    use proto::coordinator::v1::SessionRequest;
     use store::Txn;
 
     use super::*;
@@ -126,7 +126,7 @@ mod tests {
     impl Cell {
         async fn connects(&self, node: &str) -> u64 {
             let Cell { world, view, sessions, settings, .. } = self;
-            let request = AttendRequest { vcpus: 10, memory_mib: 1000, disk_gib: 10, ..AttendRequest::default() };
+            let request = SessionRequest { vcpus: 10, memory_mib: 1000, disk_gib: 10, ..SessionRequest::default() };
             assert_eq!(enrol(world, view, settings, node, &request).await, Ok(Enrolment::Yes));
             view.read(|_| ()).await.expect("the view shows the enrolled node");
             sessions.arrived(node, "here:1", None, <_>::default())

@@ -226,7 +226,7 @@ mod tests {
     use std::sync::Arc;
 
     use config::{Document, Scope, Slot, StoredValue};
-    use proto::coordinator::v1::AttendRequest;
+    use proto::coordinator::v1::SessionRequest;
     use store::View;
 
     use super::*;
@@ -264,7 +264,7 @@ mod tests {
                 let facts = bridges.map(|bridges| (BRIDGES.to_owned(), bridges.to_owned()));
                 let lost = (name == "n1").then(|| (PATHS.to_owned(), "nothing gets through to n2".to_owned()));
                 let facts = facts.into_iter().chain(lost).collect();
-                let request = AttendRequest { endpoint: "here:1".into(), facts, ..AttendRequest::default() };
+                let request = SessionRequest { endpoint: "here:1".into(), facts, ..SessionRequest::default() };
                 assert_eq!(enrol(&world, &view, &settings, name, &request).await, Ok(Enrolment::Yes));
             }
             set(&settings, &[("network.physnets", "physnet1:br-ex")]);

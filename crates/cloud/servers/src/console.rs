@@ -39,10 +39,10 @@ pub fn service(context: &ConsoleContext) -> ServersServiceServer<impl ServersSer
 
 /// The client's next input. The stream ends when the client disconnects, and the node then closes the console session.
 async fn next_input(
-    mut input: Streaming<wire::ConverseRequest>,
-) -> Option<(agent::ConverseRequest, Streaming<wire::ConverseRequest>)> {
+    mut input: Streaming<wire::ConsoleSessionRequest>,
+) -> Option<(agent::ConsoleSessionRequest, Streaming<wire::ConsoleSessionRequest>)> {
     let chunk = input.message().await.ok().flatten()?;
-    Some((agent::ConverseRequest { data: chunk.data, ..agent::ConverseRequest::default() }, input))
+    Some((agent::ConsoleSessionRequest { data: chunk.data, ..agent::ConsoleSessionRequest::default() }, input))
 }
 
 impl Service {
@@ -88,11 +88,11 @@ impl ServersService for Service {
         Ok(Response::new(wire::SetPasswordResponse {}))
     }
 
-    type ConverseStream = Pin<Box<dyn Stream<Item = Result<wire::ConverseResponse, Status>> + Send>>;
+    type ConverseStream = Pin<Box<dyn Stream<Item = Result<wire::ConsoleSessionResponse, Status>> + Send>>;
 
     async fn converse(
         &self,
-        request: Request<Streaming<wire::ConverseRequest>>,
+        request: Request<Streaming<wire::ConsoleSessionRequest>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
         let cx = cx_of(&request)?;
         let mut input = request.into_inner();
@@ -101,19 +101,19 @@ impl ServersService for Service {
             .await?
             .ok_or_else(|| Status::from(rpc::Error::no("the console request names no server")))?;
         let (guest, target) = self.locate(&first.server).await?;
-        let opening = agent::ConverseRequest { guest, kind: first.kind, data: first.data };
+        let opening = agent::ConsoleSessionRequest { guest, kind: first.kind, data: first.data };
         let rest = unfold(input, next_input);
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
         let output = client.converse(futures_util::stream::iter([opening]).chain(rest)).await?.into_inner();
-        let output = output.map(|chunk| chunk.map(|chunk| wire::ConverseResponse { data: chunk.data }));
+        let output = output.map(|chunk| chunk.map(|chunk| wire::ConsoleSessionResponse { data: chunk.data }));
         Ok(Response::new(Box::pin(output)))
     }
 
     /// Only for processes of the previous release; this release queries liveness.
     async fn list_attendance(
         &self,
-        _request: Request<wire::ListAttendanceRequest>,
-    ) -> Result<Response<wire::ListAttendanceResponse>, Status> {
-        Ok(Response::new(wire::ListAttendanceResponse { nodes: self.0.sessions.all() }))
+        _request: Request<wire::ListSessionsRequest>,
+    ) -> Result<Response<wire::ListSessionsResponse>, Status> {
+        Ok(Response::new(wire::ListSessionsResponse { nodes: self.0.sessions.all() }))
     }
 }

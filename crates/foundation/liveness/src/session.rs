@@ -9,8 +9,8 @@ use names::{Directory, Listing, Version};
 use parking_lot::Mutex;
 use pki::Role;
 use proto::liveness::v1 as wire;
-use proto::liveness::v1::attend_response::Payload;
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
+use proto::liveness::v1::session_response::Payload;
 use rpc::{Peers, Prober, Target, Verdict};
 use telemetry::{Cx, Ring};
 use tokio::sync::Notify;
@@ -353,7 +353,7 @@ impl Session {
             let mut inside = self.inside.lock();
             inside.attempt += 1;
             inside.change = inside.change.max(inside.attempt << 32);
-            wire::AttendRequest {
+            wire::SessionRequest {
                 secret: inside.secret.to_vec().into(),
                 session: inside.session,
                 attempt: inside.attempt,

@@ -39,7 +39,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/Perform", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/ApplyNetworks", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/ReadConsole", &[Role::Coordinator]),
-    endless("/mainstay.agent.v1.AgentService/Converse", &[Role::Coordinator]),
+    endless("/mainstay.agent.v1.AgentService/Converse", &[Role::Coordinator]), // compatibility
     rule("/mainstay.agent.v1.AgentService/ListGuests", &[Role::Coordinator, Role::Operator]),
     rule("/mainstay.agent.v1.AgentService/TakeStock", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/FindPort", &[Role::Coordinator]),
@@ -49,13 +49,13 @@ pub const TABLE: &[Rule] = &[
     // The only node-to-node call. It requires the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/SetPassword", &[Role::Api]),
-    endless("/mainstay.coordinator.v1.NodesService/Attend", &[Role::Agent]),
+    endless("/mainstay.coordinator.v1.NodesService/Attend", &[Role::Agent]), // compatibility
     rule("/mainstay.coordinator.v1.NodesService/Offer", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/Report", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/KeepPassword", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/ReadConsole", &[Role::Api]),
-    endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]),
-    rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]),
+    endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility
+    rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility
     rule("/mainstay.maintenance.v1.MaintenanceService/Plan", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Drain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", &[Role::Operator]),
@@ -85,7 +85,7 @@ pub const TABLE: &[Rule] = &[
     endless("/mainstay.store.v1.StoreService/Watch", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Snapshot", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Commit", &[Role::Api, Role::Coordinator]),
-    endless("/mainstay.liveness.v1.LivenessService/Attend", ALL_PROCESSES),
+    endless("/mainstay.liveness.v1.LivenessService/Attend", ALL_PROCESSES), // compatibility
     rule("/mainstay.liveness.v1.LivenessService/Tell", ALL_PROCESSES),
     rule("/mainstay.liveness.v1.LivenessService/Leave", ALL_PROCESSES),
     endless(

@@ -10,7 +10,7 @@ use node_spec::DecodeError;
 use node_spec::message::{bytes, id};
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
-    ApplyNetworksRequest, ApplyNetworksResponse, ConverseRequest, ConverseResponse, DescribeGuestRequest,
+    ApplyNetworksRequest, ApplyNetworksResponse, ConsoleSessionRequest, ConsoleSessionResponse, DescribeGuestRequest,
     DescribeGuestResponse, FindPortRequest, FindPortResponse, ListGuestsRequest, ListGuestsResponse, PerformRequest,
     PerformResponse, ReadConsoleRequest, ReadConsoleResponse, SetPasswordRequest, SetPasswordResponse,
     SteerMoveRequest, SteerMoveResponse, TakeGuestRequest, TakeGuestResponse, TakeStockRequest, TakeStockResponse,
@@ -135,11 +135,11 @@ impl AgentService for Agent {
         Ok(Response::new(ReadConsoleResponse { text }))
     }
 
-    type ConverseStream = Pin<Box<dyn Stream<Item = Result<ConverseResponse, Status>> + Send>>;
+    type ConverseStream = Pin<Box<dyn Stream<Item = Result<ConsoleSessionResponse, Status>> + Send>>;
 
     async fn converse(
         &self,
-        request: Request<Streaming<ConverseRequest>>,
+        request: Request<Streaming<ConsoleSessionRequest>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
         let mut requests = request.into_inner();
         let first =
@@ -156,7 +156,7 @@ impl AgentService for Agent {
             }
         });
         let output = futures_util::stream::unfold(output, |mut output| async move {
-            output.recv().await.map(|data| (Ok(ConverseResponse { data }), output))
+            output.recv().await.map(|data| (Ok(ConsoleSessionResponse { data }), output))
         });
         Ok(Response::new(Box::pin(output)))
     }

@@ -15,7 +15,7 @@ use node_spec::commands;
 use parking_lot::Mutex;
 use pki::Role;
 use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
-use proto::coordinator::v1::{AttendRequest, KeepPasswordRequest, OfferRequest, ReportRequest};
+use proto::coordinator::v1::{KeepPasswordRequest, OfferRequest, ReportRequest, SessionRequest};
 use rpc::{Target, Verdict};
 use telemetry::Cx;
 use tokio::sync::oneshot;
@@ -145,15 +145,15 @@ impl Node {
         Ok(())
     }
 
-    fn connect_request(&self) -> AttendRequest {
+    fn connect_request(&self) -> SessionRequest {
         let guests = self.reports().iter().map(wire::report).collect();
-        AttendRequest { guests, ..self.offered() }
+        SessionRequest { guests, ..self.offered() }
     }
 
     /// The node's self-description, without its guests.
-    fn offered(&self) -> AttendRequest {
+    fn offered(&self) -> SessionRequest {
         let (offer, capacity) = self.offer.current(|| self.config.driver.hypervisor.capacity());
-        AttendRequest {
+        SessionRequest {
             endpoint: self.config.endpoint.clone(),
             boot_id: self.config.boot_id.clone(),
             vcpus: capacity.vcpus,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::{pending, select};
 use futures_util::stream::{SplitSink, SplitStream, unfold};
 use futures_util::{SinkExt, StreamExt};
-use proto::coordinator::v1::ConverseRequest;
+use proto::coordinator::v1::ConsoleSessionRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use servers::ConsoleTicket;
 use telemetry::Cx;
@@ -29,7 +29,7 @@ pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Opt
     let (mut sink, input) = socket.split();
     let cx = Cx::root(&console.ring, None, console.world.now() + CONNECT_TIMEOUT).about(&ticket.server);
     let (input_tx, input_rx) = mpsc::channel(INPUT_CHUNKS_MAX);
-    let first = ConverseRequest {
+    let first = ConsoleSessionRequest {
         server: Bytes::copy_from_slice(ticket.server.as_uuid().as_bytes()),
         kind: ticket.console_type.to_wire().into(),
         data: Bytes::new(),
@@ -71,9 +71,9 @@ pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Opt
     let _each_ends_all = select(logout, select(inbound, outbound)).await;
 }
 
-async fn next_input(mut input_rx: mpsc::Receiver<Bytes>) -> Option<(ConverseRequest, mpsc::Receiver<Bytes>)> {
+async fn next_input(mut input_rx: mpsc::Receiver<Bytes>) -> Option<(ConsoleSessionRequest, mpsc::Receiver<Bytes>)> {
     let data = input_rx.recv().await?;
-    Some((ConverseRequest { data, ..ConverseRequest::default() }, input_rx))
+    Some((ConsoleSessionRequest { data, ..ConsoleSessionRequest::default() }, input_rx))
 }
 
 /// Forwards input until the browser disconnects.

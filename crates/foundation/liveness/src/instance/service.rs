@@ -56,11 +56,11 @@ fn process(peer: &Identity) -> ProcessKey {
 
 #[async_trait::async_trait]
 impl LivenessService for Service {
-    type AttendStream = ResponseStream<wire::AttendResponse>;
+    type AttendStream = ResponseStream<wire::SessionResponse>;
     type WatchStream = ResponseStream<wire::WatchResponse>;
     type ExchangeStream = ResponseStream<wire::ExchangeResponse>;
 
-    async fn attend(&self, request: Request<wire::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
+    async fn attend(&self, request: Request<wire::SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let (peer, link) = (peer_of(&request)?, link_of(&request));
         let message = request.into_inner();
         let listing = convert::listing_of(peer, message.facts.unwrap_or_default()).map_err(rejected)?;
@@ -78,7 +78,7 @@ impl LivenessService for Service {
             SessionSender::begin(&self.0, session_request, wanted, seen, message.config, link).map_err(rejected)?;
         let outgoing = stream::unfold(sending, |mut sending| async move {
             let outgoing = sending.next().await?;
-            Some((Ok(wire::AttendResponse { payload: Some(outgoing) }), sending))
+            Some((Ok(wire::SessionResponse { payload: Some(outgoing) }), sending))
         });
         Ok(Response::new(Box::pin(outgoing)))
     }

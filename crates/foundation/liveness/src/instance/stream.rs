@@ -6,7 +6,7 @@ use std::sync::Arc;
 use names::Version;
 use parking_lot::Mutex;
 use proto::liveness::v1 as wire;
-use proto::liveness::v1::attend_response::Payload;
+use proto::liveness::v1::session_response::Payload;
 use rpc::Link;
 use tokio::sync::Notify;
 

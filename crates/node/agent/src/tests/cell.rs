@@ -18,8 +18,8 @@ use proto::agent::v1::{
 };
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use proto::coordinator::v1::{
-    AttendRequest, AttendResponse, KeepPasswordRequest, KeepPasswordResponse, OfferRequest, OfferResponse,
-    ReportRequest, ReportResponse,
+    KeepPasswordRequest, KeepPasswordResponse, OfferRequest, OfferResponse, ReportRequest, ReportResponse,
+    SessionRequest, SessionResponse,
 };
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::image::v1::{FetchRequest, FetchResponse, UploadRequest, UploadResponse};
@@ -233,10 +233,10 @@ pub(super) struct FakeControlPlane(Mutex<Recording>);
 #[derive(Default)]
 struct Recording {
     connections: BTreeMap<String, usize>,
-    last: AttendRequest,
-    streams: Vec<mpsc::Sender<Result<AttendResponse, Status>>>,
+    last: SessionRequest,
+    streams: Vec<mpsc::Sender<Result<SessionResponse, Status>>>,
     reports: Vec<GuestReport>,
-    offers: Vec<AttendRequest>,
+    offers: Vec<SessionRequest>,
     refuse: usize,
     content: &'static [u8],
     uploads: Vec<(Bytes, Vec<u8>)>,
@@ -253,7 +253,7 @@ impl FakeControlPlane {
         self.0.lock().connections.get(node).copied().unwrap_or(0)
     }
 
-    pub(super) fn last_connect_request(&self) -> AttendRequest {
+    pub(super) fn last_connect_request(&self) -> SessionRequest {
         self.0.lock().last.clone()
     }
 
@@ -271,7 +271,7 @@ impl FakeControlPlane {
     }
 
     /// The offers that nodes have sent since they connected.
-    pub(super) fn offers(&self) -> Vec<AttendRequest> {
+    pub(super) fn offers(&self) -> Vec<SessionRequest> {
         self.0.lock().offers.clone()
     }
 
@@ -289,12 +289,12 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl NodesService for FakeControlPlane {
-    type AttendStream = ResponseStream<AttendResponse>;
+    type AttendStream = ResponseStream<SessionResponse>;
 
-    async fn attend(&self, request: Request<AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
+    async fn attend(&self, request: Request<SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = rpc::peer_of(&request)?.name;
         let (sender, receiver) = mpsc::channel(1);
-        sender.try_send(Ok(AttendResponse { coordinator: "c1".into(), ..Default::default() })).unwrap();
+        sender.try_send(Ok(SessionResponse { coordinator: "c1".into(), ..Default::default() })).unwrap();
         let mut recording = self.0.lock();
         *recording.connections.entry(node).or_default() += 1;
         recording.last = request.into_inner();
