@@ -19,9 +19,14 @@ const BUNDLES: &[&str] = &[
 
 /// Reads the first bundle that exists. Does blocking I/O.
 pub fn system_roots() -> io::Result<RootCertStore> {
+    system_bundle().map(|text| of(&text))
+}
+
+/// The same as PEM text.
+pub fn system_bundle() -> io::Result<Vec<u8>> {
     for bundle in BUNDLES {
         match std::fs::read(bundle) {
-            Ok(text) => return Ok(of(&text)),
+            Ok(text) => return Ok(text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
