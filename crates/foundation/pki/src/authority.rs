@@ -16,6 +16,7 @@ use x509_parser::time::ASN1Time;
 use crate::encryption::UnlockKey;
 use crate::identity::Identity;
 use crate::request::CertificateRequest;
+use crate::trust;
 
 /// How long a certificate of a process is valid. It is renewed long before, also while the process runs.
 pub const LEAF_VALID: Duration = Duration::from_secs(90 * 86_400);
@@ -46,6 +47,8 @@ pub struct Authority {
     /// The authority's key, PEM. The cell's most sensitive secret.
     pub key_pem: String,
     cell: String,
+    /// Cross-certificates (PEM) that follow the certificates of holders outside the cell.
+    chain: String,
 }
 
 /// A certificate with its key, both PEM.
@@ -120,10 +123,7 @@ impl IssuedCertificate {
     }
 
     fn read<T>(&self, f: impl FnOnce(&X509Certificate<'_>) -> Result<T, PkiError>) -> Result<T, PkiError> {
-        let damaged = |why: String| PkiError::Damaged(why);
-        let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate_pem.as_bytes())
-            .map_err(|error| damaged(error.to_string()))?;
-        f(&pem.parse_x509().map_err(|error| damaged(error.to_string()))?)
+        trust::read(&self.certificate_pem, f)
     }
 }
 
@@ -151,24 +151,45 @@ impl Authority {
     /// A new authority for the cell `cell` (a DNS name).
     pub fn create(world: &World, cell: &str) -> Result<Authority, PkiError> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(Vec::new())?;
-        params.distinguished_name.push(DnType::CommonName, format!("Mainstay cell {cell}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        set_validity(&mut params, world.wall(), AUTHORITY_VALID);
-        let certificate_pem = params.self_signed(&key)?.pem();
+        let certificate_pem = authority_params(world, format!("Mainstay cell {cell}"))?.self_signed(&key)?.pem();
         Authority::load(cell, &certificate_pem, &key.serialize_pem())
     }
 
-    /// Loads an authority from its PEM texts.
-    pub fn load(cell: &str, certificate_pem: &str, key_pem: &str) -> Result<Authority, PkiError> {
-        let issuer = Issuer::from_ca_cert_pem(certificate_pem, KeyPair::from_pem(key_pem)?)?;
-        Ok(Authority {
-            issuer,
-            certificate_pem: certificate_pem.to_owned(),
-            key_pem: key_pem.to_owned(),
-            cell: cell.to_owned(),
-        })
+    /// A new authority to replace this one, and a cross-certificate (PEM): the new key, certified by this authority.
+    /// With it, clients that trust only this authority accept the certificates of the new one.
+    pub fn create_successor(&self, world: &World) -> Result<(Authority, String), PkiError> {
+        let key = KeyPair::generate()?;
+        // Verifiers find an issuer by its name, so each authority has its own.
+        let name = format!("Mainstay cell {} {}", self.cell, hex::encode(world.random::<4>()));
+        let mut params = authority_params(world, name)?;
+        let certificate_pem = params.self_signed(&key)?.pem();
+        params.use_authority_key_identifier_extension = true;
+        let cross = params.signed_by(&key, &self.issuer)?.pem();
+        Ok((Authority::load(&self.cell, &certificate_pem, &key.serialize_pem())?, cross))
+    }
+
+    /// Loads an authority from its key, and from PEM certificates of which one is for that key.
+    pub fn load(cell: &str, certificates_pem: &str, key_pem: &str) -> Result<Authority, PkiError> {
+        let key = KeyPair::from_pem(key_pem)?;
+        let public_key = key.subject_public_key_info();
+        let is_for_key = |pem: &String| {
+            trust::read(pem, |certificate| Ok(certificate.public_key().raw == public_key)).unwrap_or(false)
+        };
+        let certificate_pem = trust::certificates(certificates_pem).into_iter().find(is_for_key);
+        let certificate_pem =
+            certificate_pem.ok_or_else(|| PkiError::Damaged("the CA key matches no CA certificate".into()))?;
+        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key)?;
+        let (key_pem, cell) = (key_pem.to_owned(), cell.to_owned());
+        Ok(Authority { issuer, certificate_pem, key_pem, cell, chain: String::new() })
+    }
+
+    /// Appends `cross_certificates` (the newest first), from the one for this authority on, to each certificate for a
+    /// holder that is not a process of the cell.
+    #[must_use]
+    pub fn with_chain(self, cross_certificates: &[String]) -> Authority {
+        let own = trust::subject_of(&self.certificate_pem).ok();
+        let chain = cross_certificates.iter().skip_while(|cross| trust::subject_of(cross).ok() != own);
+        Authority { chain: chain.map(String::as_str).collect(), ..self }
     }
 
     /// The cell.
@@ -223,7 +244,9 @@ impl Authority {
                 Err(_) => Ok(SanType::DnsName(host.as_str().try_into()?)),
             })
             .collect::<Result<Vec<_>, PkiError>>()?;
-        self.issue_with(world, common_name, sans, span)
+        let mut issued = self.issue_with(world, common_name, sans, span)?;
+        issued.certificate_pem.push_str(&self.chain);
+        Ok(issued)
     }
 
     /// A certificate for a holder that is not a process of this authority's cell and is known by `common_name`, for the key of
@@ -234,7 +257,8 @@ impl Authority {
         common_name: &str,
         request: &CertificateRequest,
     ) -> Result<String, PkiError> {
-        Ok(leaf(world, common_name, Vec::new(), LEAF_VALID)?.signed_by(request.key(), &self.issuer)?.pem())
+        let certificate = leaf(world, common_name, Vec::new(), LEAF_VALID)?.signed_by(request.key(), &self.issuer)?;
+        Ok(format!("{}{}", certificate.pem(), self.chain))
     }
 
     /// A certificate for the process `identity`, for the key of `request`, whose private part stays with the requester.
@@ -261,6 +285,15 @@ impl Authority {
         let certificate = leaf(world, common_name, sans, span)?.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
+}
+
+fn authority_params(world: &World, common_name: String) -> Result<CertificateParams, PkiError> {
+    let mut params = CertificateParams::new(Vec::new())?;
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    set_validity(&mut params, world.wall(), AUTHORITY_VALID);
+    Ok(params)
 }
 
 /// All subject alternative names of a process.

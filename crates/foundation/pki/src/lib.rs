@@ -11,9 +11,11 @@ mod encryption;
 mod fingerprint;
 mod identity;
 mod request;
+mod trust;
 
 pub use authority::{Authority, IssuedCertificate, LEAF_VALID, PkiError, Validity, end_of};
 pub use encryption::{DecryptError, UNLOCK_BYTES, UnlockKey};
 pub use fingerprint::{KeyHash, fingerprint};
 pub use identity::{Identity, Role};
 pub use request::CertificateRequest;
+pub use trust::{RetiredAuthority, TrustBundle, certificates, contains, names_issuer, subject_of};
