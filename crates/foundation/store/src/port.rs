@@ -23,6 +23,10 @@ impl Key {
     /// not count against the [`LIMITS`].
     pub const MARK: Key = Key(Bytes::from_static(b"cell/mark"));
 
+    /// The prefix of audit log entries. An entry that is the last change of a transaction does not count against the
+    /// [`LIMITS`] of operations and total bytes, so that every valid transaction can carry one.
+    pub const AUDIT_ENTRIES: &'static str = "audit/entry/";
+
     /// The key with exactly these bytes, for constants.
     pub const fn from_static(bytes: &'static [u8]) -> Key {
         Key(Bytes::from_static(bytes))

@@ -51,6 +51,12 @@ pub(super) async fn sizes(store: Arc<dyn Store>) {
     let entry = store.get(&key("large/a")).await.unwrap().unwrap();
     assert_eq!(entry.record().map(Bytes::len), Some(LIMITS.value_bytes));
 
+    let mut full = many(LIMITS.operations);
+    full.preconditions = create("once/audited", "").preconditions;
+    full.ops[0] = Op::Put(key("once/audited"), Bytes::new());
+    full.put(key(&format!("{}1", Key::AUDIT_ENTRIES)), zeros(LIMITS.value_bytes));
+    store.commit(full).await.expect("an audit log entry fits into a full transaction");
+
     let bytes = LIMITS.value_bytes + 1;
     let value = once("value", |txn| txn.put(key("value"), zeros(bytes)));
     assert_eq!(refused(&store, value).await, TxnError::ValueTooLarge { key: key("value"), bytes });

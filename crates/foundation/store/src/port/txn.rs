@@ -17,8 +17,8 @@ pub struct Limits {
     pub key_bytes: usize,
 }
 
-/// The limits. They leave space for `head`, the precondition on [`Key::MARK`] and the bookkeeping within etcd's 128
-/// operations.
+/// The limits. They leave space for `head`, the precondition on [`Key::MARK`], one of [`Key::AUDIT_ENTRIES`] and the
+/// bookkeeping within etcd's 128 operations.
 pub const LIMITS: Limits = Limits { operations: 100, bytes: 512 * 1024, value_bytes: 256 * 1024, key_bytes: 512 };
 
 /// The highest value of a counter: every engine can store it.
@@ -295,7 +295,8 @@ impl Txn {
     pub fn weigh(&self) -> Result<usize, TxnError> {
         let is_guarded = self.preconditions.last().is_some_and(|last| *last.key() == Key::MARK);
         let counted = &self.preconditions[..self.preconditions.len() - usize::from(is_guarded)];
-        let count = counted.len() + self.ops.len();
+        let audit_bytes = self.audit_entry_bytes();
+        let count = counted.len() + self.ops.len() - usize::from(audit_bytes.is_some());
         if count > LIMITS.operations {
             return Err(TxnError::TooManyOperations { count });
         }
@@ -316,7 +317,7 @@ impl Txn {
                 bytes += value.len();
             }
         }
-        if bytes > LIMITS.bytes {
+        if bytes - audit_bytes.unwrap_or(0) > LIMITS.bytes {
             return Err(TxnError::TooLarge { bytes });
         }
         if let Some(key) = self.changed_twice() {
@@ -327,6 +328,12 @@ impl Txn {
         } else {
             Err(TxnError::Repeatable)
         }
+    }
+
+    /// The size of the last change, if it writes an audit log entry.
+    fn audit_entry_bytes(&self) -> Option<usize> {
+        let Op::Put(key, value) = self.ops.last()? else { return None };
+        key.as_bytes().starts_with(Key::AUDIT_ENTRIES.as_bytes()).then(|| key.as_bytes().len() + value.len())
     }
 
     fn changed_twice(&self) -> Option<&Key> {
