@@ -1,0 +1,99 @@
+//! An entry as it is stored, and its construction from an origin.
+
+use origin::Origin;
+use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
+use store::{About, Key, Record, WrittenBy};
+use world::World;
+
+/// The maximum length of a name or id in an entry. Clients choose many of them, some without authentication.
+const TEXT_BYTES_MAX: usize = 255;
+
+/// An entry in the store. It is never rewritten; the archive deletes it once it is in a segment.
+///
+/// Keys sort by the writer's clock, which is not the order of commits.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredEntry(pub Entry);
+
+impl Record for StoredEntry {
+    const TABLE: &'static str = Key::AUDIT_ENTRIES;
+    const ABOUT: About<StoredEntry> = About::new("audit log entry", WrittenBy::Both);
+    type Stored = Entry;
+
+    fn id(&self) -> String {
+        let id = self.0.id.iter().fold(0_u128, |id, byte| (id << 8) | u128::from(*byte));
+        format!("{:016x}-{id:032x}", self.0.at_us)
+    }
+
+    fn to_stored(&self) -> Entry {
+        self.0.clone()
+    }
+
+    fn from_stored(stored: Entry) -> Result<StoredEntry, String> {
+        Ok(StoredEntry(stored))
+    }
+}
+
+/// The writer of entries.
+#[derive(Clone)]
+pub(crate) struct Author {
+    pub(crate) world: World,
+    pub(crate) process: String,
+}
+
+impl Author {
+    /// `entry` with a new id, the current time and this process's name.
+    pub(crate) fn stamp(&self, entry: Entry) -> StoredEntry {
+        let (id, at_us) = (self.world.random::<16>().to_vec().into(), self.world.wall().as_micros());
+        StoredEntry(Entry { id, at_us, process: self.process.clone(), ..entry })
+    }
+
+    /// This process as an actor.
+    pub(crate) fn actor(&self) -> Actor {
+        let (id, name) = (self.process.clone(), self.process.clone());
+        Actor { r#type: ActorType::Process.into(), id, name, ..Actor::default() }
+    }
+
+    /// An unstamped entry for `origin`, without resources.
+    pub(crate) fn entry_for(&self, origin: &Origin, outcome: Outcome) -> Entry {
+        let actor = match origin.actor.get() {
+            Some(actor) if origin.is_background() && actor.id.is_empty() => self.actor(),
+            actor => actor.map(stored_actor).unwrap_or_default(),
+        };
+        Entry {
+            actor: Some(actor),
+            client: origin.client.map(|address| address.to_string()).unwrap_or_default(),
+            request_id: origin.request_id.clone(),
+            action: origin.full_action(),
+            outcome: outcome.into(),
+            reason: truncated(&origin.reason),
+            ..Entry::default()
+        }
+    }
+}
+
+pub(crate) fn stored_actor(actor: &origin::Actor) -> Actor {
+    let actor_type = match actor.actor_type {
+        origin::ActorType::Anonymous => ActorType::Unspecified,
+        origin::ActorType::User => ActorType::User,
+        origin::ActorType::Operator => ActorType::Operator,
+        origin::ActorType::Process => ActorType::Process,
+    };
+    Actor {
+        r#type: actor_type.into(),
+        id: truncated(&actor.id),
+        name: truncated(&actor.name),
+        domain: truncated(&actor.domain),
+        project_id: truncated(&actor.project_id),
+        project_name: truncated(&actor.project_name),
+        credential: truncated(&actor.credential),
+    }
+}
+
+/// A resource of this type, outside any project.
+pub fn resource(kind: &str, id: &str, name: &str) -> Resource {
+    Resource { r#type: kind.to_owned(), id: truncated(id), name: truncated(name), ..Resource::default() }
+}
+
+pub(crate) fn truncated(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}

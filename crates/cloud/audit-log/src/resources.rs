@@ -1,0 +1,220 @@
+//! Derives the resources of an entry from a transaction and the state before it.
+
+use proto::audit::state::v1::Resource;
+use proto::identity::state::v1 as identity;
+use proto::network::state::v1 as network;
+use proto::work::state::v1::Operation;
+use store::{Key, Op, Precondition, Reader, Table, Txn};
+
+use crate::entry::{resource, truncated};
+use crate::tables::{self, Class, Summary, decode, row_of, uuid};
+
+/// Finds the table of a key.
+pub type TableOf = fn(&[u8]) -> Option<&'static Table>;
+
+/// The details of a resource that the commit creates or deletes.
+pub(crate) const CREATED: &str = "created";
+pub(crate) const DELETED: &str = "deleted";
+/// The most security group rules that are listed for one group.
+const RULES_MAX: usize = 50;
+
+/// One changed resource.
+pub(crate) struct Change {
+    pub(crate) resource: Resource,
+    /// Unchanged resources that it refers to.
+    pub(crate) related: Vec<Resource>,
+    /// The position of its table's row.
+    rank: usize,
+}
+
+/// The effects of a transaction.
+#[derive(Default)]
+pub(crate) struct Effects {
+    /// The changed resources, the main one first.
+    pub(crate) changes: Vec<Change>,
+    /// The id of the first operation that it starts.
+    pub(crate) operation: Option<Vec<u8>>,
+    /// Whether it changes anything besides counters and bookkeeping.
+    pub(crate) is_change: bool,
+}
+
+/// Reads resources from the state before a commit.
+pub(crate) struct Describer<'a> {
+    pub(crate) reader: &'a Reader<'a>,
+    pub(crate) table_of: TableOf,
+}
+
+/// Whether `txn` starts an operation.
+pub(crate) fn starts_operation(txn: &Txn) -> bool {
+    txn.ops.iter().any(|op| new_operation(txn, op).is_some())
+}
+
+fn new_operation<'t>(txn: &Txn, op: &'t Op) -> Option<&'t [u8]> {
+    let Op::Put(key, value) = op else { return None };
+    let is_created = |it: &Precondition| matches!(it, Precondition::Absent(absent) if absent == key);
+    (key.as_bytes().starts_with(tables::OPERATION.as_bytes()) && txn.preconditions.iter().any(is_created))
+        .then_some(&value[..])
+}
+
+impl Describer<'_> {
+    /// The effects of `txn`. Resources with an id in `path_ids` are listed first.
+    pub(crate) fn effects(&self, txn: &Txn, path_ids: &[String]) -> Effects {
+        let mut effects = Effects::default();
+        // The tables and ids of resources that are changed through other records.
+        let mut indirect: Vec<(&str, String)> = Vec::new();
+        for op in &txn.ops {
+            let after = match op {
+                Op::Put(_, value) => Some(&value[..]),
+                Op::Delete(_) => None,
+                Op::Add { .. } => continue,
+            };
+            let table = (self.table_of)(op.key().as_bytes());
+            let (rank, class) = table.map_or((0, Class::Internal), class_of);
+            match (class, table) {
+                (Class::Bookkeeping, _) => continue,
+                (Class::Expiring(_) | Class::PartOf(_), _) if after.is_none() => continue,
+                (Class::Resource(summarize) | Class::Expiring(summarize), Some(table)) => {
+                    self.add_change(&mut effects.changes, (table, rank, summarize), op.key(), after);
+                }
+                (Class::PartOf(owner), Some(table)) => {
+                    let rest = id_in(table, op.key());
+                    indirect.push((owner, rest.split('/').next().unwrap_or_default().to_owned()));
+                }
+                (Class::Internal, _) | (_, None) => {}
+            }
+            effects.is_change = true;
+            if let Some(operation) = new_operation(txn, op).and_then(decode::<Operation>) {
+                effects.operation.get_or_insert_with(|| operation.id.to_vec());
+                indirect.extend(subjects(&operation.subject));
+            }
+        }
+        for (table, id) in indirect {
+            if !effects.changes.iter().any(|change| change.resource.id == id)
+                && let Some(resource) = self.find(table, &id)
+            {
+                effects.changes.push(Change { resource, related: Vec::new(), rank: 0 });
+            }
+        }
+        effects.changes.sort_by_key(|Change { resource, rank, .. }| {
+            let is_updated = resource.detail != CREATED && resource.detail != DELETED;
+            (!path_ids.contains(&resource.id), is_updated, *rank)
+        });
+        effects
+    }
+
+    fn add_change(
+        &self,
+        changes: &mut Vec<Change>,
+        (table, rank, summarize): (&Table, usize, tables::Summarize),
+        key: &Key,
+        after: Option<&[u8]>,
+    ) {
+        let before = self.value(key);
+        let Some(value) = after.or(before) else { return };
+        let mut summary = summarize(value).unwrap_or_default();
+        let related = std::mem::take(&mut summary.related).into_iter();
+        let related: Vec<Resource> = related.map(|(table, id)| self.find_or_id(table, &id)).collect();
+        let mut resource = to_resource(table, key, summary);
+        resource.detail = match (before, after) {
+            (None, _) => CREATED.to_owned(),
+            (_, None) => DELETED.to_owned(),
+            (Some(before), Some(after)) if table.prefix == tables::USER => user_detail(before, after),
+            (Some(_), Some(_)) => String::new(),
+        };
+        if table.prefix == tables::GRANT {
+            resource.name = assignment_name(value, &related);
+        }
+        if let (tables::SECURITY_GROUP, Some(before), Some(after)) = (table.prefix, before, after) {
+            let rules = changed_rules(before, after, &resource.project_id).into_iter();
+            changes.extend(rules.map(|resource| Change { resource, related: Vec::new(), rank }));
+        }
+        changes.push(Change { resource, related, rank });
+    }
+
+    fn value(&self, key: &Key) -> Option<&[u8]> {
+        self.reader.entry(key).and_then(store::Entry::record).map(|value| &value[..])
+    }
+
+    /// The existing resource with this id in the table with this prefix.
+    pub(crate) fn find(&self, prefix: &str, id: &str) -> Option<Resource> {
+        let key = Key::from(format!("{prefix}{id}"));
+        let (table, value) = ((self.table_of)(key.as_bytes())?, self.value(&key)?);
+        let (_, Class::Resource(summarize)) = class_of(table) else { return None };
+        Some(to_resource(table, &key, summarize(value).unwrap_or_default()))
+    }
+
+    /// As [`Describer::find`], but with only type and id if it does not exist.
+    pub(crate) fn find_or_id(&self, prefix: &str, id: &str) -> Resource {
+        let kind = (self.table_of)(prefix.as_bytes()).map_or("", |table| table.name);
+        self.find(prefix, id).unwrap_or_else(|| resource(kind, id, ""))
+    }
+
+    /// The resource with this id, in any table. A view that is still loading would fetch a key of each, and is not searched.
+    pub(crate) fn find_anywhere(&self, id: &str) -> Option<Resource> {
+        tables::described_prefixes().filter(|_| self.reader.is_complete()).find_map(|prefix| self.find(prefix, id))
+    }
+}
+
+fn class_of(table: &Table) -> (usize, Class) {
+    let unlisted = if table.message.is_some() { Class::Resource(|_| None) } else { Class::Internal };
+    row_of(table.prefix).unwrap_or((usize::MAX, unlisted))
+}
+
+fn id_in(table: &Table, key: &Key) -> String {
+    String::from_utf8_lossy(&key.as_bytes()[table.prefix.len()..]).into_owned()
+}
+
+fn to_resource(table: &Table, key: &Key, summary: Summary) -> Resource {
+    let id = summary.id.unwrap_or_else(|| id_in(table, key));
+    let named = resource(summary.kind.unwrap_or(table.name), &id, &summary.name);
+    Resource { project_id: truncated(&summary.project), ..named }
+}
+
+/// The records that the subject of an operation may be. An operation on a node has the subject `KIND:NODE`.
+fn subjects(subject: &str) -> Vec<(&'static str, String)> {
+    match subject.split_once(':') {
+        Some((_, node)) => vec![(tables::NODE, node.to_owned())],
+        None => [tables::SERVER, tables::VOLUME, tables::PORT].map(|table| (table, subject.to_owned())).into(),
+    }
+}
+
+fn user_detail(before: &[u8], after: &[u8]) -> String {
+    let Some((before, after)) = decode::<identity::User>(before).zip(decode::<identity::User>(after)) else {
+        return String::new();
+    };
+    let details = [
+        (before.password_hash != after.password_hash, "password changed"),
+        (!before.enabled && after.enabled, "enabled"),
+        (before.enabled && !after.enabled && !after.deleting, "disabled"),
+    ];
+    details.iter().filter(|(applies, _)| *applies).map(|(_, detail)| *detail).collect::<Vec<_>>().join(", ")
+}
+
+/// `role admin for user alice on project demo`
+fn assignment_name(grant: &[u8], related: &[Resource]) -> String {
+    let label = |it: &Resource| format!("{} {:.64}", it.r#type, if it.name.is_empty() { &it.id } else { &it.name });
+    let is_inherited = decode::<identity::Grant>(grant).is_some_and(|grant| grant.inherited);
+    let scope = if is_inherited { "the projects in " } else { "" };
+    truncated(&match related {
+        [grantee, target, role] => format!("{} for {} on {scope}{}", label(role), label(grantee), label(target)),
+        [grantee, role] => format!("{} for {} on the system", label(role), label(grantee)),
+        _ => String::new(),
+    })
+}
+
+/// The rules that differ between two versions of a security group, in whose record they are stored.
+fn changed_rules(before: &[u8], after: &[u8], project: &str) -> Vec<Resource> {
+    let ids = |group: &[u8]| -> std::collections::BTreeSet<_> {
+        let rules = decode::<network::SecurityGroup>(group).map(|group| group.rules).unwrap_or_default();
+        rules.into_iter().map(|rule| rule.id).collect()
+    };
+    let (before, after) = (ids(before), ids(after));
+    let created = after.difference(&before).map(|id| (id, CREATED));
+    let changed = created.chain(before.difference(&after).map(|id| (id, DELETED))).take(RULES_MAX);
+    let rules = changed.map(|(id, detail)| Resource {
+        project_id: project.to_owned(),
+        detail: detail.to_owned(),
+        ..resource("security group rule", &uuid(id), "")
+    });
+    rules.collect()
+}

@@ -1,0 +1,141 @@
+//! The origin of a change: the actor, the request and the reason. Signatures and the audit log both read it.
+//!
+//! An edge (an HTTP API, an operator RPC, a background task) runs its work in [`scope`], and lower layers call
+//! [`current`]. The origin is task-local, so that no handler can forget to pass it on. A spawned task does not inherit
+//! it.
+//!
+//! Out of scope: authentication, signing and storage.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+tokio::task_local! {
+    static CURRENT: Arc<Origin>;
+}
+
+/// The class of an actor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ActorType {
+    /// A client that has not authenticated.
+    #[default]
+    Anonymous,
+    /// A user of the identity API.
+    User,
+    /// The holder of an operator certificate.
+    Operator,
+    /// A process of the cell, acting without a request.
+    Process,
+}
+
+/// The party that asked for a change. Fields that do not apply are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Actor {
+    /// Its class.
+    pub actor_type: ActorType,
+    /// The user's id, or the identity in the certificate.
+    pub id: String,
+    /// The user's name.
+    pub name: String,
+    /// The name of the user's domain.
+    pub domain: String,
+    /// The id of the project that the token is scoped to.
+    pub project_id: String,
+    /// That project's name.
+    pub project_name: String,
+    /// A reference to the credential, never the secret: `token AUDIT_ID`, `application credential ID`, `trust ID`.
+    pub credential: String,
+}
+
+/// One request, or one piece of background work.
+#[derive(Debug, Default)]
+pub struct Origin {
+    /// The request id; empty for background work.
+    pub request_id: String,
+    /// The action: `DELETE /compute/v2.1/servers/{id}`, an RPC method, or the name of the background work.
+    pub action: String,
+    /// The reason for work without a user.
+    pub reason: String,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// Set when the client has authenticated.
+    pub actor: OnceLock<Actor>,
+    /// SHA-256 of the request's method, URI and body. Set when the body has been read.
+    pub digest: OnceLock<[u8; 32]>,
+    /// The action that the body selects, on routes that have several: `os-stop`.
+    pub body_action: OnceLock<String>,
+    /// The UUIDs in the request's path. The path itself is not stored, because it may contain secrets.
+    pub path_ids: Vec<String>,
+    /// The id of the resource that the request acts on without changing it: see [`acts_on`].
+    pub subject: OnceLock<String>,
+    /// Set if the request is a login, or opens a session.
+    pub login: Mutex<Option<Login>>,
+    /// The audit log's state for this request.
+    pub logged: Mutex<Logged>,
+}
+
+/// A login, or the start of a session.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Login {
+    /// The action to log: `login`, `console session vnc`.
+    pub action: &'static str,
+    /// The identity that the client claims, of type [`ActorType::Anonymous`], until it has been verified.
+    pub actor: Actor,
+    /// The reason for a refusal.
+    pub refusal: &'static str,
+}
+
+/// Resources by type and id, each with whether the request created it.
+pub type Resources = BTreeMap<(String, String), bool>;
+
+/// The entries that a request has written so far.
+#[derive(Debug, Default)]
+pub struct Logged {
+    /// Whether it has any.
+    pub has_entry: bool,
+    /// The resources whose changes they record.
+    pub resources: Resources,
+    /// The key and the resources of each entry whose commit had an unknown outcome.
+    pub in_doubt: Vec<(String, Resources)>,
+}
+
+impl Origin {
+    /// Work that a process starts without a request.
+    pub fn background(action: &str, reason: impl Into<String>) -> Arc<Origin> {
+        let actor = OnceLock::from(Actor { actor_type: ActorType::Process, ..Actor::default() });
+        Arc::new(Origin { action: action.to_owned(), reason: reason.into(), actor, ..Origin::default() })
+    }
+
+    /// The action, followed by the body's action if there is one.
+    pub fn full_action(&self) -> String {
+        match self.body_action.get() {
+            Some(selected) => format!("{} {selected}", self.action),
+            None => self.action.clone(),
+        }
+    }
+
+    /// Whether a process works without a request.
+    pub fn is_background(&self) -> bool {
+        self.actor.get().is_some_and(|actor| actor.actor_type == ActorType::Process)
+    }
+}
+
+/// Runs `work` with `origin` as the current one.
+pub fn scope<F: Future>(origin: Arc<Origin>, work: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(origin, work)
+}
+
+/// Asks for an audit log entry about the resource with this id if the current request succeeds, although it changes nothing.
+pub fn acts_on(id: &str) {
+    if let Some(origin) = current() {
+        let _first_stays = origin.subject.set(id.to_owned());
+    }
+}
+
+/// The origin of the running task, if it has one.
+pub fn current() -> Option<Arc<Origin>> {
+    CURRENT.try_with(Arc::clone).ok()
+}
