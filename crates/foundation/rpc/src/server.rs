@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use http::{HeaderMap, Request, Response};
+use origin::Origin;
 use pki::{Identity, Role};
 use proto::release::Format;
 use telemetry::metrics::{Counter, Gauge, Histogram, Metrics, table};
@@ -21,7 +23,7 @@ use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::{Error, Verdict, elsewhere};
 use crate::shutdown::{Shutdown, Stage};
-use crate::{authz, format, headers};
+use crate::{authz, format, headers, origins};
 
 /// How long connections may take to close after everything on them has been answered.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -35,6 +37,10 @@ pub struct Peer(pub Identity);
 /// Marks a request from an unauthenticated peer, with its source address; in the request's extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnauthenticatedPeer(pub std::net::SocketAddr);
+
+/// The source address of an authenticated peer; in the request's extensions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerAddress(pub(crate) std::net::IpAddr);
 
 /// Limits of a server.
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +67,20 @@ pub struct Server {
     metrics: Arc<ServerMetrics>,
     shutdown: Shutdown,
     stamp: Arc<OnceLock<Stamp>>,
+    audit_observer: Arc<OnceLock<AuditObserver>>,
     minimum_format: format::Minimum,
 }
+
+/// The result of a call that the audit log records although no commit carries its entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditedCall {
+    /// The authorization table or the service has denied it.
+    Denied,
+    /// It has succeeded, and [acted on](origin::acts_on) a subject.
+    Succeeded,
+}
+
+type AuditObserver = Box<dyn Fn(&Origin, AuditedCall) + Send + Sync>;
 
 /// Adds headers to every response.
 type Stamp = Box<dyn Fn(&mut HeaderMap) + Send + Sync>;
@@ -104,6 +122,7 @@ impl Server {
             metrics,
             shutdown: Shutdown::new(),
             stamp: Arc::default(),
+            audit_observer: Arc::default(),
             minimum_format: format::Minimum::default(),
         }
     }
@@ -112,6 +131,11 @@ impl Server {
     /// has an effect.
     pub fn stamp(&self, stamp: impl Fn(&mut HeaderMap) + Send + Sync + 'static) {
         let _first_wins = self.stamp.set(Box::new(stamp));
+    }
+
+    /// Passes the origin of every [`AuditedCall`] to `observer`, which must not block. Only the first call has an effect.
+    pub fn audit_with(&self, observer: impl Fn(&Origin, AuditedCall) + Send + Sync + 'static) {
+        let _first_wins = self.audit_observer.set(Box::new(observer));
     }
 
     /// Refuses peers below this format level from now on. A lower level than before changes nothing.
@@ -182,8 +206,10 @@ impl Server {
         if let Some(operation) = context.operation {
             cx = cx.within(&operation);
         }
+        let caller = caller_of(&request);
         if let Err(refusal) = permitted(&request, &method) {
             self.metrics.refused.count(&["not allowed"]);
+            self.audit(&caller.origin(authz_name(&method), &cx), AuditedCall::Denied);
             return refusal.into_http();
         }
         let (role, peer_format) =
@@ -209,7 +235,12 @@ impl Server {
         let (inside, mut span) = cx.span(authz_name(&method));
         request.extensions_mut().insert(inside);
         let start = world.now();
-        let response = match world.timeout_at(deadline, routes.call(request)).await {
+        let origin = caller.is_external().then(|| Arc::new(caller.origin(authz_name(&method), &cx)));
+        let call = match &origin {
+            Some(origin) => Either::Left(origin::scope(Arc::clone(origin), routes.call(request))),
+            None => Either::Right(routes.call(request)),
+        };
+        let response = match world.timeout_at(deadline, call).await {
             Ok(Ok(response)) => response,
             Ok(Err(never)) => match never {},
             Err(_) => Status::from(Error::unknown("the deadline passed while the call was served")).into_http(),
@@ -217,6 +248,11 @@ impl Server {
         let failed = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
         if let Some(status) = &failed {
             span.failed(&status.message());
+            if [Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
+                self.audit(&caller.origin(authz_name(&method), &cx), AuditedCall::Denied);
+            }
+        } else if let Some(origin) = origin.filter(|origin| origin.subject.get().is_some()) {
+            self.audit(&origin, AuditedCall::Succeeded);
         }
         let verdict = failed.as_ref().map_or("ok", |status| Verdict::from(status).as_str());
         self.metrics.calls.record(&[authz_name(&method), verdict], world.now().since(start));
@@ -240,6 +276,12 @@ impl Server {
         }
     }
 
+    fn audit(&self, origin: &Origin, call: AuditedCall) {
+        if let Some(observer) = self.audit_observer.get() {
+            observer(origin, call);
+        }
+    }
+
     /// The services that answer `method`: while the process is starting, only those that report its health.
     fn routes_for(&self, method: &str) -> Option<Routes> {
         match self.routes.get() {
@@ -258,6 +300,15 @@ const EARLY: [&str; 3] = [
 
 fn is_early(method: &str) -> bool {
     EARLY.iter().any(|service| method.starts_with(service))
+}
+
+fn caller_of(request: &Request<Body>) -> origins::Caller {
+    let extensions = request.extensions();
+    let unauthenticated = extensions.get::<UnauthenticatedPeer>().map(|peer| peer.0.ip());
+    origins::Caller {
+        identity: extensions.get::<Peer>().map(|peer| peer.0.clone()),
+        address: extensions.get::<PeerAddress>().map(|peer| peer.0).or(unauthenticated),
+    }
 }
 
 fn permitted(request: &Request<Body>, method: &str) -> Result<(), Status> {

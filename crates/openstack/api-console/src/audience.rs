@@ -75,7 +75,9 @@ impl Audience {
 
     /// Whether it is notified of `event`, a change in `table`.
     pub(crate) fn sees_change(&self, reader: &Reader<'_>, table: &Table, Event { key, entry }: &Event) -> bool {
-        let Audience::Tenant { project, user } = self else { return *self == Audience::Operator };
+        let Audience::Tenant { project, user } = self else {
+            return *self == Audience::Operator && table.prefix != store::Key::AUDIT_ENTRIES;
+        };
         let Some((_, ownership)) = TABLES.iter().find(|(name, _)| *name == table.name) else { return false };
         let text = key.to_text();
         let id = &text[table.prefix.len()..];

@@ -67,6 +67,7 @@ async fn retry(
     Query(request): Query<wire::RetryWorkRequest>,
 ) -> JsonResult<()> {
     tracing::info!(operator, operation = request.id, "an operation is retried from the console");
+    origin::acts_on(&request.id);
     OperatorServiceClient::new(channel(&console)).retry_work(request).await.map_err(rpc::Error::from)?;
     Ok(Json(()))
 }

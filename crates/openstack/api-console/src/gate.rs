@@ -35,6 +35,10 @@ pub(crate) async fn proxy(
     FromPage(token): FromPage,
     mut request: Request,
 ) -> Result<Response, ConsoleError> {
+    if !request.method().is_safe() {
+        // This sets the actor, so that a change names the operator. The API reports an invalid token.
+        let _valid_or_not = Visitor::with(&console, token.clone()).await;
+    }
     let token = token.and_then(|token| HeaderValue::try_from(token).ok()).ok_or_else(ConsoleError::logged_out)?;
     let api_uri = request.uri().path_and_query().and_then(|whole| whole.as_str().strip_prefix(PREFIX)?.parse().ok());
     *request.uri_mut() =

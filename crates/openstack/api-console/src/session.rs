@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::error::ConsoleError;
 use crate::visitor::{FromPage, Visitor};
-use crate::{Console, gate};
+use crate::{Console, audit, gate};
 
 /// The credentials of a login.
 #[derive(Deserialize)]
@@ -53,6 +53,7 @@ pub(crate) async fn begin(
     FromPage(before): FromPage,
     Json(login): Json<Login>,
 ) -> Result<Response, Response> {
+    api::audit::begin_login("console session web", api::audit::Actor::default());
     let token = match login {
         Login::Identity(identity) => issue_token(&console, &json!({ "identity": identity })).await?,
         Login::Project(id) => {
@@ -62,6 +63,7 @@ pub(crate) async fn begin(
         Login::Ticket(ticket) => console.identity.login_operator(&ticket).await.map_err(ticket_error)?,
     };
     let visitor = Visitor::with(&console, Some(token)).await.map_err(IntoResponse::into_response)?;
+    api::audit::accept_login(audit::actor_of(&visitor.caller, visitor.operator.as_deref()));
     // The revocation lets other tabs notice that the login has changed.
     if let Err(ConsoleError(_, reason)) = revoke(&console, before).await {
         tracing::warn!(reason, "the token of an earlier login in the console stays valid until it expires");
@@ -75,6 +77,8 @@ pub(crate) async fn end(
     State(console): State<Arc<Console>>,
     FromPage(token): FromPage,
 ) -> Result<Response, ConsoleError> {
+    // This sets the actor. An invalid token needs no revocation.
+    let _valid_or_not = Visitor::with(&console, token.clone()).await;
     revoke(&console, token).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, console.cookie(None))]).into_response())
 }
@@ -90,6 +94,7 @@ async fn issue_token(console: &Console, auth: &Value) -> Result<String, Response
 
 fn ticket_error(error: LoginError) -> Response {
     let why = if let LoginError::Refused(why) | LoginError::Forbidden(why) = error {
+        api::audit::refuse_login("the operator's login URL is invalid, used or expired");
         why.to_owned()
     } else if matches!(error, LoginError::Incomplete(_) | LoginError::PasswordExpired(_)) {
         format!("operators act as the user admin, and {error}")

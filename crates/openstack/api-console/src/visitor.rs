@@ -81,6 +81,9 @@ impl Visitor {
         let token = token.ok_or_else(ConsoleError::logged_out)?;
         let caller = console.identity.authenticate(&token).await?;
         let operator = console.identity.operator_of(&caller).await.map_err(ConsoleError::unavailable)?;
+        if let Some(origin) = origin::current() {
+            origin.actor.get_or_init(|| crate::audit::actor_of(&caller, operator.as_deref()));
+        }
         Ok(Visitor { token, caller, operator })
     }
 

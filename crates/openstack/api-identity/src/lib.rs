@@ -23,6 +23,7 @@ mod groups;
 mod implications;
 mod limits;
 mod list;
+mod login_audit;
 mod params;
 mod policy;
 mod project_endpoints;

@@ -16,7 +16,7 @@ use world::Wall;
 
 use crate::field_types::AnyText;
 use crate::tokens::{enforces_access_rules, login_fault, token_response, with_token};
-use crate::{Call, policy};
+use crate::{Call, login_audit, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone).post("/ec2tokens", ec2, Repeat::harmless()).post("/s3tokens", s3, Repeat::harmless())
@@ -124,8 +124,10 @@ async fn ec2(
     };
     let unreadable = || Fault::unauthorized("Credential timestamp is invalid.");
     let at = request.time().map(|text| parse_timestamp(text).ok_or_else(unreadable)).transpose()?;
+    login_audit::begin_signed();
     let issued = cloud.login_signed(&input.access, &SignedPayload::Request(request), at).await;
-    let (token, verified) = issued.map_err(|error| login_fault(&cx, error))?;
+    let (token, verified) = issued.inspect_err(login_audit::failed).map_err(|error| login_fault(&cx, error))?;
+    login_audit::accepted(&verified.caller);
     check_rules(&verified, &request_headers)?;
     let (headers, body) = token_response(&cloud, &cx, &verified, &[]).await?;
     Ok((StatusCode::OK, with_token(headers, &token)?, Json(body)))
@@ -142,8 +144,10 @@ async fn s3(
     let unreadable = || Fault::bad_request("Invalid input for field 'credentials/token': it is not base64");
     let text = SignedText::decode(&input.text).ok_or_else(unreadable)?;
     let signed = SignedPayload::Text(SignedText { signature: input.signature.unwrap_or_default(), text });
+    login_audit::begin_signed();
     let issued = cloud.login_signed(&input.access, &signed, None).await;
-    let (_, verified) = issued.map_err(|error| login_fault(&cx, error))?;
+    let (_, verified) = issued.inspect_err(login_audit::failed).map_err(|error| login_fault(&cx, error))?;
+    login_audit::accepted(&verified.caller);
     check_rules(&verified, &request_headers)?;
     let (headers, body) = token_response(&cloud, &cx, &verified, &[]).await?;
     Ok((StatusCode::OK, headers, Json(body)))

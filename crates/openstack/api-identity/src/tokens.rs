@@ -23,7 +23,7 @@ use world::Wall;
 use crate::field_types::Envelope;
 use crate::params::{get, is_on};
 use crate::resource::base;
-use crate::{Call, Cloud, policy};
+use crate::{Call, Cloud, login_audit, policy};
 
 const SUBJECT: HeaderName = HeaderName::from_static("x-subject-token");
 const ACCESS_RULES: &str = "OpenStack-Identity-Access-Rules";
@@ -101,11 +101,13 @@ async fn issue(
 ) -> Result<TokenResponse, Fault> {
     let (mut proofs, scope) = request.read(&cx)?;
     proofs.extend(receipt::sent(&headers).map(Proof::Receipt));
-    let (token, verified) = match cloud.login(&proofs, &scope).await {
+    login_audit::begin(&proofs);
+    let (token, verified) = match cloud.login(&proofs, &scope).await.inspect_err(login_audit::failed) {
         Ok(issued) => issued,
         Err(LoginError::Incomplete(receipt)) => return receipt::response(&receipt),
         Err(error) => return Err(login_fault(&cx, error)),
     };
+    login_audit::accepted(&verified.caller);
     let (headers, body) = token_response(&cloud, &cx, &verified, &params.pairs).await?;
     Ok((StatusCode::CREATED, with_token(headers, &token)?, Json(body)))
 }
@@ -203,6 +205,7 @@ async fn revoke(
     _: QueryParams<Subject>,
 ) -> Result<StatusCode, Fault> {
     let (_, verified) = subject(&caller, &cloud, &headers, false).await?;
+    policy::revokes(&caller, &verified.caller)?;
     cloud.revoke(&verified).await?;
     Ok(StatusCode::NO_CONTENT)
 }

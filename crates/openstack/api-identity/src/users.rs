@@ -256,12 +256,15 @@ async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Res
 /// Needs no token, as in Keystone: the old password authorizes the change.
 async fn change_password(
     State(cloud): Cloud,
+    cx: api::RequestCx,
     Path(id): Path<String>,
     Body(Passwords { old, new, .. }): Body<Envelope<Passwords>>,
 ) -> Result<StatusCode, Fault> {
+    api::audit::act_with_password(&cx, &id);
     if cloud.change_password(&id, &old, &new).await? {
         Ok(StatusCode::NO_CONTENT)
     } else {
+        crate::login_audit::wrong_password(&id);
         Err(Fault::unauthorized("The request you have made requires authentication."))
     }
 }

@@ -413,6 +413,7 @@ impl<K: BodyType, S: Sync> FromRequest<S> for Body<K> {
 /// Validates a document against its schema and parses it.
 pub fn read<K: BodyType>(value: Value, cx: &RequestCx) -> Result<K::Out, Fault> {
     check(&value, &K::SCHEMA, cx.microversion).map_err(|error| error.fault(cx.dialect))?;
+    crate::audit::note_body_action(&cx.origin, &value);
     K::read(value).ok_or_else(|| Fault::internal("a body passed validation but cannot be parsed"))
 }
 

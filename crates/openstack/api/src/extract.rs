@@ -71,6 +71,7 @@ pub(crate) fn caller_of<'a>(
     // Boxed, so that it is not compiled into every handler.
     Box::pin(async move {
         let caller = cx.platform.auth.authenticate(token).await?;
+        cx.origin.actor.get_or_init(|| crate::audit::actor_of(&caller));
         let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
         let path = path.strip_prefix(&*cx.root).unwrap_or(path);
         // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
@@ -110,6 +111,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
+    crate::json_limit::check(bytes)?;
     serde_json::from_slice(bytes).map_err(|_| {
         // Use the slower, path-tracking parser only to report errors.
         let mut reader = serde_json::Deserializer::from_slice(bytes);
@@ -171,6 +173,7 @@ pub fn read_body<'a>(
                 ReadFailure::Truncated => Fault::bad_request("The body ended early."),
             })?;
         cx.body_read.store(true, Ordering::Relaxed);
+        crate::audit::note_digest(&cx.origin, &cx.head, &bytes);
         Ok(bytes)
     })
 }

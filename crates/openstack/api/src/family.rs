@@ -1,5 +1,5 @@
 //! The single layer around each API family: request id, version negotiation, error rendering in the family's dialect,
-//! panic handling, and reporting to the observer.
+//! panic handling, the request's origin, and reporting to the observer and the audit log.
 //!
 //! It is one service with one boxed future rather than a stack of layers, because every request passes through it.
 
@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
@@ -22,9 +23,9 @@ use tower::{Layer, Service};
 use crate::cors::{self, Origins};
 use crate::fault::{Dialect, Fault, PendingFault};
 use crate::microversion::{Microversion, Negotiation};
-use crate::once;
 use crate::repeat::{RepeatableRoute, WithCommitHook};
 use crate::request::{RequestCx, RequestScope, check_head};
+use crate::{audit, once};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
@@ -96,12 +97,15 @@ impl Family {
             (Err(_), Some(negotiation)) => negotiation.min,
             (Err(_), None) => Microversion(0, 0),
         };
-        let cx = RequestCx::new(&self.scope, version, request.headers());
+        let matched = request.extensions().get::<MatchedPath>().cloned();
+        let route = matched.as_ref().map_or("", MatchedPath::as_str);
+        let cx = RequestCx::new(&self.scope, version, &request, route);
         request.extensions_mut().insert(cx.clone());
         let with_body = request.version() < Version::HTTP_2 && has_body(request.headers());
         let method = request.method().clone();
-        let matched = request.extensions().get::<MatchedPath>().cloned();
-        let route = matched.as_ref().map_or("", MatchedPath::as_str);
+        if method == Method::DELETE || (!method.is_safe() && request.body().is_end_stream()) {
+            audit::note_digest(&cx.origin, &cx.head, &[]);
+        }
         let handled = async {
             if let Err(fault) = negotiated {
                 return Ok(fault.into_response());
@@ -117,7 +121,7 @@ impl Family {
                 None => inner.call(request).await,
             }
         };
-        let response = match AssertUnwindSafe(handled).catch_unwind().await {
+        let response = match AssertUnwindSafe(origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
             Ok(Ok(response)) => response,
             Ok(Err(never)) => match never {},
             Err(panic) => {
@@ -135,6 +139,9 @@ impl Family {
         if with_body && !cx.body_read.load(Ordering::Relaxed) {
             // The rest of the body is never read, so the connection cannot be reused.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if let Some(log) = &cx.audit {
+            audit::report(log, &cx.origin, response.status());
         }
         let took = self.scope.platform.world.now().since(cx.received);
         self.scope.platform.observer.on_end(&cx, &method, route, response.status(), took);

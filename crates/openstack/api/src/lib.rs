@@ -8,6 +8,7 @@
 //! Deliberately absent: resources, policy, and any state other than that of one request.
 
 pub mod accept;
+pub mod audit;
 pub mod body;
 pub mod conformance;
 pub mod cors;
@@ -15,6 +16,7 @@ pub mod describe;
 pub mod extract;
 pub mod family;
 pub mod fault;
+pub mod json_limit;
 pub mod list;
 pub mod microversion;
 mod normalize;

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use axum::extract::FromRequestParts;
+use audit_log::AuditLog;
+use axum::extract::{FromRequestParts, Request};
 use http::request::Parts;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode, Uri};
+use origin::Origin;
 use tokio::sync::Semaphore;
 use world::Mono;
 
@@ -65,6 +67,12 @@ pub struct RequestInfo {
     pub(crate) error_format: ErrorFormat,
     /// The platform.
     pub platform: Arc<Platform>,
+    /// The actor and action, for signatures and the audit log.
+    pub(crate) origin: Arc<Origin>,
+    /// The audit log, if the site has one.
+    pub(crate) audit: Option<AuditLog>,
+    /// The method and URI, for the request's digest.
+    pub(crate) head: (Method, Uri),
     /// Whether the whole body was read.
     pub(crate) body_read: AtomicBool,
     /// The remaining memory budget for the family's large bodies.
@@ -89,11 +97,15 @@ impl Deref for RequestCx {
 }
 
 impl RequestCx {
-    pub(crate) fn new(scope: &RequestScope, microversion: Microversion, headers: &HeaderMap) -> RequestCx {
-        let platform = &scope.platform;
+    pub(crate) fn new(scope: &RequestScope, microversion: Microversion, request: &Request, route: &str) -> RequestCx {
+        let (platform, headers) = (&scope.platform, request.headers());
+        let request_id = format!("req-{}", world::ids::random_uuid(&platform.world).hyphenated());
         let received = platform.world.now();
         RequestCx(Arc::new(RequestInfo {
-            request_id: format!("req-{}", world::ids::random_uuid(&platform.world).hyphenated()),
+            origin: Arc::new(crate::audit::origin_of(request, route, request_id.clone())),
+            audit: request.extensions().get::<AuditLog>().cloned(),
+            head: (request.method().clone(), request.uri().clone()),
+            request_id,
             client_trace: short_text(headers, "traceparent", 128).as_deref().and_then(parse_trace),
             received,
             deadline: received + REQUEST_SPAN_MAX,

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use audit_log::AuditLog;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
@@ -27,6 +28,7 @@ pub struct Site {
     routes: Vec<Route>,
     families: Vec<(String, Family)>,
     origins: Origins,
+    audit: Option<AuditLog>,
 }
 
 impl Site {
@@ -38,6 +40,7 @@ impl Site {
             routes: Vec::new(),
             families: Vec::new(),
             origins: Origins::default(),
+            audit: None,
         }
     }
 
@@ -45,6 +48,12 @@ impl Site {
     #[must_use]
     pub fn open_to(self, origins: &Origins) -> Site {
         Site { origins: origins.clone(), ..self }
+    }
+
+    /// Reports logins and refusals to `log`.
+    #[must_use]
+    pub fn audited(self, log: &AuditLog) -> Site {
+        Site { audit: Some(log.clone()), ..self }
     }
 
     /// Mounts `routes` under `prefix`, such as `/compute/v2.1`. Unknown paths under it are rejected in its dialect.
@@ -76,9 +85,13 @@ impl Site {
         let fallback = Fallback { families: families.into(), plain: wrap(&plain) };
         let router = self.router.fallback_service(fallback);
         let routes: Arc<[Route]> = self.routes.as_slice().into();
+        let audit = self.audit;
         let normalized = MapRequest::new(router, move |mut request: Request| {
             if let Some(uri) = normalize::normalize(&routes, request.method(), request.uri()) {
                 *request.uri_mut() = uri;
+            }
+            if let Some(log) = &audit {
+                request.extensions_mut().insert(log.clone());
             }
             request
         });

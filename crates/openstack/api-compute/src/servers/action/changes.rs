@@ -164,6 +164,8 @@ impl ActionContext<'_> {
         let is_windows = property("os_type").is_some_and(|kind| kind.eq_ignore_ascii_case("windows"));
         let user = self.administrator_of(&server).await?;
         let user = user.unwrap_or_else(|| if is_windows { "Administrator" } else { "root" }.to_owned());
+        api::audit::record_server_change(self.cx, &server.id.to_string(), &server.name, server.project.as_str())
+            .await?;
         let (call, mut span) = self.cloud.open(self.cx, "changePassword", Some(self.id));
         let mut client = ServersServiceClient::new(self.cloud.coordinator(&call));
         let id = server.id.as_uuid().as_bytes().to_vec().into();

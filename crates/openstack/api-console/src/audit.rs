@@ -1,0 +1,65 @@
+//! The origin of the console's own requests, and their reports to the audit log. Forwarded requests are logged by their API.
+
+use std::sync::Arc;
+
+use api::audit::{self, Actor};
+use auth::Caller;
+use axum::extract::{MatchedPath, Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use http::{Method, header};
+use origin::ActorType;
+use servers::{ConsoleTicket, ConsoleType};
+
+use crate::Console;
+
+/// The header by which a response of an API is recognized.
+const REQUEST_ID: &str = "x-openstack-request-id";
+
+/// Runs a request within its origin.
+pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+    let matched = request.extensions().get::<MatchedPath>().cloned();
+    let route = matched.as_ref().map_or("", MatchedPath::as_str);
+    let request_id = format!("req-{}", world::ids::random_uuid(&console.world));
+    let origin = Arc::new(audit::origin_of(&request, route, request_id));
+    // Every visit begins with this request, whether or not it has a login.
+    let is_probe = route == "/console/session" && request.method() == Method::GET;
+    let is_guest_socket = route == "/console" && request.headers().contains_key(header::UPGRADE);
+    let handled = origin::scope(Arc::clone(&origin), async {
+        if is_guest_socket {
+            audit::begin_login("console session", Actor { credential: "console ticket".into(), ..Actor::default() });
+        }
+        next.run(request).await
+    });
+    let response = handled.await;
+    if !is_probe && !response.headers().contains_key(REQUEST_ID) {
+        audit::report(&console.audit, &origin, response.status());
+    }
+    response
+}
+
+/// The actor of a logged-in user. An operator is named instead of the user `admin`, as which it acts.
+pub(crate) fn actor_of(caller: &Caller, operator: Option<&str>) -> Actor {
+    let user = audit::actor_of(caller);
+    let Some(operator) = operator else { return user };
+    Actor {
+        actor_type: ActorType::Operator,
+        id: format!("operator/{operator}"),
+        name: operator.to_owned(),
+        domain: String::new(),
+        ..user
+    }
+}
+
+/// Notes that the current request opens a server's console with `ticket`, which `requester` had asked for.
+pub(crate) fn guest_session(ticket: &ConsoleTicket, requester: Option<&Caller>) {
+    let action = match ticket.console_type {
+        ConsoleType::Screen => "console session vnc",
+        ConsoleType::Serial => "console session serial",
+    };
+    audit::begin_login(action, Actor { credential: "console ticket".into(), ..Actor::default() });
+    if let Some(requester) = requester {
+        audit::accept_login(audit::actor_of(requester));
+    }
+    origin::acts_on(&ticket.server.to_string());
+}
