@@ -63,6 +63,10 @@ impl RemotePorts {
     }
 
     fn forget_oldest(&mut self, locations: &BTreeMap<PortId, Arc<PortLocation>>) {
+        // The search visits every port, so it waits until there are too many tombstones.
+        if self.revisions.len() <= locations.len() + TOMBSTONES_MAX {
+            return;
+        }
         let gone = self.revisions.iter().filter(|(port, _)| !locations.contains_key(port));
         let mut revisions: Vec<u64> = gone.map(|(_, revision)| *revision).collect();
         if revisions.len() > TOMBSTONES_MAX {
