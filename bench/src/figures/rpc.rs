@@ -92,6 +92,7 @@ pub fn build_command() -> PerformRequest {
     };
     PerformRequest {
         keys: Vec::new(),
+        signature: None,
         networks: Vec::new(),
         ports: Vec::new(),
         operation: Some(OperationRef { operation: vec![9; 16].into(), epoch: 1, step: 2, floor: 3, created: 4 }),

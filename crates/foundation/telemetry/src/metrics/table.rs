@@ -40,6 +40,8 @@ table! {
     RPC_REFUSED = "mainstay_rpc_refused_total", Counter ["reason"];
     /// Calls of other processes served, by method and verdict: ok, no, not-now, or unknown.
     RPC_SERVED = "mainstay_rpc_served_seconds", Seconds ["method", "verdict"];
+    /// Operations and node commands refused because of their signatures, by target (operation or command) and reason.
+    SIGNATURE_REFUSALS = "mainstay_signature_refusals_total", Counter ["target", "reason"];
     /// Steps of requests, by name.
     SPANS = "mainstay_span_seconds", Seconds ["span", "outcome"];
     /// Bytes of keys and values written to the embedded store.
