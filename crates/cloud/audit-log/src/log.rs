@@ -30,9 +30,9 @@ const FLUSH_CHECKS_MAX: usize = 100;
 
 /// The audit log of one process. Cloning is cheap.
 #[derive(Clone)]
-pub struct AuditLog(Arc<Shared>);
+pub struct AuditLog(Arc<LogState>);
 
-struct Shared {
+struct LogState {
     author: Author,
     view: Arc<View>,
     table_of: TableOf,
@@ -50,7 +50,7 @@ struct Queue {
 
 impl AuditLog {
     pub(crate) fn new(author: Author, view: &Arc<View>, table_of: TableOf) -> AuditLog {
-        AuditLog(Arc::new(Shared { author, view: Arc::clone(view), table_of, queue: Mutex::default() }))
+        AuditLog(Arc::new(LogState { author, view: Arc::clone(view), table_of, queue: Mutex::default() }))
     }
 
     /// Durably records that the current request changes `resources` outside the store. Call it before the change, so that a

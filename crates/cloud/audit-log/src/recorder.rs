@@ -9,7 +9,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
-use origin::{Logged, Origin, Resources};
+use origin::{LoggedEntries, Origin, Resources};
 use parking_lot::Mutex;
 use planted::Bug;
 use proto::audit::state::v1::{Entry, Outcome, Resource, Usage};
@@ -167,12 +167,12 @@ fn identity_of(resource: &Resource) -> (String, String) {
     (resource.r#type.clone(), resource.id.clone())
 }
 
-fn is_unrecorded(logged: &Logged, resource: &Resource) -> bool {
+fn is_unrecorded(logged: &LoggedEntries, resource: &Resource) -> bool {
     !logged.has_entry
         || logged.resources.get(&identity_of(resource)).is_none_or(|created| *created && resource.detail == DELETED)
 }
 
-fn confirm(logged: &mut Logged, recorded: Resources) {
+fn confirm(logged: &mut LoggedEntries, recorded: Resources) {
     logged.has_entry = true;
     logged.resources.extend(recorded);
 }

@@ -74,7 +74,7 @@ pub struct Origin {
     /// Set if the request is a login, or opens a session.
     pub login: Mutex<Option<Login>>,
     /// The audit log's state for this request.
-    pub logged: Mutex<Logged>,
+    pub logged: Mutex<LoggedEntries>,
 }
 
 /// A login, or the start of a session.
@@ -93,7 +93,7 @@ pub type Resources = BTreeMap<(String, String), bool>;
 
 /// The entries that a request has written so far.
 #[derive(Debug, Default)]
-pub struct Logged {
+pub struct LoggedEntries {
     /// Whether it has any.
     pub has_entry: bool,
     /// The resources whose changes they record.
