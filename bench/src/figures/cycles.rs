@@ -23,6 +23,8 @@ use crate::table::{Aim, Row};
 const ROUND: usize = 500;
 const POINTS: usize = 10;
 const EMPTY_WITHIN: Duration = Duration::from_secs(120);
+/// The archive takes entries from the store in batches, at a shorter interval than this.
+const ARCHIVED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The store's size after a number of cycles.
 struct Point {
@@ -105,8 +107,20 @@ async fn empty(cell: &Cell, admin: &mut Admin) -> anyhow::Result<()> {
     }
 }
 
-/// The size of a backup, which is that of the store's contents.
+/// The size of the store's contents, once the audit log's entries have moved into segments.
 pub async fn stored_bytes(cell: &Cell) -> anyhow::Result<u64> {
+    let mut last = backup_bytes(cell).await?;
+    loop {
+        tokio::time::sleep(ARCHIVED_WITHIN).await;
+        let bytes = backup_bytes(cell).await?;
+        if bytes >= last {
+            return Ok(bytes);
+        }
+        last = bytes;
+    }
+}
+
+async fn backup_bytes(cell: &Cell) -> anyhow::Result<u64> {
     let to = cell.home().with_file_name("backup");
     cell.run(&["backup", "--to", path(&to)?]).await?;
     let bytes = std::fs::metadata(&to)?.len();
