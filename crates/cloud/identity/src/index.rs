@@ -40,6 +40,8 @@ pub(crate) const PROJECTS_BY_ENDPOINT: &str = "project-endpoint.choice";
 pub(crate) const LIMITS_BY_OWNER: &str = "limit.holder";
 /// Users' other credentials by user.
 pub const SECRETS_BY_USER: &str = "credential.user";
+/// Users' other credentials by the id of the key that encrypts them.
+pub const SECRETS_BY_KEY: &str = "credential.secrets-key";
 /// Users' other credentials by project.
 pub(crate) const SECRETS_BY_PROJECT: &str = "credential.project";
 /// Users' other credentials by parent application credential.
@@ -155,6 +157,9 @@ pub fn indexes() -> Vec<Index> {
         }),
         Index::new(SECRETS_BY_USER, UserCredential::TABLE, |_, bytes| {
             terms(bytes, |it: &UserCredential| vec![it.user.to_string()])
+        }),
+        Index::new(SECRETS_BY_KEY, UserCredential::TABLE, |_, bytes| {
+            terms(bytes, |it: &UserCredential| vec![secrets::key_id(&it.encrypted).to_owned()])
         }),
         Index::new(SECRETS_BY_PROJECT, UserCredential::TABLE, |_, bytes| {
             terms(bytes, |it: &UserCredential| it.project.iter().map(ToString::to_string).collect())

@@ -5,7 +5,7 @@ use node_spec::ENCRYPTION;
 use node_spec::commands::Level;
 use placement::claim::Manifest;
 use placement::{ClaimError, Node};
-use secrets::Vault;
+use secrets::{Subject, Vault};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::World;
 
@@ -34,12 +34,13 @@ impl KeySource<'_> {
     fn encryption_for(
         &self,
         reader: &Reader<'_>,
+        txn: &mut Txn,
         volume: &VolumeRecord,
     ) -> Result<Option<VolumeEncryption>, AllocationError> {
         let spec = volume_type::of(reader, volume.volume_type)?.encryption;
         match (&volume.encryption, spec) {
             (None, Some(spec)) => {
-                let key = self.vault.encrypt_volume_key(self.world, &self.generate());
+                let key = self.vault.encrypt(self.world, (reader, txn), Subject::VolumeKey, &self.generate());
                 let key = key.map_err(|error| AllocationError::Unsuitable(error.to_string()))?;
                 Ok(Some(VolumeEncryption { key, bits: spec.bits, is_new: true }))
             }
@@ -96,7 +97,7 @@ pub fn allocate(
         }
         let is_fresh = volume.node.is_none() || attachment.is_fresh;
         let encryption =
-            if volume.node.is_none() { keys.encryption_for(reader, &volume)? } else { volume.encryption.clone() };
+            if volume.node.is_none() { keys.encryption_for(reader, txn, &volume)? } else { volume.encryption.clone() };
         let placed = VolumeRecord { node: Some(node.name.clone()), encryption, ..volume };
         txn.replace(placed.key(), volume_revision, placed.encode());
         txn.replace(attachment.key(), revision, Attachment { is_fresh, ..attachment }.encode());
@@ -113,7 +114,7 @@ pub fn allocate(
         return Ok(true);
     }
     claim::take(manifest, &volume, node).map_err(AllocationError::NoCapacity)?;
-    let (encryption, zone) = (keys.encryption_for(reader, &volume)?, Some(zone::of(reader, &volume)?));
+    let (encryption, zone) = (keys.encryption_for(reader, txn, &volume)?, Some(zone::of(reader, &volume)?));
     let placed = VolumeRecord { node: Some(node.name.clone()), encryption, zone, ..volume };
     txn.replace(placed.key(), volume_revision, placed.encode());
     txn.replace(attachment.key(), revision, Attachment { is_fresh: true, ..attachment }.encode());

@@ -67,6 +67,14 @@ pub struct VolumeEncryption {
     pub is_new: bool,
 }
 
+/// Whether two volumes have the same key, or are both unencrypted.
+pub(crate) fn have_same_key(one: Option<&VolumeEncryption>, other: Option<&VolumeEncryption>) -> bool {
+    match (one, other) {
+        (Some(one), Some(other)) => secrets::is_same_secret(&one.key, &other.key),
+        (one, other) => one.is_none() && other.is_none(),
+    }
+}
+
 impl From<&VolumeEncryption> for stored::VolumeEncryption {
     fn from(spec: &VolumeEncryption) -> stored::VolumeEncryption {
         stored::VolumeEncryption { key: spec.key.clone(), bits: spec.bits, is_new: spec.is_new }

@@ -65,6 +65,9 @@ pub use volume_type::{VolumeType, VolumeTypeId};
 
 use store::{Index, IndexJoin, Record};
 
+/// The index of encrypted volumes, snapshots and backups, by the id of the key that encrypts their own key.
+pub const BY_SECRETS_KEY: &str = "volume by secrets key";
+
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
     vec![
@@ -82,6 +85,10 @@ pub fn indexes() -> Vec<Index> {
         Index::new(volume::BY_HOST, VolumeRecord::TABLE, volume::hosts),
         Index::new(volume::BY_ORIGINAL, VolumeRecord::TABLE, volume::originals),
         Index::new(attachment::BY_SERVER, Attachment::TABLE, attachment::servers),
+        Index::new(BY_SECRETS_KEY, VolumeRecord::TABLE, |_, bytes| {
+            let encryption = VolumeRecord::decode(bytes).ok().and_then(|volume| volume.encryption);
+            encryption.iter().map(|encryption| secrets::key_id(&encryption.key).to_owned()).collect()
+        }),
         content::index(),
     ]
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use auth::{ProjectId, UserId};
 use bytes::Bytes;
+use secrets::Subject;
 use serde_json::{Value, json};
 use store::{Reader, Record, Txn};
 use world::Wall;
@@ -67,8 +68,8 @@ impl Identity {
             Some(_) | None => world::ids::random_uuid(&self.world).simple().to_string(),
         };
         let credential = UserCredential {
-            encrypted: self.vault.encrypt(&self.world, &id, &new.blob)?,
             id,
+            encrypted: String::new(),
             user: new.user,
             project: new.project,
             kind: new.kind,
@@ -94,8 +95,11 @@ impl Identity {
                 return Err(Error::duplicate(KIND, credential.id.as_str()));
             }
             check_credential_limit(reader, &credential.user)?;
+            let subject = Subject::Credential(&credential.id);
+            let encrypted = self.vault.encrypt(&self.world, (reader, &mut txn), subject, &new.blob)?;
+            let credential = UserCredential { encrypted, ..credential.clone() };
             txn.create(credential.key(), credential.encode());
-            Decision::plain(txn, credential.clone())
+            Decision::plain(txn, credential)
         })
         .await
     }
@@ -108,7 +112,6 @@ impl Identity {
 
     /// Updates a credential. Tokens obtained with it are invalidated if anything that they depend on changes.
     pub async fn update_user_credential(&self, id: &str, patch: &UserCredentialPatch) -> Result<UserCredential, Error> {
-        let encrypted = patch.blob.as_ref().map(|blob| self.vault.encrypt(&self.world, id, blob)).transpose()?;
         let now = self.world.wall();
         self.change(|reader| {
             let (mut credential, revision) = require::<UserCredential>(reader, KIND, &id)?;
@@ -123,7 +126,10 @@ impl Identity {
             set(&mut credential.user, &patch.user);
             set(&mut credential.project, &patch.project);
             set(&mut credential.kind, &patch.kind);
-            set(&mut credential.encrypted, &encrypted);
+            if let Some(blob) = &patch.blob {
+                let subject = Subject::Credential(id);
+                credential.encrypted = self.vault.encrypt(&self.world, (reader, &mut txn), subject, blob)?;
+            }
             credential.extra.apply(&patch.extra);
             // Strictly increasing, even if this clock is behind that of the previous change.
             credential.valid_from = now.max(credential.valid_from + Duration::from_micros(1));

@@ -8,6 +8,7 @@ use telemetry::Cx;
 
 use crate::access::changeable;
 use crate::check::{require_available, require_complete};
+use crate::encryption::have_same_key;
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RESTORE, VOLUME_REVERT};
 use crate::{ResourceKind, VolumeError, Volumes, reach};
@@ -33,8 +34,7 @@ impl Volumes {
                 (Some(_), None) => VOLUME_RESTORE,
                 (Some(node), Some(_))
                     if (volume.host(), &volume.pool) == (snapshot.host(), &snapshot.pool)
-                        && volume.encryption.as_ref().map(|it| &it.key)
-                            == snapshot.encryption.as_ref().map(|it| &it.key) =>
+                        && have_same_key(volume.encryption.as_ref(), snapshot.encryption.as_ref()) =>
                 {
                     reach::require_level(reader, node, Level::Volumes).map_err(VolumeError::Conflict)?;
                     VOLUME_REVERT
