@@ -231,6 +231,12 @@ pub trait Network: Send + Sync {
 
     /// Removes a network's devices, services and rules from this node. No guest uses it any more.
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError>;
+
+    /// Replaces the key that encrypts traffic to other nodes, reports it through the [`Watcher`], and returns the public
+    /// key; `None`: the node has no such key. Each call creates a new one.
+    async fn replace_tunnel_key(&self) -> Result<Option<String>, DriverError> {
+        Ok(None)
+    }
 }
 
 /// A mutating driver call as a value, for [`Driver::execute`].

@@ -17,7 +17,8 @@ use crate::{Config, FoundNetwork, NetError, NodeNet, bridges};
 pub struct NodeNetwork {
     node: Arc<NodeNet>,
     /// The node's WireGuard public key, or why there is none.
-    key: Result<String, String>,
+    key: Arc<Mutex<Result<String, String>>>,
+    watcher: Mutex<Option<Arc<dyn Watcher>>>,
     world: World,
     paths: Arc<Paths>,
     /// The host's bridges, as last seen.
@@ -31,9 +32,10 @@ impl NodeNetwork {
     /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
     pub fn open(world: &World, config: &Config) -> Result<NodeNetwork, NetError> {
         let node = NodeNet::open(config)?;
-        let key = node.public_key().map_err(|error| error.to_string());
+        let key = Arc::new(Mutex::new(node.public_key().map_err(|error| error.to_string())));
         let bridges = Arc::new(Mutex::new(bridges::list()?));
-        Ok(NodeNetwork { node: Arc::new(node), key, world: world.clone(), paths: Arc::default(), bridges })
+        let (watcher, paths) = Default::default();
+        Ok(NodeNetwork { node: Arc::new(node), key, watcher, world: world.clone(), paths, bridges })
     }
 
     /// Notifies `watcher` when the host's bridges change.
@@ -68,7 +70,7 @@ impl NodeNetwork {
 
     /// Adds the facts that the cell needs about the node's connectivity to others.
     pub fn facts(&self, facts: &mut BTreeMap<String, String>) {
-        match &self.key {
+        match &*self.key.lock() {
             Ok(key) => facts.insert("wireguard".into(), key.clone()),
             Err(reason) => facts.insert("wireguard_missing".into(), reason.clone()),
         };
@@ -79,6 +81,7 @@ impl NodeNetwork {
 
     /// Registers `watcher` for changes of the facts, and for data that guests post to their metadata service.
     pub fn watch(&self, watcher: &Arc<dyn Watcher>) {
+        *self.watcher.lock() = Some(Arc::clone(watcher));
         self.node.watch(watcher);
         self.watch_bridges(watcher);
         self.paths.watch(&self.world, &self.node, watcher);
@@ -118,5 +121,17 @@ impl Network for NodeNetwork {
 
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.on("remove a network", move |node| node.remove(network)).await
+    }
+
+    async fn replace_tunnel_key(&self) -> Result<Option<String>, DriverError> {
+        if self.key.lock().is_err() {
+            return Ok(None);
+        }
+        let (reported, watcher) = (Arc::clone(&self.key), self.watcher.lock().clone());
+        let report = move |key: &str| {
+            *reported.lock() = Ok(key.to_owned());
+            watcher.iter().for_each(|watcher| watcher.changed());
+        };
+        self.on("replace the WireGuard key", move |node| node.replace_key(report).map(Some)).await
     }
 }

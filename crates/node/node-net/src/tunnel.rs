@@ -1,12 +1,15 @@
 //! Encryption between nodes: one WireGuard device on the host, which carries all VXLAN traffic.
 //!
-//! The node's private key is created with the device and never leaves the kernel; the cell distributes the public key.
+//! The node's private key is created on the node and never written to disk; the cell distributes the public key.
 //! An existing device with the right name is reused, regardless of its implementation (`wireguard-go` serves where the
 //! kernel has none).
+
+mod rotation;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use driver::Underlay;
 use driver::underlay::Tunnel;
@@ -21,10 +24,16 @@ use crate::{devices, programs};
 
 /// Peers per `wg` command.
 const PEERS_PER_COMMAND: usize = 64;
+/// How long a new key waits for the underlay that has it. A node without networks receives none.
+const UNDERLAY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// An agent's WireGuard device, and the configuration that this process last applied.
+/// An agent's WireGuard device.
 #[derive(Default)]
-pub(crate) struct Device(Mutex<Option<Arc<Underlay>>>);
+pub(crate) struct Device {
+    /// The configuration that this process last applied.
+    applied: Mutex<Option<Arc<Underlay>>>,
+    next_key: rotation::NextKey,
+}
 
 /// The node's public key, creating the device if needed. An error explains why encryption is unavailable on this node.
 pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
@@ -80,10 +89,16 @@ pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
 }
 
 impl Device {
+    /// Replaces the key. `report` sends the public key to the cell, and the result is the same key.
+    pub(crate) fn replace_key(&self, tag: &Tag, report: impl FnOnce(&str)) -> Result<String, NetError> {
+        let wait = if self.applied.lock().is_some() { UNDERLAY_WAIT_MAX } else { Duration::ZERO };
+        self.next_key.rotate(&tag.tunnel(), wait, report)
+    }
+
     /// Sets the device's peers to exactly those of `underlay`, if the underlay is encrypted.
     pub(crate) fn ensure(&self, tag: &Tag, underlay: &Arc<Underlay>) -> Result<(), NetError> {
         let Some((own, port)) = underlay.own.zip(underlay.tunnel_port) else { return Ok(()) };
-        let mut applied = self.0.lock();
+        let mut applied = self.applied.lock();
         if applied.as_ref().is_some_and(|applied| applied == underlay) {
             return Ok(());
         }
@@ -91,6 +106,8 @@ impl Device {
         let device = tag.tunnel();
         let link = rtnetlink::link(None, &device)?.unwrap_or_default();
         let address = IpNet::from(own.ip());
+        // The address derives from the key, so another address shows that the cell has the next key.
+        let has_new_key = !link.addresses.contains(&address) && self.next_key.install(&device)?;
         let stale = link.addresses.iter().filter(|known| **known != address);
         let mut changes: Vec<_> = stale.map(|known| Change::Address(Verb::Delete, &device, *known)).collect();
         if !link.addresses.contains(&address) {
@@ -99,16 +116,18 @@ impl Device {
         changes.push(Change::SetLink(&device, vec![Setting::Up]));
         rtnetlink::apply(None, &changes)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;
-        self::peers(&device, underlay)?;
+        let interrupted = self::peers(&device, underlay, has_new_key)?;
         let wanted = underlay.peers.values().map(|peer| IpNet::from(peer.vxlan_endpoint.ip())).collect();
         let found = rtnetlink::routes(None, true, RouteFilter::StaticOn(&device))?;
         rtnetlink::apply(None, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
+        rotation::start_handshakes(&interrupted);
         *applied = Some(Arc::clone(underlay));
         Ok(())
     }
 }
 
-fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
+/// Sets the peers. Returns the addresses of those whose traffic a new key has interrupted: their own, or this node's.
+fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpAddr>, NetError> {
     let tunnels = underlay.peers.values().filter_map(|peer| Some((peer.tunnel.as_ref()?, peer.vxlan_endpoint.ip())));
     let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> =
         tunnels.map(|(Tunnel { key, endpoint }, address)| (&**key, (*endpoint, address))).collect();
@@ -117,11 +136,20 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
     let lines = dump.lines().skip(1).map(|line| line.split('\t'));
     let peers = lines.filter_map(|mut parts| Some((parts.next()?, (parts.nth(1)?.parse().ok(), parts.next()?))));
     let known: BTreeMap<&str, (Option<SocketAddr>, &str)> = peers.collect();
+    let in_use = dump.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>()).filter_map(|fields| {
+        let (endpoint, sent) = (fields.get(2)?.parse().ok()?, *fields.get(6)?);
+        (sent != "0").then_some((endpoint, *fields.first()?))
+    });
+    let in_use: BTreeMap<SocketAddr, &str> = in_use.collect();
+    let mut interrupted = Vec::new();
     let mut changes: Vec<Vec<String>> = Vec::new();
     for key in known.keys().filter(|key| !wanted.contains_key(*key)) {
         changes.push(["peer", key, "remove"].map(str::to_owned).into());
     }
     for (key, (endpoint, address)) in wanted {
+        if in_use.get(&endpoint).is_some_and(|previous| has_new_key || *previous != key) {
+            interrupted.push(address);
+        }
         let allowed = IpNet::from(address).to_string();
         if known.get(key) != Some(&(Some(endpoint), &*allowed)) {
             let arguments = ["peer", key, "endpoint", &endpoint.to_string(), "allowed-ips", &allowed];
@@ -133,7 +161,7 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
             ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
         wg(&arguments, "")?;
     }
-    Ok(())
+    Ok(interrupted)
 }
 
 fn wg(arguments: &[&str], input: &str) -> Result<String, NetError> {

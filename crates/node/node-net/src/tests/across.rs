@@ -181,3 +181,44 @@ fn traffic_between_hosts_is_encrypted() {
     let reported = states[1].remote.underlay.peers[&name(0)].tunnel.clone().unwrap();
     assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), reported.key);
 }
+
+#[test]
+fn new_key_is_installed_with_the_underlay_that_has_it() {
+    let hosts = Hosts::new("rk", &["node-2"]);
+    let mut whole = samples::network(79);
+    samples::spec(&mut whole).segment = Some(7979);
+    let mut states = parts(&whole, &[0, 1], 2);
+    for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
+        state.remote.underlay = underlay;
+        hosts.ensure(host, state).unwrap();
+    }
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
+    b.echo(7);
+    let mut connection = a.connect(b.v4(), 7).unwrap();
+    let installed = || hosts.on(0, |lab| lab.net.public_key().unwrap());
+
+    for (round, order) in [(1, [0, 1]), (2, [1, 0])] {
+        let previous = installed();
+        let report = |key: &str| {
+            assert_eq!(installed(), previous, "a key is reported before it is installed");
+            assert!(echoes(&mut connection));
+            let inside = SocketAddr::new(format!("fd00:78::{round}").parse().unwrap(), super::hosts::PORT);
+            Arc::make_mut(&mut states[0].remote.underlay).own = Some(inside);
+            let peer = Arc::make_mut(&mut states[1].remote.underlay).peers.get_mut(&name(0)).unwrap();
+            peer.vxlan_endpoint = inside;
+            peer.tunnel.as_mut().unwrap().key = key.to_owned();
+            order.into_iter().for_each(|host| hosts.ensure(host, &states[host]).unwrap());
+            assert_eq!(installed(), key);
+        };
+        assert_ne!(hosts.on(0, |lab| lab.net.replace_key(report).unwrap()), previous);
+        // No guest has sent anything since.
+        let tag = hosts.first.net.tag();
+        let traffic = || hosts.on(0, |_| crate::tunnel::traffic(tag).unwrap());
+        let peer_traffic = || hosts.on(1, |lab| crate::tunnel::traffic(lab.net.tag()).unwrap());
+        let has_session =
+            || traffic().into_values().chain(peer_traffic().into_values()).all(|it| it.last_handshake > 0);
+        await_that("the hosts complete a handshake", has_session);
+        assert!(echoes(&mut connection), "the connection outlives the rotation");
+    }
+}
