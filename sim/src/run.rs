@@ -44,7 +44,7 @@ impl Scenario {
             Scenario::Churn | Scenario::LostLog => Shape::Together,
             Scenario::Apart => Shape::Apart { apis: 2, coordinators: 2, instances: 2 },
         };
-        Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart) }
+        Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: false }
     }
 }
 

@@ -8,7 +8,8 @@ use images::{ContainerFormat, Content, DiskFormat, Image, ImageId, Layout, Proje
 use networks::Networks;
 use placement::quota::Limits;
 use servers::{Flavor, GROUP_MEMBERS};
-use store::{CommitError, Record, Txn, View};
+use store::{CommitError, Generation, Record, Store, Txn, View};
+use store_format::Mark;
 use world::{Wall, World};
 
 /// The flavor that every server has.
@@ -44,6 +45,16 @@ pub fn caller() -> Caller {
         access_rules: Arc::default(),
         trust: None,
     }
+}
+
+/// Gives a new store the current format.
+pub(super) async fn mark(world: &World, store: &dyn Store) -> Result<(), String> {
+    if store.get(&Mark::KEY).await.map_err(|error| error.to_string())?.is_some() {
+        return Ok(());
+    }
+    let mut txn = Txn::new();
+    txn.create(Mark::KEY, Mark::of_new_cell(Generation::FIRST, world.wall()).encode());
+    store.commit(txn).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// Creates the missing initial records.

@@ -113,10 +113,10 @@ pub(super) async fn run(cell: Arc<Cell>, daemon: Daemon, process: Process, world
     }
 }
 
-/// The live coordinators.
-fn owners(directory: &Arc<Directory>) -> dispatch::Owners {
+/// The live coordinators, for operations that `signer` signs.
+fn owners(directory: &Arc<Directory>, signer: &Arc<signing::Signer>) -> dispatch::Owners {
     let directory = Arc::clone(directory);
-    Arc::new(move || directory.owners(Role::Coordinator))
+    dispatch::Owners::new(move || directory.owners(Role::Coordinator)).signed_by(signer)
 }
 
 struct ControlProcess {
@@ -155,12 +155,18 @@ impl ControlProcess {
         let Member { peers, directory, .. } = member;
         let name = daemon.to_string();
         if holds_it {
+            if cell.size.upgraded {
+                bootstrap::mark(world, &*store).await?;
+            }
             routes = routes.add_service(store_remote::service(world, Arc::clone(&store)));
         }
         let in_transit = cell.outside_process;
         let store: Arc<dyn Store> = Arc::new(LossyStore::new(store, &cell.doubts, &cell.exec, in_transit));
-        let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(store, records::required_format));
+        let recorder = cell.store.audit_trail().recorder(world, store, &name);
+        let recorded = Arc::clone(&recorder) as Arc<dyn Store>;
+        let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(recorded, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
+        recorder.attach(&view);
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {
                 world: world.clone(),
@@ -171,7 +177,8 @@ impl ControlProcess {
             });
             routes = routes.add_service(scheduler::service(&scheduler));
         }
-        let sessions = NodeSessions::new();
+        let signatures = signing::simulated::signatures(world, cell.size.control.identity(*daemon));
+        let (sessions, owners) = (NodeSessions::signed_by(&signatures.signer), owners(directory, &signatures.signer));
         if self.plays(Role::Coordinator) {
             let context = NodesContext {
                 world: world.clone(),
@@ -202,32 +209,29 @@ impl ControlProcess {
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
             };
             let own_name = name.clone();
-            let options = Options { owner: name, concurrent: OPERATIONS_MAX };
+            let options = Options { owner: name, concurrent: OPERATIONS_MAX, signatures };
             let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
-            let others = CellMembers {
-                own: own_name.clone(),
-                coordinators: owners(directory),
-                directory: Arc::clone(directory),
-            };
+            let others =
+                CellMembers { own: own_name.clone(), coordinators: owners.source(), directory: Arc::clone(directory) };
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
-            servers::spawn_expiry(world, &view, &own_name, &owners(directory));
+            servers::spawn_expiry(world, &view, &own_name, &owners);
             servers::reconcile::start(&view, ring, peers, &sessions);
             upgrade::follow(world, &view, directory);
             cell.register_sessions(*daemon, *process, sessions);
         }
         if let Some(images) = images {
             let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
-            let servers = Servers::new(&view, &owners(directory)).scheduled_by(scheduler);
+            let servers = Servers::new(&view, &owners).scheduled_by(scheduler);
             cell.register_frontend(
                 *daemon,
                 Control {
                     process: *process,
                     servers,
-                    migrations: migration::Migrations::new(&view, &owners(directory)),
-                    volumes: volumes::Volumes::new(world, &view, &owners(directory), Arc::new(servers::ServerRecords)),
+                    migrations: migration::Migrations::new(&view, &owners),
+                    volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
                     images,
                     directory: Arc::clone(directory),
                     ring: Arc::clone(ring),

@@ -14,6 +14,8 @@ pub struct Size {
     pub nodes: usize,
     /// Whether images are in a bucket too.
     pub bucket: bool,
+    /// Whether the cell starts in the current format, and so requires signatures from the start.
+    pub upgraded: bool,
 }
 
 /// How the control roles are spread over processes.

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use agent::{Config, Journal, Node};
 use liveness::core::WatchFilter;
 use pki::Role;
+use proto::release::Format;
 use rpc::{Server, Target};
+use store::KeyRange;
+use store_format::Mark;
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
 use tonic::service::Routes;
@@ -29,6 +32,11 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         Ok(journal) => journal,
         Err(error) => return error.to_string(),
     };
+    // Simulated agents receive no configuration, so they learn the format level when they start.
+    if cell.size.upgraded || !cell.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries.is_empty()
+    {
+        journal.raise_format(Format::CURRENT);
+    }
     for name in &nodes {
         let ring = Ring::new(&world, name.clone());
         let own = identity(Role::Agent, name);
@@ -54,6 +62,8 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
             images: vec![Target::any(Role::Api)],
             scratch: Scratch::dir(name),
             files: Arc::new(ProcessFiles { scratch: Arc::clone(&cell.scratch), exec: cell.exec.clone(), process }),
+            verifier: signing::simulated::verifier(),
+            refusals: signing::Refusals::new(&world, &Metrics::default()),
             ring: Arc::clone(&ring),
         };
         let node = Node::start(&world, &journal, config);

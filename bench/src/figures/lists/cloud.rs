@@ -56,7 +56,7 @@ impl Cloud {
         identity.bootstrap(&params).await?;
         let images = Images::open(&world, Arc::clone(&view), dir, images::Limits::default()).await?;
         let networks = Networks::new(&world, Arc::clone(&view));
-        let owners: Owners = Arc::new(Vec::<String>::new);
+        let owners = Owners::new(Vec::new);
         let compute = Arc::new(api_compute::Compute {
             servers: Servers::new(&view, &owners),
             hosts: Hosts::new(&view, servers::location::has_servers),

@@ -69,7 +69,9 @@ impl FencePrograms {
                     }
                     tracing::warn!(node, "fencing an unreachable node");
                     let cx = Cx::root(&ring, None, self.world.now() + POLL_INTERVAL);
-                    if let Err(error) = migrations.fence(&cx, node, None, (false, CONCURRENT_EVACUATIONS)).await {
+                    let origin = origin::Origin::background("fence", format!("the node {node} is unreachable"));
+                    let fence = migrations.fence(&cx, node, None, (false, CONCURRENT_EVACUATIONS));
+                    if let Err(error) = origin::scope(origin, fence).await {
                         tracing::warn!(node, %error, "the fence request failed; retrying");
                     }
                 }

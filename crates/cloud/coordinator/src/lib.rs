@@ -7,6 +7,7 @@
 //! - [`record`]: operations and journals as they are stored; transaction fragments that accept, abort and queue operations.
 //! - [`mod@carry`]: converting operations when the cell moves to another store.
 //! - [`name`]: which process acts under an owner's name.
+//! - [`period`]: signing periods. `verify`: whether an operation's signature was valid when it was created. Pure.
 //! - [`progress`]: an operation's position and next step, from its journal alone. Pure.
 //! - [`workflow`]: the parts of a workflow.
 //! - [`rendezvous`]: which coordinator is to run an operation.
@@ -21,11 +22,13 @@
 
 pub mod carry;
 pub mod name;
+pub mod period;
 pub mod progress;
 pub mod record;
 pub mod rendezvous;
 pub mod run;
 pub mod takeover;
+mod verify;
 pub mod workflow;
 
 pub use carry::{CarryMode, carry};
@@ -37,5 +40,5 @@ pub use workflow::{
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: record::Operation, record::JournalEntry, name::Owner
+    pub TABLES: record::Operation, record::JournalEntry, name::Owner, period::SigningPeriod
 }

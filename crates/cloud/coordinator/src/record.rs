@@ -4,8 +4,11 @@
 //! operation that runs on a subject and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a
 //! coordinator needs only one watch.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
+use signing::operation::SignedOperation;
 use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, Revision, Txn, WrittenBy};
 use telemetry::{SpanId, TraceId};
 use world::Wall;
@@ -101,6 +104,8 @@ pub struct Operation {
     pub restores: u32,
     /// Its previous owner, if it was taken over.
     pub taken_from: Option<String>,
+    /// The signature of the process that accepted it.
+    pub signature: Option<Arc<SignedOperation>>,
 }
 
 impl Operation {
@@ -138,6 +143,7 @@ impl Record for Operation {
             began: self.began.map(Revision::as_u64),
             restores: self.restores,
             taken_from: self.taken_from.clone().unwrap_or_default(),
+            signature: self.signature.as_deref().cloned(),
         }
     }
 
@@ -163,6 +169,7 @@ impl Record for Operation {
             began: stored.began.map(Revision::from_u64),
             restores: stored.restores,
             taken_from: (!stored.taken_from.is_empty()).then_some(stored.taken_from),
+            signature: stored.signature.map(Arc::new),
         })
     }
 }
@@ -346,6 +353,8 @@ pub struct NewOperation {
     pub incarnation: Incarnation,
     /// The generation of the store in which it is accepted.
     pub generation: Generation,
+    /// Its signature.
+    pub signature: Option<Arc<SignedOperation>>,
 }
 
 impl NewOperation {
@@ -368,6 +377,7 @@ impl NewOperation {
             began: None,
             restores: 0,
             taken_from: None,
+            signature: self.signature,
         }
     }
 
@@ -413,7 +423,36 @@ pub(crate) fn end(reader: &Reader<'_>, operation: &Operation, txn: &mut Txn) {
         txn.delete(key.clone());
     }
     txn.delete(operation.key());
-    let (busy, next) = (busy_key(&operation.subject), next_key(&operation.subject));
+    release(reader, &operation.subject, txn);
+}
+
+/// Removes the operation under `id` with `txn`, without trusting its record. If its journal is long, removes only a part
+/// of that.
+pub(crate) fn discard(reader: &Reader<'_>, id: OperationId, revision: Revision, txn: &mut Txn) {
+    txn.unchanged(Operation::key_of(&id), revision);
+    let names_it = |(_, entry): &(&Key, &store::Entry)| id_in(entry) == Some(id);
+    let keys_of = |prefix: Key| reader.range(KeyRange::prefix(prefix.as_bytes())).filter(names_it);
+    let parts: Vec<_> =
+        reader.range(JournalEntry::of(id)).chain(keys_of(next_key(""))).take(ENTRIES_AT_END_MAX).collect();
+    for (key, entry) in &parts {
+        txn.remove((*key).clone(), entry.modified);
+    }
+    if !parts.is_empty() {
+        return;
+    }
+    let mut held = keys_of(busy_key(""));
+    if let Some((key, entry)) = held.next() {
+        txn.unchanged(key.clone(), entry.modified);
+        release(reader, &key.to_text()[busy_key("").as_bytes().len()..], txn);
+    }
+    if held.next().is_none() {
+        txn.delete(Operation::key_of(&id));
+    }
+}
+
+/// Frees `subject` with `txn`, or passes it to the operation that waits for it.
+fn release(reader: &Reader<'_>, subject: &str, txn: &mut Txn) {
+    let (busy, next) = (busy_key(subject), next_key(subject));
     match reader.entry(&next) {
         Some(entry) => {
             txn.remove(next, entry.modified);

@@ -5,12 +5,13 @@
 //! operations that begin, end or are aborted. It also takes over operations of dead coordinators ([`crate::takeover`]
 //! decides which, and when). Operations are independent; a bounded number makes progress at a time.
 
+mod admit;
 mod drive;
 mod take;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,26 +19,32 @@ use names::Directory;
 use parking_lot::Mutex;
 use planted::Bug;
 use rpc::Peers;
+use signing::Signatures;
 use store::{CommitError, Key, KeyRange, Record, Revision, Txn, View, WatchError};
 use telemetry::Ring;
 use tokio::sync::{Notify, Semaphore};
 use world::permits::Permits;
 
 use crate::name::{Incarnation, Name, Owner};
+use crate::period::AuthorityHash;
 use crate::record::{self, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
+
+use admit::Admitter;
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Options of a coordinator.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// Its name, which operations have as their owner.
     pub owner: String,
     /// Operations that may make progress at the same time.
     pub concurrent: usize,
+    /// Verifies operations, and signs their commands and follow-ups.
+    pub signatures: Signatures,
 }
 
 /// The present state of an operation, for operators.
@@ -70,6 +77,7 @@ pub struct Coordinator {
     /// May contain several versions of a workflow: operations finish under the version that they began with.
     workflows: Vec<Workflow>,
     options: Options,
+    admitter: Arc<Admitter>,
     active: Mutex<BTreeMap<OperationId, ActiveOperation>>,
     permits: Permits,
     /// The name, while this process has it.
@@ -102,6 +110,7 @@ impl Coordinator {
             permits: Permits::new(options.concurrent),
             take_over: Mutex::new(TakeOver::new(&options.owner)),
             orphans_changed: Notify::new(),
+            admitter: Admitter::new(ring.world(), view, options.signatures.clone()),
             options,
             active: Mutex::default(),
             name: Mutex::default(),
@@ -121,6 +130,11 @@ impl Coordinator {
     /// The limit of operations that make progress at the same time. It can be changed at any time.
     pub fn concurrency_limit(&self) -> &Permits {
         &self.permits
+    }
+
+    /// Refuses new operations that are signed under these CAs. Operations that exist already are unaffected.
+    pub fn retire_authorities(&self, authorities: BTreeSet<AuthorityHash>) {
+        self.admitter.retire(authorities);
     }
 
     /// The state of an operation that runs here.
@@ -146,6 +160,7 @@ impl Coordinator {
         *self.name.lock() = Some(name);
         let mut seen = self.take_over_earlier().await;
         self.ring.world().spawn("take-over", Arc::clone(&self).take_over_from_others());
+        self.ring.world().spawn("signing periods", Arc::clone(&self.admitter).begin_periods());
         loop {
             let error = match self.view.store().watch(&KeyRange::prefix(PREFIX.as_bytes()), seen).await {
                 Ok(mut watch) => loop {
@@ -223,6 +238,7 @@ impl Coordinator {
         if !planted::is(Bug::GoesOnAfterAGap) {
             self.active.lock().values().for_each(|active| active.changed.notify_one());
         }
+        self.admitter.missed_changes();
         self.take_over.lock().reset();
         self.orphans_changed.notify_one();
         seen

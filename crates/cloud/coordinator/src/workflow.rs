@@ -9,6 +9,8 @@ use bytes::Bytes;
 use planted::Bug;
 use prost::Message;
 use rpc::{Peers, Verdict};
+use signing::Signer;
+use signing::operation::SignedOperation;
 use store::{DecodeError, ReadError, Revision, Txn, View};
 use telemetry::Cx;
 use world::Wall;
@@ -53,6 +55,10 @@ pub struct StepCx {
     pub restored: bool,
     /// Why the operation is being undone, while it is.
     pub failure: Option<String>,
+    /// The operation's verified signature; `None` if it was created before signatures were required.
+    pub signature: Option<Arc<SignedOperation>>,
+    /// Signs as this coordinator.
+    pub signer: Arc<Signer>,
     /// Guards to hold until the outcome of this attempt's transaction is known.
     pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
 }

@@ -11,6 +11,7 @@ use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
 use rpc::Verdict;
+use signing::command::{Basis, SignedCommand};
 use store::Reader;
 
 /// How long a command waits for a node to connect before the node counts as unreachable.
@@ -96,10 +97,11 @@ impl Command {
             floor: cx.floor.as_u64(),
             created: cx.created.as_u64(),
         });
+        request.signature = sign(sessions, cx, node, &request);
         // The command gets a fresh deadline: the step may have waited for long.
         let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
         let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
-        match client.perform(request).await.map_err(rpc::Error::from) {
+        match Box::pin(client.perform(request)).await.map_err(rpc::Error::from) {
             Ok(response) => Ok(CommandOutcome::Done(response.into_inner())),
             Err(error) => match error.verdict {
                 // Steps store the reason, and an empty one would read as success.
@@ -109,6 +111,11 @@ impl Command {
             },
         }
     }
+}
+
+/// The signature for a request that the step sends to `node`.
+pub fn sign(sessions: &NodeSessions, cx: &StepCx, node: &str, request: &impl prost::Name) -> Option<SignedCommand> {
+    sessions.sign(node, request, Basis::of_operation(cx.signature.as_deref()))
 }
 
 /// Sends `node` an action that needs no volume keys, and waits for the outcome.

@@ -1,15 +1,19 @@
 //! The one place that starts operations, and the one place that sends commands to nodes.
 //!
-//! - `operation`: chooses the coordinator of a new operation, and adds the operation to a transaction.
-//! - `command`: sends a step's command to a node under the operation's fencing token, and classifies the outcome.
+//! - `operation`: signs a new operation, chooses its coordinator, and adds it to a transaction.
+//! - `claims`: the statement that an operation's signature covers.
+//! - `command`: signs a step's command, sends it under the operation's fencing token, and classifies the outcome.
 //!
 //! Other crates neither build a `coordinator::NewOperation` nor call the agent's `Perform`, so a rule for all operations
 //! or all commands belongs here.
 //!
 //! Out of scope: the meaning of an operation or a command; running operations (`coordinator`); node sessions (`nodes`).
 
+mod claims;
 mod command;
 mod operation;
 
-pub use command::{COMMAND_TIMEOUT, Command, CommandOutcome, KeyLookup, Subject, agent, host_of, is_member, send};
+pub use command::{
+    COMMAND_TIMEOUT, Command, CommandOutcome, KeyLookup, Subject, agent, host_of, is_member, send, sign,
+};
 pub use operation::{AssignedOperation, FOREVER, NoCoordinator, OperationRequest, Owners, VERSION};

@@ -1,14 +1,17 @@
-//! Choosing the coordinator of a new operation, and starting the operation.
+//! Signing a new operation, choosing its coordinator, and starting it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::name::Incarnation;
-use coordinator::{NewOperation, Operation, OperationId, StepCx, StepError, name, rendezvous};
+use coordinator::{NewOperation, Operation, OperationId, StepCx, StepError, name, period, rendezvous};
 use prost::Message;
-use store::{Reader, Revision, Txn};
+use signing::Signer;
+use store::{Precondition, Reader, Revision, Txn};
 use telemetry::Cx;
+
+use crate::claims;
 
 /// The first version of every workflow. A version is raised when the meaning of a step or of the state changes.
 pub const VERSION: u32 = 1;
@@ -16,8 +19,36 @@ pub const VERSION: u32 = 1;
 /// The budget of an operation that never times out.
 pub const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// Returns the live coordinators known to this process, or none if it has no information.
-pub type Owners = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+/// The coordinators to which this process assigns operations, and the signer of those operations.
+#[derive(Clone)]
+pub struct Owners {
+    live: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    signer: Option<Arc<Signer>>,
+}
+
+impl Owners {
+    /// `live` returns the live coordinators known to this process, or none if it has no information. Coordinators refuse
+    /// its operations unless [`Owners::signed_by`] is called.
+    pub fn new(live: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Owners {
+        Owners { live: Arc::new(live), signer: None }
+    }
+
+    /// Signs operations with `signer`.
+    #[must_use]
+    pub fn signed_by(self, signer: &Arc<Signer>) -> Owners {
+        Owners { signer: Some(Arc::clone(signer)), ..self }
+    }
+
+    /// The live coordinators.
+    pub fn live(&self) -> Vec<String> {
+        (self.live)()
+    }
+
+    /// The function behind [`Owners::live`].
+    pub fn source(&self) -> Arc<dyn Fn() -> Vec<String> + Send + Sync> {
+        Arc::clone(&self.live)
+    }
+}
 
 /// The cell has no coordinator to assign an operation to.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -37,61 +68,85 @@ pub struct OperationRequest {
     pub input: Bytes,
     /// Its timeout.
     pub budget: Duration,
+    /// The ids of other guests and volumes that its commands may act on.
+    pub related: Vec<Bytes>,
 }
 
 impl OperationRequest {
     /// An operation of the first version, without a timeout.
     pub fn new(kind: &'static str, subject: impl ToString, input: &impl Message) -> OperationRequest {
         let (subject, input) = (subject.to_string(), input.encode_to_vec().into());
-        OperationRequest { kind, version: VERSION, subject, input, budget: FOREVER }
+        OperationRequest { kind, version: VERSION, subject, input, budget: FOREVER, related: Vec::new() }
     }
 
-    /// Assigns it to one of `owners`.
+    /// Lets its commands also act on the guest or volume with this id. An empty id adds nothing.
+    pub fn covering(mut self, id: impl AsRef<[u8]>) -> OperationRequest {
+        self.related.extend(Some(Bytes::copy_from_slice(id.as_ref())).filter(|id| !id.is_empty()));
+        self
+    }
+
+    /// Signs it, and assigns it to one of `owners`.
     pub fn assign(self, cx: &Cx, reader: &Reader<'_>, owners: &Owners) -> Result<AssignedOperation, NoCoordinator> {
         let id = OperationId::random(cx.world());
-        let owner = choose_owner(reader, &owners(), id, self.kind, self.version).ok_or(NoCoordinator)?;
+        let owner = choose_owner(reader, &owners.live(), id, self.kind, self.version).ok_or(NoCoordinator)?;
         let incarnation = name::present(reader, &owner);
-        Ok(self.assigned(reader, id, owner, incarnation))
+        Ok(self.assigned(cx, reader, id, (owner, incarnation), owners.signer.as_deref()))
     }
 
-    /// Assigns it to the coordinator that runs the step. The two operations are otherwise independent.
+    /// Assigns it to the coordinator that runs the step, which signs it. The two operations are otherwise independent.
     pub fn follow_up(self, cx: &StepCx, reader: &Reader<'_>) -> Result<AssignedOperation, StepError> {
         let running = reader.get::<Operation>(&cx.operation)?;
         let (running, _) = running.ok_or_else(|| StepError::fatal("the operation no longer exists"))?;
-        Ok(self.assigned(reader, OperationId::random(cx.cx.world()), running.owner, running.incarnation))
+        let id = OperationId::random(cx.cx.world());
+        Ok(self.assigned(&cx.cx, reader, id, (running.owner, running.incarnation), Some(&cx.signer)))
     }
 
     fn assigned(
         self,
+        cx: &Cx,
         reader: &Reader<'_>,
         id: OperationId,
-        owner: String,
-        incarnation: Incarnation,
+        (owner, incarnation): (String, Incarnation),
+        signer: Option<&Signer>,
     ) -> AssignedOperation {
-        let OperationRequest { kind, version, subject, input, budget } = self;
+        let OperationRequest { kind, version, subject, input, budget, related } = self;
         let generation = reader.revision().generation();
-        AssignedOperation(NewOperation { id, kind, version, subject, input, budget, owner, incarnation, generation })
+        let mut operation =
+            NewOperation { id, kind, version, subject, input, budget, owner, incarnation, generation, signature: None };
+        let (period, same_period) = period::current(reader);
+        if let Some(signer) = signer {
+            let claims = claims::of(&operation, related, origin::current().as_deref(), cx.world().wall());
+            signer.enter_period(period);
+            operation.signature = Some(Arc::new(signing::operation::sign(signer, &claims)));
+        }
+        AssignedOperation { operation, same_period }
     }
 }
 
-/// An operation with its id and its coordinator, not yet part of a transaction.
+/// A signed operation with its id and its coordinator, not yet part of a transaction.
 #[must_use]
-pub struct AssignedOperation(NewOperation);
+pub struct AssignedOperation {
+    operation: NewOperation,
+    /// The signature is valid only if the operation is created in the period of its key.
+    same_period: Precondition,
+}
 
 impl AssignedOperation {
     /// Its id.
     pub fn id(&self) -> OperationId {
-        self.0.id
+        self.operation.id
     }
 
     /// Begins it with `txn`, which conflicts if another operation runs on the subject.
     pub fn begin(self, cx: &Cx, txn: &mut Txn) {
-        self.0.begin(cx, txn);
+        self.operation.begin(cx, txn);
+        txn.require(self.same_period);
     }
 
     /// Aborts `running` for `reason` with `txn`, and queues this operation behind it.
     pub fn supersede(self, cx: &Cx, running: &(Operation, Revision), reason: &str, txn: &mut Txn) {
-        self.0.supersede(cx, running, reason, txn);
+        self.operation.supersede(cx, running, reason, txn);
+        txn.require(self.same_period);
     }
 }
 
@@ -117,6 +172,34 @@ mod tests {
 
     const BOOT: &str = "server.boot";
     const BOOT_WITH_HINTS: u32 = 3;
+
+    #[test]
+    fn signature_names_the_origin_and_binds_the_period() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
+            let signer = signing::simulated::signer(&world, "spiffe://c/api/one".parse().unwrap());
+            let owners = Owners::new(|| vec!["one".to_owned()]).signed_by(&signer);
+            let cx = Cx::root(&telemetry::Ring::new(&world, "test"), None, world.now() + FOREVER);
+            let actor = origin::Actor { actor_type: origin::ActorType::User, id: "ann".into(), ..<_>::default() };
+            let (actor, digest) = (actor.into(), [3; 32].into());
+            let origin = Arc::new(origin::Origin { action: "POST /servers".into(), actor, digest, ..<_>::default() });
+            let assign = |reader: &Reader<'_>| OperationRequest::new(BOOT, "web", &()).assign(&cx, reader, &owners);
+            let assigned = origin::scope(origin, view.read(assign)).await.unwrap().unwrap();
+
+            let signed = assigned.operation.signature.clone().unwrap();
+            let (claims, _) = signing::operation::verify(&signing::simulated::verifier(), &signed).unwrap();
+            assert_eq!((&*claims.actor, claims.is_user, &*claims.action), ("ann", true, "POST /servers"));
+            assert_eq!((&*claims.subject, &claims.request_digest[..]), ("web", &[3; 32][..]));
+
+            let (mut txn, mut rotation, period) = (Txn::new(), Txn::new(), period::SigningPeriod::default());
+            assigned.begin(&cx, &mut txn);
+            rotation.create(period.key(), period.encode());
+            view.store().commit(rotation).await.unwrap();
+            let refused = view.store().commit(txn).await.unwrap_err();
+            assert!(matches!(refused, store::CommitError::Conflict { key, .. } if key == period.key()));
+        });
+    }
 
     #[test]
     fn operation_is_assigned_to_capable_coordinator() {

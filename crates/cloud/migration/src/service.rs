@@ -17,7 +17,7 @@ pub struct Migrations {
 impl Migrations {
     /// Requests are accepted against `view`; operations are assigned to `owners`.
     pub fn new(view: &Arc<View>, owners: &Owners) -> Migrations {
-        Migrations { view: Writer::new(view), owners: Arc::clone(owners) }
+        Migrations { view: Writer::new(view), owners: owners.clone() }
     }
 
     /// The view that this reads.

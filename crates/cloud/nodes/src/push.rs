@@ -21,6 +21,7 @@ use networks::{GroupId, PortId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use rpc::{Peers, Target};
+use signing::command::Basis;
 use store::{KeyRange, Reader, Revision, View};
 use telemetry::{Cx, Ring};
 use world::Mono;
@@ -439,8 +440,12 @@ impl Pusher {
     async fn apply(
         &self,
         target: &Target,
-        request: wire::ApplyNetworksRequest,
+        mut request: wire::ApplyNetworksRequest,
     ) -> Result<wire::ApplyNetworksResponse, rpc::Error> {
+        // An empty request only reads the node's sync position.
+        if request != wire::ApplyNetworksRequest::default() {
+            request.signature = self.sessions.sign(&target.name, &request, Basis::Reason("network update"));
+        }
         let cx = Cx::root(&self.ring, None, self.ring.world().now() + PUSH_WAIT_MAX);
         let mut client = AgentServiceClient::new(self.peers.channel(target, &cx));
         Ok(client.apply_networks(request).await.map_err(rpc::Error::from)?.into_inner())

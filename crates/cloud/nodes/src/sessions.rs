@@ -7,6 +7,8 @@ use node_spec::GuestId;
 use parking_lot::Mutex;
 use pki::Role;
 use rpc::Target;
+use signing::Signer;
+use signing::command::{Basis, SignedCommand};
 use tokio::sync::Notify;
 
 use crate::guests::UnknownGuest;
@@ -16,6 +18,8 @@ use crate::guests::UnknownGuest;
 pub struct NodeSessions {
     nodes: Mutex<Nodes>,
     changed: Notify,
+    /// Signs the commands to them.
+    signer: Option<Arc<Signer>>,
 }
 
 #[derive(Default)]
@@ -61,9 +65,20 @@ pub(crate) struct InitialGuests {
 }
 
 impl NodeSessions {
-    /// Starts with no connected nodes.
+    /// Starts with no connected nodes, for a process that sends no commands.
     pub fn new() -> Arc<NodeSessions> {
         Arc::new(NodeSessions::default())
+    }
+
+    /// The same for a process that signs commands with `signer`.
+    pub fn signed_by(signer: &Arc<Signer>) -> Arc<NodeSessions> {
+        Arc::new(NodeSessions { signer: Some(Arc::clone(signer)), ..NodeSessions::default() })
+    }
+
+    /// The signature for sending `request`, whose signature field must be unset, to `node` once.
+    pub fn sign(&self, node: &str, request: &impl prost::Name, basis: Basis<'_>) -> Option<SignedCommand> {
+        let incarnation = self.nodes.lock().newest(node).and_then(|stream| stream.incarnation).unwrap_or(0);
+        Some(signing::command::sign(self.signer.as_deref()?, node, incarnation, request, basis))
     }
 
     /// The endpoint of the agent of `node`, if it is connected.

@@ -292,6 +292,7 @@ mod tests {
                 owner: "c".into(),
                 incarnation: coordinator::name::Incarnation::default(),
                 generation: store::Generation::FIRST,
+                signature: None,
             };
             let mut txn = Txn::new();
             operation.begin(&cx, &mut txn);

@@ -13,6 +13,7 @@ use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::servers_service_server::{ServersService, ServersServiceServer};
 use rpc::{Peers, Target, cx_of};
+use signing::command::Basis;
 use store::View;
 use tonic::{Request, Response, Status, Streaming};
 use world::ids::uuid::Uuid;
@@ -84,7 +85,10 @@ impl ServersService for Service {
         let wire::SetPasswordRequest { server, user, password } = request.into_inner();
         let (guest, target) = self.locate(&server).await?;
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
-        client.set_password(agent::SetPasswordRequest { guest, user, password }).await?;
+        let mut command = agent::SetPasswordRequest { guest, user, password, signature: None };
+        command.signature =
+            self.0.sessions.sign(&target.name, &command, Basis::Reason("password change through the API"));
+        client.set_password(command).await?;
         Ok(Response::new(wire::SetPasswordResponse {}))
     }
 

@@ -121,6 +121,7 @@ mod tests {
                     owner: "c".into(),
                     incarnation: <_>::default(),
                     generation: view.revision().generation(),
+                    signature: None,
                 };
                 let mut txn = Txn::new();
                 txn.create(last.key(), last.encode());

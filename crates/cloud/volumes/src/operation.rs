@@ -48,6 +48,6 @@ pub fn new(
 ) -> Result<AssignedOperation, VolumeError> {
     let verifies = kind == VOLUME_RESTORE && store_format::mark::level(reader).0 > Format::PREVIOUS;
     let version = if verifies { RESTORE_VERIFIED } else { VERSION };
-    let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input) };
+    let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input).covering(&input.source) };
     request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))
 }

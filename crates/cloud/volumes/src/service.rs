@@ -32,7 +32,7 @@ pub struct Volumes {
 impl Volumes {
     /// Requests are accepted against `view`; operations are assigned to `owners`.
     pub fn new(world: &World, view: &Arc<View>, owners: &Owners, servers: Arc<dyn ServerLookup>) -> Volumes {
-        Volumes { world: world.clone(), view: Writer::new(view), owners: Arc::clone(owners), servers }
+        Volumes { world: world.clone(), view: Writer::new(view), owners: owners.clone(), servers }
     }
 
     /// The source of random ids.

@@ -41,6 +41,8 @@ fn encode_entry(entry: &Entry) -> stored::record::Entry {
     match entry {
         Entry::Boot(boot) => To::Boot(stored::Boot { boot_id: boot.clone() }),
         Entry::Format(format) => To::Format(format.number()),
+        Entry::SignedCommand(signed) => To::SignedCommand(signed.clone()),
+        Entry::SigningKey(key) => To::SigningKey(key.clone()),
         Entry::Counters { floor, run, generation } => {
             To::Counters(stored::Counters { floor: *floor, run: run.0, generation: generation.0 })
         }
@@ -103,6 +105,8 @@ fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
     Ok(match entry {
         From::Boot(boot) => Entry::Boot(boot.boot_id),
         From::Format(number) => Entry::Format(proto::release::Format::new(number)),
+        From::SignedCommand(signed) => Entry::SignedCommand(signed),
+        From::SigningKey(key) => Entry::SigningKey(key),
         From::Counters(counters) => Entry::Counters {
             floor: counters.floor,
             run: Run(counters.run),

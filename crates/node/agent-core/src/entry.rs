@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use driver::{
     GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, VersionedState,
 };
@@ -43,6 +44,10 @@ pub enum Entry {
     Boot(String),
     /// The format level of the cell. It concerns the whole log, not one node.
     Format(proto::release::Format),
+    /// The encoded signatures of a verified command, with ids in place of keys. It is evidence, and changes no state.
+    SignedCommand(Bytes),
+    /// An encoded key that signed commands refer to. It concerns the whole log.
+    SigningKey(Bytes),
     /// Monotonic counters, with which a compacted log starts.
     Counters {
         /// Low-water mark: operations created below this revision have ended.

@@ -56,7 +56,7 @@ impl State {
     pub fn apply(&mut self, entry: &Entry) {
         match entry {
             Entry::Boot(boot) => self.boot.clone_from(boot),
-            Entry::Format(_) => {}
+            Entry::Format(_) | Entry::SignedCommand(_) | Entry::SigningKey(_) => {}
             Entry::Counters { floor, run, generation } => {
                 self.counters(*floor, *run);
                 self.generation = self.generation.max(*generation);
@@ -267,6 +267,8 @@ impl State {
             }
             Entry::Boot(_)
             | Entry::Format(_)
+            | Entry::SignedCommand(_)
+            | Entry::SigningKey(_)
             | Entry::GroupGone(_)
             | Entry::Counters { .. }
             | Entry::Undoing { .. }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use driver::Driver;
 use names::Directory;
 use rpc::{Peers, Target};
+use signing::{Refusals, Verifier};
 use telemetry::Ring;
 use world::BoxFuture;
 
@@ -38,6 +39,10 @@ pub struct Config {
     pub scratch: PathBuf,
     /// The files of that directory, and of the driver's image cache.
     pub files: Arc<dyn Files>,
+    /// Verifies the signatures of commands.
+    pub verifier: Arc<Verifier>,
+    /// Reports refused commands.
+    pub refusals: Arc<Refusals>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
 }

@@ -14,12 +14,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use planted::Bug;
 use proto::release::Format;
+use signing::command::SignedCommand;
 use telemetry::Span;
 use tokio::sync::{Notify, Semaphore, watch};
 use world::{DiskError, Log, World};
 
 use crate::neighbours::NeighbourStore;
 use crate::node::Node;
+use crate::signature_log::SignatureLog;
 
 /// The log of the process.
 const LOG: &str = "agent.wal";
@@ -43,6 +45,7 @@ pub struct Journal {
     log: Arc<dyn Log>,
     pub(crate) neighbours: Arc<NeighbourStore>,
     waiting: Mutex<Vec<Write>>,
+    signatures: Mutex<SignatureLog>,
     wake: Notify,
     members: Mutex<BTreeMap<String, Member>>,
     failure: Mutex<Option<DiskError>>,
@@ -76,11 +79,13 @@ impl Journal {
     pub async fn open(world: &World) -> Result<Arc<Journal>, OpenError> {
         let (log, records) = world.disk().open_log(LOG).await?;
         let mut states: BTreeMap<String, State> = BTreeMap::new();
-        let mut format = Format::PREVIOUS;
+        let (mut format, mut signatures) = (Format::PREVIOUS, SignatureLog::default());
         for record in records {
             match agent_core::decode(record)? {
                 (_, Entry::Format(found)) if found > Format::CURRENT => return Err(OpenError::TooNew(found)),
                 (_, Entry::Format(found)) => format = format.max(found),
+                (_, Entry::SigningKey(key)) => signatures.restore_key(&key),
+                (node, Entry::SignedCommand(signed)) => signatures.restore_command(&node, &signed),
                 (node, entry) => states.entry(node).or_default().apply(&entry),
             }
         }
@@ -88,6 +93,7 @@ impl Journal {
             log,
             neighbours: NeighbourStore::open(world).await?,
             waiting: Mutex::default(),
+            signatures: Mutex::new(signatures),
             wake: Notify::new(),
             members: Mutex::new(
                 states.into_iter().map(|(node, state)| (node, Member::Inactive(Box::new(state)))).collect(),
@@ -116,6 +122,21 @@ impl Journal {
     /// The format level that is durable in the log.
     pub fn format(&self) -> watch::Receiver<Format> {
         self.format.subscribe()
+    }
+
+    /// Whether commands must be signed: from the moment that this process or an earlier one has seen format 3.
+    pub(crate) fn requires_signatures(&self) -> bool {
+        *self.cell_format.lock() > Format::PREVIOUS
+    }
+
+    /// Queues the signatures of a verified command. They share the sync of the next append, so they are durable before the
+    /// command's action begins.
+    pub(crate) fn record_signatures(&self, node: &str, signed: SignedCommand) {
+        let mut signatures = self.signatures.lock();
+        signatures.add(node, signed);
+        if signatures.is_due() {
+            self.wake.notify_one();
+        }
     }
 
     /// Completes when the disk has failed: the outcome of the last write is unknown, so the process must restart.
@@ -152,7 +173,7 @@ impl Journal {
                 return self.fail(error);
             }
             let batch = std::mem::take(&mut *self.waiting.lock());
-            if batch.is_empty() {
+            if batch.is_empty() && !self.signatures.lock().is_due() {
                 self.wake.notified().await;
                 continue;
             }
@@ -161,10 +182,12 @@ impl Journal {
             }
             if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
                 match self.log.rewrite(self.live()).await {
+                    Ok(()) => {}
                     // On a full disk the old log remains; compaction is retried once it has doubled again.
-                    Ok(()) | Err(DiskError::Full { .. }) => live_bytes = self.log.bytes(),
+                    Err(DiskError::Full { .. }) => self.signatures.lock().write_failed(),
                     Err(error @ DiskError::Failed { .. }) => return self.fail(error),
                 }
+                live_bytes = self.log.bytes();
             }
         }
     }
@@ -186,7 +209,7 @@ impl Journal {
 
     /// Returns whether the log is still usable.
     async fn write_batch(&self, batch: Vec<Write>) -> bool {
-        let mut records = Vec::new();
+        let mut records = self.signatures.lock().take_unwritten();
         let mut waiters = Vec::with_capacity(batch.len());
         for mut write in batch {
             records.append(&mut write.records);
@@ -200,7 +223,10 @@ impl Journal {
         let result = self.log.append(records).await;
         let input: fn(AppendId) -> Input = match result {
             Ok(()) => Input::Appended,
-            Err(DiskError::Full { .. }) => Input::AppendFull,
+            Err(DiskError::Full { .. }) => {
+                self.signatures.lock().write_failed();
+                Input::AppendFull
+            }
             Err(error @ DiskError::Failed { .. }) => {
                 self.fail(error);
                 return false;
@@ -222,6 +248,7 @@ impl Journal {
     fn live(&self) -> Vec<Bytes> {
         let format = *self.format.borrow();
         let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
+        records.append(&mut self.signatures.lock().take_retained());
         let members = self.members.lock();
         for (name, member) in members.iter() {
             let mut add = |entries: Vec<Entry>| {

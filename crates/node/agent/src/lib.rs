@@ -1,7 +1,7 @@
 //! A node of the cell: the shell around `agent_core`.
 //!
 //! [`Journal`] is the write-ahead log of the process; several nodes may share it and its syncs. [`Node`] feeds one core
-//! and executes its effects: appends, driver calls, replies, reports. [`service`] answers the cell's calls, and
+//! and executes its effects: appends, driver calls, replies, reports. [`service`] verifies and answers the cell's calls, and
 //! [`Blobs`] transfers image content between [`Files`] and the image service. Once a node has recovered its guests, it
 //! connects to its coordinators.
 //!
@@ -18,6 +18,7 @@
 
 mod blobs;
 mod config;
+mod coverage;
 mod files;
 mod hand_over;
 mod journal;
@@ -28,6 +29,8 @@ mod ops;
 mod outbox;
 mod service;
 mod session;
+mod signature_log;
+mod signatures;
 #[cfg(test)]
 mod tests;
 mod wire;

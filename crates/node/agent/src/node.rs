@@ -20,6 +20,7 @@ use crate::journal::Journal;
 use crate::offer::{Offer, OfferOverrides};
 use crate::ops;
 use crate::outbox::Outbox;
+use crate::signatures::CommandVerifier;
 
 /// A node of the cell. It lives until the process ends.
 pub struct Node {
@@ -28,11 +29,12 @@ pub struct Node {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) outbox: Outbox,
     pub(crate) offer: Offer,
+    pub(crate) commands: CommandVerifier,
     /// The incarnation under which it connects; 0 until a coordinator has reported the previous one.
     pub(crate) incarnation: AtomicU64,
     /// The revision up to which this process has received the complete network state.
     known: AtomicU64,
-    journal: Arc<Journal>,
+    pub(crate) journal: Arc<Journal>,
     inner: Mutex<Inner>,
     /// Closed when the guests found at startup have been handled.
     ready: Semaphore,
@@ -66,6 +68,7 @@ impl Node {
             blobs: Arc::new(blobs),
             outbox: Outbox::default(),
             offer: Offer::default(),
+            commands: CommandVerifier::new(&config.name, &config.verifier),
             incarnation: AtomicU64::new(0),
             known: AtomicU64::new(0),
             journal: Arc::clone(journal),

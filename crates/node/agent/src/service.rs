@@ -1,7 +1,8 @@
-//! The node's RPC service: decodes requests, delegates them, and encodes responses.
+//! The node's RPC service: verifies and decodes requests, delegates them, and encodes responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use agent_core::{Action, Command, Refusal, VolumeAction};
 use driver::{ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
@@ -15,9 +16,11 @@ use proto::agent::v1::{
     PerformResponse, ReadConsoleRequest, ReadConsoleResponse, SetPasswordRequest, SetPasswordResponse,
     SteerMoveRequest, SteerMoveResponse, TakeGuestRequest, TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
+use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::node::Node;
+use crate::signatures::SignedRequest;
 use crate::wire;
 
 /// The maximum number of console bytes in one response.
@@ -32,11 +35,33 @@ pub fn service(node: &Arc<Node>) -> AgentServiceServer<impl AgentService> {
 
 struct Agent(Arc<Node>);
 
+impl Agent {
+    /// The message of `request`, once its signatures are verified and queued for the log.
+    fn verified<R: SignedRequest>(&self, request: Request<R>) -> Result<R, Status> {
+        let (node, peer) = (&self.0, rpc::peer_of(&request)?);
+        let mut request = request.into_inner();
+        let signed = request.take_signature();
+        if request.is_read_only() || !node.journal.requires_signatures() {
+            return Ok(request);
+        }
+        match node.commands.verify(&peer, node.incarnation.load(Ordering::Relaxed), &request, signed) {
+            Ok(signed) if R::IS_LOGGED => node.journal.record_signatures(node.name(), signed),
+            Ok(_) => {}
+            Err(refusal) => {
+                let description = format!("{} from {peer} to {}", signing::command::method::<R>(), node.name());
+                node.config.refusals.report("command", &description, &refusal);
+                return Err(unverified(node.name(), &refusal));
+            }
+        }
+        Ok(request)
+    }
+}
+
 #[tonic::async_trait]
 impl AgentService for Agent {
     async fn perform(&self, request: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
-        let request = request.into_inner();
+        let request = self.verified(request)?;
         for known in &request.keys {
             let volume = VolumeId::from_uuid(id(&known.volume).map_err(bad)?);
             self.0.config.driver.storage.set_volume_key(volume, &known.key).map_err(driver_status)?;
@@ -78,7 +103,7 @@ impl AgentService for Agent {
     }
 
     async fn steer_move(&self, request: Request<SteerMoveRequest>) -> Result<Response<SteerMoveResponse>, Status> {
-        let SteerMoveRequest { guest, placement_epoch, abort, force } = request.into_inner();
+        let SteerMoveRequest { guest, placement_epoch, abort, force, .. } = self.verified(request)?;
         let progress = self.0.config.driver.hypervisor.control_migration(
             wire::guest(&guest).map_err(bad)?,
             placement_epoch,
@@ -101,7 +126,7 @@ impl AgentService for Agent {
         &self,
         request: Request<SetPasswordRequest>,
     ) -> Result<Response<SetPasswordResponse>, Status> {
-        let SetPasswordRequest { guest, user, password } = request.into_inner();
+        let SetPasswordRequest { guest, user, password, .. } = self.verified(request)?;
         let guest = wire::guest(&guest).map_err(bad)?;
         self.0.config.driver.hypervisor.set_password(guest, &user, &password).await.map_err(driver_status)?;
         Ok(Response::new(SetPasswordResponse {}))
@@ -111,7 +136,7 @@ impl AgentService for Agent {
         &self,
         request: Request<ApplyNetworksRequest>,
     ) -> Result<Response<ApplyNetworksResponse>, Status> {
-        let mut request = request.into_inner();
+        let mut request = self.verified(request)?;
         let known = request.known.take();
         let has_remote_state = request.underlay.is_some() || !request.locations.is_empty();
         let descriptions = wire::descriptions(request).map_err(bad)?;
@@ -199,6 +224,13 @@ fn driver_status(error: DriverError) -> Status {
 /// Refuses a message that no coordinator of this or an adjacent release would send.
 fn bad(error: DecodeError) -> Status {
     rpc::Error::no(format!("this node cannot decode the message: {error}")).into()
+}
+
+/// Never "no": an earlier copy of the command may have been executed, and on "no" the sender might release its claims.
+fn unverified(node: &str, refusal: &SignatureRefusal) -> Status {
+    let reason = format!("the node {node} refuses the command: {refusal}");
+    let is_replay = *refusal == SignatureRefusal::Replayed;
+    (if is_replay { rpc::Error::unknown(reason) } else { rpc::Error::not_now(reason) }).into()
 }
 
 fn refused(refusal: Refusal) -> Status {

@@ -117,7 +117,7 @@ impl Cloud {
             replays: api::Replays::new(&world, &view),
         };
         let images = Images::open(&world, Arc::clone(&view), &dir.join("images"), Limits::default()).await.unwrap();
-        let owners: Owners = Arc::new(|| vec!["main".to_owned()]);
+        let owners = Owners::new(|| vec!["main".to_owned()]);
         let storage = Arc::new(BlockStorage {
             images: Arc::clone(&images),
             volumes: Volumes::new(&world, &view, &owners, Arc::new(ServerRecords)),

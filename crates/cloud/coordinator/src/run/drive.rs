@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
+use origin::Origin;
 use planted::Bug;
+use signing::Refusal;
+use signing::operation::SignedOperation;
 use store::{CommitError, Key, Record, Revision, Txn};
 use store_format::Mark;
 use telemetry::Cx;
@@ -13,6 +16,7 @@ use tokio::sync::Notify;
 use world::Mono;
 use world::permits::Permit;
 
+use super::admit::Admission;
 use super::{Attempt, Coordinator};
 use crate::progress::{NextStep, Progress};
 use crate::record::{self, Event, JournalEntry, Operation, OperationId};
@@ -56,6 +60,8 @@ struct Drive<'a> {
     workflow: &'a Workflow,
     changed: &'a Notify,
     operation: Operation,
+    /// The operation's signature, if it is valid.
+    signature: Option<Arc<SignedOperation>>,
     revision: Revision,
     created: Revision,
     progress: Progress,
@@ -71,8 +77,9 @@ struct Drive<'a> {
 /// Drives `id` until it has ended, or until it belongs to another owner.
 pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, changed: &Notify) {
     let Some(mut drive) = load(coordinator, id, changed).await else { return };
+    let origin = Origin::background(&drive.operation.kind, format!("part of operation {id}"));
     loop {
-        match drive.advance().await {
+        match origin::scope(Arc::clone(&origin), drive.advance()).await {
             Ok(true) => return,
             Ok(false) => {}
             Err(StopReason::Lost) => {
@@ -104,6 +111,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
             return None;
         }
     }
+    let Admission::Run(signature) = coordinator.admitter.admit(id, &operation, revision).await else { return None };
     let Some(workflow) = coordinator.workflow(&operation) else {
         tracing::error!(
             operation = %id, kind = operation.kind, version = operation.version,
@@ -139,6 +147,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
         coordinator,
         workflow,
         changed,
+        signature,
         revision,
         created,
         ahead: None,
@@ -226,6 +235,8 @@ impl Drive<'_> {
             maybe_sent: self.maybe_sent,
             restored: self.operation.restores > 0,
             failure,
+            signature: self.signature.clone(),
+            signer: Arc::clone(&coordinator.options.signatures.signer),
             guards: parking_lot::Mutex::default(),
         }
     }
@@ -576,7 +587,13 @@ impl Drive<'_> {
         if same(&operation) != same(&self.operation) {
             return Err(StopReason::Lost);
         }
-        self.operation = operation;
+        // The operation continues as it was verified: within an epoch, others may only abort it. The previous release drops
+        // the signature when it does.
+        self.operation.abort.clone_from(&operation.abort);
+        self.operation.signature.clone_from(&operation.signature);
+        if operation != self.operation && self.signature.is_some() {
+            self.coordinator.admitter.report(self.operation.id, &self.operation, &Refusal::Altered);
+        }
         self.revision = revision;
         Ok(())
     }

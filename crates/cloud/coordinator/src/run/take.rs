@@ -89,7 +89,10 @@ impl Coordinator {
 
     /// Called when an operation's record was written or removed.
     pub(super) fn notice_operation(self: &Arc<Self>, id: OperationId, entry: Option<&Entry>) {
-        let Some(entry) = entry else { return self.take_over.lock().ended(id) };
+        let Some(entry) = entry else {
+            self.admitter.operation_ended(id);
+            return self.take_over.lock().ended(id);
+        };
         let Ok((Operation { owner, .. }, mark)) = Operation::decode_entry(entry) else { return };
         let (now, own) = (self.ring.world().now(), owner == self.options.owner);
         // The driver of an operation need not be notified of its creation, only of a later change by another process.

@@ -3,6 +3,7 @@
 
 mod others;
 mod retry;
+mod signatures;
 mod wide;
 
 use async_trait::async_trait;
@@ -22,6 +23,11 @@ use crate::workflow::{
 
 const NAME: &str = "one";
 const BOUND: Duration = Duration::from_secs(30);
+
+fn options(world: &world::World, owner: &str) -> Options {
+    let identity = format!("spiffe://c/coordinator/{owner}").parse().unwrap();
+    Options { owner: owner.to_owned(), concurrent: 8, signatures: signing::simulated::signatures(world, identity) }
+}
 
 struct NoPeers;
 
@@ -58,7 +64,7 @@ fn only_the_later_incarnation_drives_operations() {
         let ran = Arc::new(Mutex::new(Vec::new()));
         let start = |by| {
             let step = RecordingStep { by, ran: Arc::clone(&ran) };
-            let options = Options { owner: NAME.to_owned(), concurrent: 8 };
+            let options = options(&world, NAME);
             let workflows = vec![Workflow::builder("test", 1).step(step).build(NoConclusion)];
             Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options)
         };
@@ -88,6 +94,7 @@ fn only_the_later_incarnation_drives_operations() {
                 owner,
                 incarnation,
                 generation,
+                signature: None,
             };
             let mut txn = Txn::new();
             accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);

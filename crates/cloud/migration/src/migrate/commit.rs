@@ -186,6 +186,7 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
             // The resize's cleanup may still be waiting for its node.
             if migration.stale_copy.is_some() && coordinator::record::running(reader, &subject).is_none() {
                 OperationRequest::new(CLEAR, subject, &super::input(cx)?)
+                    .covering(migration.server.as_uuid())
                     .follow_up(cx, reader)?
                     .begin(&cx.cx, &mut txn);
             }

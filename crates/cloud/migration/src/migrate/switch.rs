@@ -220,8 +220,11 @@ async fn poll_progress(context: &Context, cx: &StepCx, source: &str) {
             (bytes(migration.server.as_uuid()), migration.placement_epoch, migration.options.force);
         let call = cx.cx.with_timeout(POLL_INTERVAL);
         let mut client = AgentServiceClient::new(cx.peers.channel(&context.sessions.target(source)?, &call));
-        let response =
-            client.steer_move(wire::SteerMoveRequest { guest, placement_epoch, abort, force }).await.ok()?.into_inner();
+        let mut request = wire::SteerMoveRequest { guest, placement_epoch, abort, force, signature: None };
+        if abort || force {
+            request.signature = dispatch::sign(&context.sessions, cx, source, &request);
+        }
+        let response = client.steer_move(request).await.ok()?.into_inner();
         let wire::SteerMoveResponse { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms } =
             response;
         let sent = Progress { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms };

@@ -118,7 +118,7 @@ impl Servers {
         kind: &'static str,
     ) -> Result<AssignedOperation, AcceptError> {
         let input = PortOperation { server: bytes(server.id.as_uuid()) };
-        Ok(OperationRequest::new(kind, port, &input).assign(cx, reader, &self.owners)?)
+        Ok(OperationRequest::new(kind, port, &input).covering(&input.server).assign(cx, reader, &self.owners)?)
     }
 }
 

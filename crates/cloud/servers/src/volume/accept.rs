@@ -87,7 +87,8 @@ impl Servers {
                 return Ok(attachment);
             }
             let input = VolumeOperation { server: bytes(server.id.as_uuid()), ..VolumeOperation::default() };
-            OperationRequest::new(VOLUME_ATTACH, volume.id, &input).assign(cx, reader, &self.owners)?.begin(cx, txn);
+            let operation = OperationRequest::new(VOLUME_ATTACH, volume.id, &input).covering(&input.server);
+            operation.assign(cx, reader, &self.owners)?.begin(cx, txn);
             note_action(cx, caller, &server, "attach_volume", txn);
             Ok(attachment)
         })
@@ -132,7 +133,8 @@ impl Servers {
             let detaching = Attachment { phase: Phase::Detaching, delete_on_termination: false, ..attachment };
             txn.replace(detaching.key(), revision, detaching.encode());
             let input = VolumeOperation { server: bytes(server.id.as_uuid()), force, ..VolumeOperation::default() };
-            OperationRequest::new(VOLUME_DETACH, volume.id, &input).assign(cx, reader, &self.owners)?.begin(cx, txn);
+            let operation = OperationRequest::new(VOLUME_DETACH, volume.id, &input).covering(&input.server);
+            operation.assign(cx, reader, &self.owners)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_volume", txn);
             Ok(())
         })

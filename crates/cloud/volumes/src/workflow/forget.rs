@@ -53,7 +53,8 @@ pub fn begin(
         exporter: exporter.unwrap_or_default().to_owned(),
         ..VolumeOperation::default()
     };
-    OperationRequest::new(VOLUME_FORGET, attachment.id, &input).follow_up(cx, reader)?.begin(&cx.cx, txn);
+    let request = OperationRequest::new(VOLUME_FORGET, attachment.id, &input);
+    request.covering(&input.source).covering(&input.server).follow_up(cx, reader)?.begin(&cx.cx, txn);
     Ok(())
 }
 

@@ -206,6 +206,8 @@ fn every_entry_round_trips() {
     let mut entries = vec![
         Entry::Boot("b".into()),
         Entry::Format(proto::release::Format::CURRENT),
+        Entry::SignedCommand(bytes::Bytes::from_static(b"signed")),
+        Entry::SigningKey(bytes::Bytes::from_static(b"key")),
         Entry::Counters { floor: 4, run, generation: crate::Generation(2) },
         Entry::Network(full_network()),
         Entry::Port(full_port()),

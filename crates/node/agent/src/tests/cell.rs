@@ -43,7 +43,7 @@ pub(super) fn guest(number: u128) -> GuestId {
     GuestId::from_uuid(Uuid::from_u128(number))
 }
 
-fn id(number: u128) -> Bytes {
+pub(super) fn id(number: u128) -> Bytes {
     Bytes::copy_from_slice(Uuid::from_u128(number).as_bytes())
 }
 
@@ -151,6 +151,8 @@ impl Cell {
             images: target(Role::Coordinator),
             scratch: self.scratch(),
             files: Arc::new(crate::OnDisk),
+            verifier: signing::simulated::verifier(),
+            refusals: signing::Refusals::new(world, &Metrics::default()),
             ring: Arc::clone(ring),
         };
         Node::start(world, journal, config)
@@ -180,7 +182,7 @@ fn coordinator() -> Arc<names::Directory> {
     directory
 }
 
-fn identity(role: Role, name: &str) -> Identity {
+pub(super) fn identity(role: Role, name: &str) -> Identity {
     Identity { cell: "c.test".into(), role, name: name.into() }
 }
 
@@ -213,6 +215,10 @@ impl Process {
 
     pub(super) fn runtime(&self) -> &tokio::runtime::Runtime {
         &self.runtime
+    }
+
+    pub(super) fn world(&self) -> &World {
+        self.ring.world()
     }
 
     pub(super) fn node(&self, at: usize) -> &Arc<Node> {

@@ -32,13 +32,14 @@ use world::{Mono, Wall, World};
 
 use crate::Compute;
 
-/// A token is `project:role`.
+/// A token is `project:role`, or `project:role:credential` for an application credential.
 struct FakeAuthenticator;
 
 #[async_trait]
 impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
+        let (role, credential) = role.split_once(':').map_or((role, None), |(role, id)| (role, Some(id.to_owned())));
         let mut roles = vec![role.to_owned()];
         match role {
             "admin" => roles.extend(["member".to_owned(), "reader".to_owned()]),
@@ -58,7 +59,7 @@ impl Authenticator for FakeAuthenticator {
             expires: Wall::from_micros(u64::MAX),
             audit_ids: Vec::new(),
             methods: Vec::new(),
-            application_credential: None,
+            application_credential: credential,
             access_rules: Arc::default(),
             trust: None,
         }))
@@ -197,7 +198,7 @@ impl Cloud {
             &config::Settings::defaults(),
         );
         let directory = names::Directory::new();
-        let owners: dispatch::Owners = Arc::new(|| vec!["main".to_owned()]);
+        let owners = dispatch::Owners::new(|| vec!["main".to_owned()]);
         let compute = Arc::new(Compute {
             servers: Servers::new(&view, &owners),
             migrations: migration::Migrations::new(&view, &owners),
@@ -367,7 +368,8 @@ impl Cloud {
             let (server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
             let end = Wall::from_micros(server.created.as_micros() + after_secs * 1_000_000);
             txn.remove(server.key(), revision);
-            let deleted = DeletedServer(Server { task: None, updated: end, terminated: Some(end), ..server });
+            let deleted =
+                DeletedServer(Server { task: None, updated: end, terminated: Some(end), ..server }, Vec::new());
             txn.create(deleted.key(), deleted.encode());
         });
         self.view.store().commit(txn).await.unwrap();

@@ -93,7 +93,7 @@ impl Lab {
         world.spawn("begin", async move {
             let view = View::open(&own, store, Vec::new()).await.unwrap();
             let (ring, peers) = (Ring::new(&own, by), Arc::new(NoPeers) as Arc<dyn Peers>);
-            let options = Options { owner: by.to_owned(), concurrent: 8 };
+            let options = options(&own, by);
             assert!(sender.send(Coordinator::start(&view, &ring, &peers, &known, vec![workflow], options)).is_ok());
         });
         let coordinator = begun.await.unwrap();
@@ -130,6 +130,7 @@ impl Lab {
             owner,
             incarnation,
             generation,
+            signature: None,
         };
         let mut txn = Txn::new();
         let ring = Ring::new(&self.world, "api");

@@ -23,7 +23,7 @@ fn retry_ends_the_pause_between_two_attempts() {
         let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
         let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
         let workflows = vec![Workflow::builder("test", 1).step(Failing).build(NoConclusion)];
-        let options = Options { owner: NAME.to_owned(), concurrent: 8 };
+        let options = options(&world, NAME);
         let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options);
         world.sleep(BOUND).await;
 
@@ -31,8 +31,18 @@ fn retry_ends_the_pause_between_two_attempts() {
             (OperationId::from_uuid(Uuid::from_u128(1)), coordinator.incarnation().expect("it has its name"));
         let (subject, owner) = ("it".to_owned(), NAME.to_owned());
         let (input, generation, budget) = (bytes::Bytes::new(), store::Generation::FIRST, BOUND * 10);
-        let accept =
-            NewOperation { id, kind: "test", version: 1, subject, input, budget, owner, incarnation, generation };
+        let accept = NewOperation {
+            id,
+            kind: "test",
+            version: 1,
+            subject,
+            input,
+            budget,
+            owner,
+            incarnation,
+            generation,
+            signature: None,
+        };
         let mut txn = Txn::new();
         accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
         store.commit(txn).await.unwrap();

@@ -101,8 +101,18 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
     let generation = store::Generation::FIRST;
     let (subject, owner, incarnation) = ("it".to_owned(), NAME.to_owned(), Incarnation::default());
     let input = bytes::Bytes::new();
-    let accept =
-        NewOperation { id, kind: "test", version: 1, subject, input, budget: BOUND, owner, incarnation, generation };
+    let accept = NewOperation {
+        id,
+        kind: "test",
+        version: 1,
+        subject,
+        input,
+        budget: BOUND,
+        owner,
+        incarnation,
+        generation,
+        signature: None,
+    };
     let mut txn = Txn::new();
     accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
     store.commit(txn).await.unwrap();
@@ -110,7 +120,7 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let workflow = steps.into_iter().fold(Workflow::builder("test", 1), WorkflowBuilder::undoable);
     let workflow = workflow.build(OutcomeLog(Arc::clone(&outcomes)));
-    let options = Options { owner: NAME.to_owned(), concurrent: 8 };
+    let options = options(&world, NAME);
     let _coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), vec![workflow], options);
     let ended = async {
         loop {

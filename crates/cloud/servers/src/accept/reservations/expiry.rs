@@ -26,12 +26,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(600);
 
 /// Expires reservations for the lifetime of the process, which is the coordinator `own` among `owners`.
 pub fn spawn_expiry(world: &World, view: &Arc<View>, own: &str, owners: &Owners) {
-    let reconciler = ExpiryReconciler {
-        world: world.clone(),
-        view: Arc::clone(view),
-        own: own.to_owned(),
-        owners: Arc::clone(owners),
-    };
+    let reconciler =
+        ExpiryReconciler { world: world.clone(), view: Arc::clone(view), own: own.to_owned(), owners: owners.clone() };
     world.spawn("reservations", async move {
         loop {
             let seen = reconciler.view.revision();
@@ -81,7 +77,7 @@ impl ExpiryReconciler {
 
     /// When this coordinator would expire the reservation.
     fn due(&self, reservation: &Reservation) -> Wall {
-        let owners = (self.owners)();
+        let owners = self.owners.live();
         let operation = OperationId::from_uuid(*reservation.id.as_uuid());
         reservation.expires + STAGGER * rendezvous::rank(operation, &self.own, owners.iter().map(String::as_str))
     }

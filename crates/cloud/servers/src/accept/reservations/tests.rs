@@ -46,7 +46,7 @@ async fn cell_of(nodes: &[(&str, u64)]) -> Cell {
     let none = Flavor::plain("none", "none", 0, 0, 0);
     txn.create(flavor.key(), flavor.encode()).create(none.key(), none.encode());
     view.store().commit(txn).await.unwrap();
-    let owners: Owners = Arc::new(|| vec!["c".to_owned()]);
+    let owners = Owners::new(|| vec!["c".to_owned()]);
     let ring = Ring::new(&world, "test");
     let cx = Cx::root(&ring, None, world.now() + ENOUGH);
     Cell { servers: Servers::new(&view, &owners), owners, world, view, cx }
@@ -186,7 +186,7 @@ fn reservation_expires_without_its_coordinator() {
         let extended = cell.servers.reserve(&cell.cx, &new_reservation(1, span)).await.unwrap();
         cell.servers.extend_reservation(&cell.cx, &extended.id.to_string(), cell.world.wall() + ENOUGH).await.unwrap();
         // One of the two coordinators does nothing, and it may be ranked first.
-        let owners: Owners = Arc::new(|| vec!["c".to_owned(), "silent".to_owned()]);
+        let owners = Owners::new(|| vec!["c".to_owned(), "silent".to_owned()]);
         spawn_expiry(&cell.world, &cell.view, "c", &owners);
         let ends = async {
             while cell.used_vcpus().await != 1 {
@@ -198,6 +198,6 @@ fn reservation_expires_without_its_coordinator() {
         let now = cell.world.wall();
         let late = cell.view.read(|reader| required(reader, &reservation.id.to_string(), now).is_err()).await.unwrap();
         assert!(late, "an expired reservation hands out no slots");
-        assert_eq!((cell.owners)(), ["c"]);
+        assert_eq!(cell.owners.live(), ["c"]);
     });
 }

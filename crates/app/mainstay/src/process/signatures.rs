@@ -1,0 +1,50 @@
+//! Connects signing and verification to the certificates of a process.
+
+use std::sync::Arc;
+
+use coordinator::Coordinator;
+use rpc::Health;
+use rpc::tls::Credentials;
+use signing::{Refusals, Signatures, Signer, Verifier};
+use telemetry::metrics::Metrics;
+use world::{Wall, World};
+
+use super::certificates::Certificates;
+
+/// The signatures of a control process, whose refusals appear in `mainstay status`.
+pub fn start(
+    world: &World,
+    credentials: &Credentials,
+    metrics: &Metrics,
+    health: &Health,
+) -> anyhow::Result<Signatures> {
+    let refusals = Refusals::new(world, metrics);
+    let reported = Arc::clone(&refusals);
+    health.add_problem_source(move || Vec::from_iter(reported.problem()));
+    Ok(Signatures { signer: Signer::new(world, credentials)?, verifier: verifier(credentials), refusals })
+}
+
+/// A verifier for every CA that the cell has had: an operation may be older than the current one.
+pub fn verifier(credentials: &Credentials) -> Arc<Verifier> {
+    let credentials = credentials.clone();
+    Verifier::new(move || credentials.trust().trusted_at(Wall::default()))
+}
+
+/// Passes the retired CAs to `coordinator`, now and after each change.
+pub fn follow_retired_authorities(
+    credentials: &Credentials,
+    certificates: &Certificates,
+    coordinator: &Arc<Coordinator>,
+) {
+    let (credentials, coordinator) = (credentials.clone(), Arc::clone(coordinator));
+    let update = move || {
+        let trust = credentials.trust();
+        let hashes = trust.retired.iter().filter_map(|retired| pki::fingerprint(&retired.certificate_pem).ok());
+        coordinator.retire_authorities(hashes.collect());
+    };
+    update();
+    certificates.on_change(move || {
+        update();
+        Ok(())
+    });
+}

@@ -1,0 +1,124 @@
+//! Decides whether an operation's signature was valid when the operation was created. Pure.
+//!
+//! The evidence for that moment is the store's revision, which a signer cannot choose.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use members::RemovedMember;
+use signing::operation::OperationClaims;
+use signing::{Refusal, SignerInfo, Verifier};
+use store::{Reader, Record, Revision};
+use world::Wall;
+
+use crate::period::SigningPeriod;
+use crate::record::{Operation, OperationId};
+
+/// A new signing period is due when this many operations have ended, so that their ids can be forgotten.
+const ENDED_PER_PERIOD: usize = 16_384;
+
+/// The signer of `operation`, which is stored under `id`, if the signature is valid and matches the record.
+pub(crate) fn signer_of(
+    verifier: &Verifier,
+    id: OperationId,
+    operation: &Operation,
+) -> Result<Arc<SignerInfo>, Refusal> {
+    let signed = operation.signature.as_deref().ok_or(Refusal::Unsigned)?;
+    let (claims, signer) = signing::operation::verify(verifier, signed)?;
+    if operation.id == id && describes(&claims, operation) { Ok(signer) } else { Err(Refusal::Altered) }
+}
+
+fn describes(claims: &OperationClaims, operation: &Operation) -> bool {
+    claims.id[..] == operation.id.as_uuid().as_bytes()[..]
+        && claims.kind == operation.kind
+        && claims.version == operation.version
+        && claims.subject == operation.subject
+        && claims.input_digest[..] == signing::sha256(&operation.input)[..]
+}
+
+/// Checks that the key of `signer` was valid for an operation that was created at revision `created`.
+pub(crate) fn check_key(reader: &Reader<'_>, signer: &SignerInfo, created: Revision, now: Wall) -> Result<(), Refusal> {
+    let removal = reader.entry(&RemovedMember::key_of(&signer.certificate_key));
+    let was_removed = removal.is_some_and(|removal| removal.created < created);
+    let period = SigningPeriod::read(reader).ok().flatten();
+    let was_valid = period.is_none_or(|(period, revision)| was_valid((&period, revision), signer, created, now));
+    if was_valid && !was_removed { Ok(()) } else { Err(Refusal::RevokedKey(signer.identity.clone())) }
+}
+
+fn was_valid(
+    (period, revision): (&SigningPeriod, Revision),
+    signer: &SignerInfo,
+    created: Revision,
+    now: Wall,
+) -> bool {
+    if created < revision {
+        let its_period = period.earlier.iter().rfind(|began| **began < created);
+        return its_period.is_none_or(|began| began.as_u64() == signer.period);
+    }
+    // Both clocks must agree on an expiry, so that one wrong clock refuses nothing.
+    signer.period == revision.as_u64()
+        && signer.expires >= period.began.min(now)
+        && !period.retired_authorities.contains(&signer.authority)
+}
+
+/// The latest operations that have ended. One that exists again is a replay; older replays have a key of an earlier period.
+#[derive(Default)]
+pub(crate) struct EndedOperations {
+    ids: BTreeSet<OperationId>,
+    order: VecDeque<OperationId>,
+    since_period: usize,
+}
+
+impl EndedOperations {
+    /// Records the end of an operation. Returns whether a new period is due.
+    pub(crate) fn insert(&mut self, id: OperationId) -> bool {
+        if self.ids.insert(id) {
+            self.order.push_back(id);
+        }
+        if self.order.len() > 2 * ENDED_PER_PERIOD
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.ids.remove(&oldest);
+        }
+        self.since_period = (self.since_period + 1) % ENDED_PER_PERIOD;
+        self.since_period == 0
+    }
+
+    pub(crate) fn contains(&self, id: OperationId) -> bool {
+        self.ids.contains(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use world::ids::uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn expiry_counts_only_before_the_period_began() {
+        let signer = SignerInfo {
+            identity: "spiffe://c/api/one".parse().unwrap(),
+            certificate_key: pki::KeyHash([0; 32]),
+            authority: [0; 32],
+            expires: Wall::from_micros(100),
+            period: 5,
+            public_key: [0; 32],
+        };
+        let is_valid = |began, now| {
+            let period = SigningPeriod { began: Wall::from_micros(began), ..SigningPeriod::default() };
+            was_valid((&period, Revision::from_u64(5)), &signer, Revision::from_u64(6), Wall::from_micros(now))
+        };
+        assert_eq!([is_valid(50, 200), is_valid(150, 200), is_valid(150, 60)], [true, false, true]);
+    }
+
+    #[test]
+    fn an_id_is_forgotten_only_a_period_after_its_end() {
+        let id = |number: usize| OperationId::from_uuid(Uuid::from_u128(number as u128));
+        let mut ended = EndedOperations::default();
+        let periods = (0..2 * ENDED_PER_PERIOD).filter(|number| ended.insert(id(*number))).count();
+        assert_eq!((periods, ended.contains(id(0))), (2, true));
+        ended.insert(id(usize::MAX));
+        assert_eq!((ended.contains(id(0)), ended.contains(id(1))), (false, true));
+    }
+}
