@@ -13,6 +13,8 @@ const MARKED: u32 = 1 << 17;
 /// The offset at which programs look for a parent's name, regardless of the header.
 const DESCRIPTOR: u64 = 512;
 const DESCRIPTOR_BYTES: u64 = 20 * SECTOR;
+/// The number of grain tables that the largest disk has with the usual sizes. Their locations take 32 MiB of memory.
+const TABLES_MAX: u64 = 1 << 21;
 const TO_ONE_FILE: &str = "convert it with \"qemu-img convert -O vmdk -o subformat=streamOptimized\"";
 
 pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
@@ -80,12 +82,14 @@ async fn tables(file: &File, header: &[u8]) -> Result<DiskInfo, FormatError> {
     let mut tables = Vec::new();
     let directory_bytes = directory.saturating_mul(SECTOR);
     let count = sectors.div_ceil(grain * entries);
+    // Each table has sectors of its own. Tables that share them would cost more time than the file's size accounts for.
+    let tables_max = file.bytes.div_ceil((entries * 4).next_multiple_of(SECTOR)).min(TABLES_MAX);
     let remember = |number, entry: &[u8]| {
         let table = u64::from(le32(entry, 0));
         if table != 0 {
             tables.push((number, table * SECTOR));
         }
-        Ok(())
+        if tables.len() as u64 > tables_max { Err(file.damaged("it has too many grain tables")) } else { Ok(()) }
     };
     file.table("grain directory", directory_bytes, count, 4, remember).await?;
     let mut last = 0;

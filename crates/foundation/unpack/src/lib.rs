@@ -8,6 +8,7 @@
 //!
 //! No threads are used: [`unpack`] blocks until it is done.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -20,6 +21,8 @@ pub const HEAD_BYTES: usize = 512;
 
 /// Zeros are omitted from the output in chunks of this size.
 const HOLE_BYTES: usize = 64 << 10;
+/// The limit on the headers of one file in an archive, with its long name and attributes: they are read into memory.
+const HEADERS_BYTES_MAX: u64 = 1 << 20;
 /// File extensions of disks in an OVA.
 const DISKS: [&str; 6] = [".vmdk", ".vhd", ".vhdx", ".vdi", ".img", ".qcow2"];
 
@@ -176,11 +179,13 @@ fn disk_of(from: &File, output: &mut Output<'_>) -> Result<(), UnpackError> {
     let mut disks = 0;
     // Counted first: an archive with several disks is refused before anything is written.
     for count_only in [true, false] {
-        let mut input = from;
+        let left = Cell::new(HEADERS_BYTES_MAX);
+        let mut input = ArchiveInput { from, left: &left };
         input.seek(SeekFrom::Start(0)).map_err(UnpackError::Io)?;
         let mut archive = tar::Archive::new(input);
         for entry in archive.entries_with_seek().map_err(damaged)? {
             let entry = entry.map_err(damaged)?;
+            left.set(HEADERS_BYTES_MAX);
             let name = String::from_utf8_lossy(&entry.path_bytes()).to_lowercase();
             if !entry.header().entry_type().is_file() || !DISKS.iter().any(|ending| name.ends_with(ending)) {
                 continue;
@@ -189,7 +194,9 @@ fn disk_of(from: &File, output: &mut Output<'_>) -> Result<(), UnpackError> {
                 disks += 1;
             } else {
                 let (size, before) = (entry.size(), output.at);
+                left.set(u64::MAX);
                 output.copy(packing, entry)?;
+                left.set(HEADERS_BYTES_MAX);
                 if output.at - before != size {
                     return Err(UnpackError::Truncated { packing });
                 }
@@ -200,6 +207,29 @@ fn disk_of(from: &File, output: &mut Output<'_>) -> Result<(), UnpackError> {
         }
     }
     Ok(())
+}
+
+/// An archive, of which only `left` more bytes may be read. Seeking is free.
+struct ArchiveInput<'a> {
+    from: &'a File,
+    left: &'a Cell<u64>,
+}
+
+impl Read for ArchiveInput<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.left.get() == 0 {
+            return Err(io::Error::other(format!("the headers of a file have more than {HEADERS_BYTES_MAX} bytes")));
+        }
+        let count = Read::take(self.from, self.left.get()).read(buffer)?;
+        self.left.set(self.left.get() - count as u64);
+        Ok(count)
+    }
+}
+
+impl Seek for ArchiveInput<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.from.seek(to)
+    }
 }
 
 struct Output<'a> {
@@ -289,6 +319,21 @@ mod tests {
             assert!(matches!(half, Err(UnpackError::Truncated { .. })), "{tool}: {half:?}");
         }
         assert!(matches!(unpacked(&dir.path().join("disk"), 1 << 30), Err(UnpackError::NotPacked)));
+    }
+
+    #[test]
+    fn archive_with_a_huge_file_name_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let with_name_of = |bytes: usize| {
+            let mut archive = tar::Builder::new(File::create(dir.path().join("ova")).unwrap());
+            let mut header = tar::Header::new_gnu();
+            header.set_size(4);
+            archive.append_data(&mut header, format!("{}.vmdk", "x".repeat(bytes)), &b"disk"[..]).unwrap();
+            archive.finish().unwrap();
+            unpacked(&dir.path().join("ova"), 1 << 20).map(|(content, _)| content).map_err(|error| error.to_string())
+        };
+        assert_eq!(with_name_of(4000).unwrap(), b"disk");
+        assert!(with_name_of(2 << 20).unwrap_err().contains("the headers of a file have more than"));
     }
 
     #[test]

@@ -174,3 +174,17 @@ proptest! {
         prop_assert!(read <= file.len() as u64 * 2 + (1 << 20));
     }
 }
+
+#[test]
+fn vmdk_whose_grain_tables_share_sectors_is_refused() {
+    const TABLES: usize = 4096;
+    // The header, the descriptor, an empty grain table, and a directory whose entries all name that table.
+    let mut file = vec![0; 3072];
+    for (at, number) in [(4, 1), (12, TABLES as u64 * 512), (20, 1), (28, 1), (44, 512), (56, 6)] {
+        file[at..at + 8].copy_from_slice(&u64::to_le_bytes(number));
+    }
+    file[..4].copy_from_slice(b"KDMV");
+    file[512] = b'#';
+    file.extend(2_u32.to_le_bytes().repeat(TABLES));
+    check(DiskFormat::Vmdk, &file, "it has too many grain tables");
+}
