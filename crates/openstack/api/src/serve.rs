@@ -12,11 +12,13 @@
 //!
 //! Deliberately absent: plain HTTP.
 
+mod client_address;
 mod connections;
 mod idle;
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +36,8 @@ use world::permits::Permits;
 use crate::request::HEAD_BYTES_MAX;
 use connections::{ConnectionGuard, Connections, CountingService};
 use idle::IdleTimeoutStream;
+
+pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
 
 /// Resource limits, per client and in total.
 #[derive(Clone, Debug)]
@@ -74,13 +78,14 @@ impl Default for Limits {
 
 /// Serves `router` over TLS until `stop` completes, then lets running requests finish.
 ///
-/// Sets the ALPN protocols of `tls`, so that clients can negotiate HTTP/2.
+/// Sets the ALPN protocols of `tls`, so that clients can negotiate HTTP/2. Each request gets a [`ClientAddress`].
 pub async fn serve(
     listener: TcpListener,
     mut tls: ServerConfig,
     router: Router,
     world: World,
     limits: Limits,
+    proxies: TrustedProxies,
     stop: impl Future<Output = ()> + Send,
 ) {
     tls.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec()];
@@ -88,15 +93,15 @@ pub async fn serve(
     let connections = Connections::new(&world, &limits.connections);
     let (ending, end) = watch::channel(false);
     let shutdown_grace = limits.shutdown_grace;
-    let server = ConnectionServer { acceptor, router, world: world.clone(), limits, end };
+    let server = ConnectionServer { acceptor, router, world: world.clone(), limits, proxies, end };
     let mut stop = std::pin::pin!(stop);
     for number in 0.. {
         let next = std::pin::pin!(accept(&listener, &connections, number, &world));
         match select(stop.as_mut(), next).await {
             Either::Left(((), _)) => break,
-            Either::Right(((stream, guard), _)) => {
+            Either::Right(((stream, peer, guard), _)) => {
                 let server = server.clone();
-                world.spawn("https connection", async move { server.serve(stream, &guard).await });
+                world.spawn("https connection", async move { server.serve(stream, peer, &guard).await });
             }
         }
     }
@@ -114,10 +119,10 @@ async fn accept(
     connections: &Connections,
     number: u64,
     world: &World,
-) -> (TcpStream, ConnectionGuard) {
+) -> (TcpStream, IpAddr, ConnectionGuard) {
     loop {
         match listener.accept().await {
-            Ok((stream, _peer)) => return (stream, connections.admit(number).await),
+            Ok((stream, peer)) => return (stream, peer.ip(), connections.admit(number).await),
             Err(error) => {
                 // An aborted pending connection, or exhausted file descriptors: both are transient.
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -133,18 +138,19 @@ struct ConnectionServer {
     router: Router,
     world: World,
     limits: Limits,
+    proxies: TrustedProxies,
     end: watch::Receiver<bool>,
 }
 
 impl ConnectionServer {
     /// Serves one connection until it ends, the server shuts down, or it is evicted.
-    async fn serve(self, stream: TcpStream, guard: &ConnectionGuard) {
+    async fn serve(self, stream: TcpStream, peer: IpAddr, guard: &ConnectionGuard) {
         let evicted = std::pin::pin!(guard.connection.evicted());
-        let served = std::pin::pin!(self.serve_http(stream, guard));
+        let served = std::pin::pin!(self.serve_http(stream, peer, guard));
         let (Either::Left(_) | Either::Right(_)) = select(served, evicted).await;
     }
 
-    async fn serve_http(&self, stream: TcpStream, guard: &ConnectionGuard) {
+    async fn serve_http(&self, stream: TcpStream, peer: IpAddr, guard: &ConnectionGuard) {
         // Without TCP_NODELAY small responses wait for ACKs; a failure only makes them slower.
         let _slower = stream.set_nodelay(true);
         let handshake = self.acceptor.accept(stream);
@@ -156,7 +162,7 @@ impl ConnectionServer {
         let builder = if h2 { builder.http2_only() } else { builder.http1_only() };
         let connection = builder.serve_connection_with_upgrades(
             TokioIo::new(bounded),
-            CountingService::new(&self.router, &guard.connection),
+            CountingService::new(&self.router, &guard.connection, peer, &self.proxies),
         );
         let mut connection = std::pin::pin!(connection);
         let mut end = self.end.clone();

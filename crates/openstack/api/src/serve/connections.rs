@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -21,6 +22,8 @@ use tokio::sync::Notify;
 use tower::Service;
 use world::permits::{Permit, Permits};
 use world::{Mono, World};
+
+use super::client_address::TrustedProxies;
 
 /// A connection that was written to within this span is in use.
 const IN_USE_SPAN: Duration = Duration::from_secs(1);
@@ -142,11 +145,13 @@ impl Drop for ConnectionGuard {
     }
 }
 
-/// The router for one connection, which counts its requests in progress.
+/// The router for one connection, which counts its requests in progress and adds their client's address.
 #[derive(Clone)]
 pub(super) struct CountingService {
     router: Router,
     connection: Arc<Connection>,
+    peer: IpAddr,
+    proxies: TrustedProxies,
 }
 
 /// A guard that counts a request in progress, however it ends.
@@ -159,8 +164,14 @@ impl Drop for RequestGuard {
 }
 
 impl CountingService {
-    pub(super) fn new(router: &Router, connection: &Arc<Connection>) -> TowerToHyperService<CountingService> {
-        TowerToHyperService::new(CountingService { router: router.clone(), connection: Arc::clone(connection) })
+    pub(super) fn new(
+        router: &Router,
+        connection: &Arc<Connection>,
+        peer: IpAddr,
+        proxies: &TrustedProxies,
+    ) -> TowerToHyperService<CountingService> {
+        let (router, connection, proxies) = (router.clone(), Arc::clone(connection), proxies.clone());
+        TowerToHyperService::new(CountingService { router, connection, peer, proxies })
     }
 }
 
@@ -173,7 +184,9 @@ impl Service<Request<hyper::body::Incoming>> for CountingService {
         Service::<Request<hyper::body::Incoming>>::poll_ready(&mut self.router, cx)
     }
 
-    fn call(&mut self, request: Request<hyper::body::Incoming>) -> Self::Future {
+    fn call(&mut self, mut request: Request<hyper::body::Incoming>) -> Self::Future {
+        let client = self.proxies.client(self.peer, request.headers());
+        request.extensions_mut().insert(client);
         self.connection.busy.fetch_add(1, Ordering::Relaxed);
         let busy = RequestGuard(Arc::clone(&self.connection));
         let responding = self.router.call(request);

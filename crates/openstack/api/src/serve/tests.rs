@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 use world::World;
 use world_sim::hurry::FastClock;
 
-use super::{Limits, serve};
+use super::{ClientAddress, Limits, ProxyHeader, TrustedProxies, serve};
 use crate::{Authenticator, Caller, Dialect, Fault, Json, NoopObserver, Platform, Routes};
 
 struct RejectAll;
@@ -30,6 +30,7 @@ impl Authenticator for RejectAll {
 struct Server {
     address: SocketAddr,
     root: CertificateDer<'static>,
+    proxies: TrustedProxies,
 }
 
 fn world() -> World {
@@ -56,6 +57,8 @@ async fn server_in(world: World, limits: Limits) -> Server {
         .get("/broken", async || -> Result<(), Fault> { panic!("a defect") })
         .post("/echo", async |Json(body): Json<Value>| Json(body), crate::Repeat::harmless());
     let (router, _) = routes.build((), &platform);
+    let client = async |axum::Extension(client): axum::Extension<ClientAddress>| format!("<{}>", client.0);
+    let router = router.route("/client", axum::routing::get(client));
     let certificate = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let root = certificate.cert.der().clone();
     let key = PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
@@ -64,8 +67,9 @@ async fn server_in(world: World, limits: Limits) -> Server {
     let tls = tls.with_no_client_auth().with_single_cert(vec![root.clone()], key.into()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    world.clone().spawn("server", serve(listener, tls, router, world, limits, std::future::pending()));
-    Server { address, root }
+    let proxies = TrustedProxies::default();
+    world.clone().spawn("server", serve(listener, tls, router, world, limits, proxies.clone(), std::future::pending()));
+    Server { address, root, proxies }
 }
 
 impl Server {
@@ -124,6 +128,15 @@ async fn responses_use_the_nova_dialect() {
     for answer in [closed, broken, unknown, wrong] {
         assert!(answer.contains("x-openstack-request-id: req-"), "{answer}");
     }
+}
+
+#[tokio::test]
+async fn only_a_trusted_proxy_names_the_client() {
+    let server = server(Limits::default()).await;
+    let request = b"GET /client HTTP/1.1\r\nhost: x\r\nx-forwarded-for: 203.0.113.7\r\nconnection: close\r\n\r\n";
+    assert!(server.send(request).await.contains("<127.0.0.1>"));
+    server.proxies.replace(ProxyHeader::XForwardedFor, |address| address.is_loopback());
+    assert!(server.send(request).await.contains("<203.0.113.7>"));
 }
 
 #[tokio::test]
