@@ -99,11 +99,17 @@ const CPU_TRAITS: [(&str, &str); 45] = [
     ("xop", "HW_CPU_X86_XOP"),
 ];
 
-/// All traits for guests with this CPU model under `accel`, whose disks are below `disks`.
+/// All traits for guests with this CPU model under `accel`, whose disks are below `disks`, and QEMU's description of
+/// the model `host`.
 ///
 /// # Errors
 /// If QEMU does not report the guest CPU model.
-pub(crate) async fn query(tools: &Tools, accel: Accel, processor: &str, disks: &Path) -> Result<BTreeSet<String>> {
+pub(crate) async fn query(
+    tools: &Tools,
+    accel: Accel,
+    processor: &str,
+    disks: &Path,
+) -> Result<(BTreeSet<String>, Value)> {
     let mut traits: BTreeSet<String> = ALWAYS.iter().map(|name| (*name).to_owned()).collect();
     if std::env::consts::ARCH == "x86_64" {
         traits.extend(["HW_ARCH_X86_64", "COMPUTE_ARCH_X86_64"].map(str::to_owned));
@@ -117,10 +123,11 @@ pub(crate) async fn query(tools: &Tools, accel: Accel, processor: &str, disks: &
         expand_cpu_model(tools, accel, HOST_CPU_MODEL),
     )
     .await;
-    let possible: BTreeSet<String> = cpu_traits(&own?).collect();
+    let own = own?;
+    let possible: BTreeSet<String> = cpu_traits(&own).collect();
     traits.extend(cpu_traits(&modelled?).filter(|name| possible.contains(name)));
     traits.extend(storage(disks).map(str::to_owned));
-    Ok(traits)
+    Ok((traits, own))
 }
 
 /// QEMU's description of the CPU that it would present to a guest.
@@ -193,8 +200,9 @@ mod tests {
 
     #[tokio::test]
     async fn traits_follow_the_guest_cpu_model() {
-        let traits =
+        let (traits, host) =
             query(&Tools::default().resolved(), Accel::Tcg, DEFAULT_CPU_MODEL, &std::env::temp_dir()).await.unwrap();
+        assert!(crate::MITIGATION_FLAGS.iter().all(|flag| host[*flag].is_boolean()), "QEMU knows each flag");
         let names = ["COMPUTE_NODE", "HW_ARCH_X86_64", "HW_CPU_X86_SSE42"].map(str::to_owned);
         for expected in names.into_iter().chain(driver::Hardware::traits()) {
             assert!(traits.contains(&expected), "{expected} is not in {traits:?}");

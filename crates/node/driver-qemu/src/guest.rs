@@ -2,6 +2,7 @@
 
 pub(crate) mod argv;
 mod care;
+pub(crate) mod cpu_flags;
 mod full_pools;
 pub(crate) mod guests;
 pub(crate) mod hardware;

@@ -46,6 +46,7 @@ use world::World;
 
 use crate::guest::guests::Guests;
 
+pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use share::Share;
 
 /// The networking mode of guests.
@@ -75,6 +76,8 @@ pub struct Config {
     /// The CPU model of new guests, as QEMU names it, or `host` for the node's CPU. `None`: a model that every node
     /// supports.
     pub processor: Option<String>,
+    /// Those of [`MITIGATION_FLAGS`] that guests do not get when they boot here.
+    pub withheld_cpu_flags: Vec<String>,
 }
 
 /// The driver for real guests. Dropping it leaves every guest as it is.
@@ -101,6 +104,12 @@ impl QemuDriver {
             tracing::warn!(%error, "the node reports no CPU or disk traits");
         }
         Ok(QemuDriver { guests: Arc::new(guests) })
+    }
+
+    /// Gives guests the node's [`MITIGATION_FLAGS`] if `condition` holds when they boot. It must not hold while the previous
+    /// release may still run or receive them.
+    pub fn enable_cpu_flags_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
+        self.guests.cpu_flags.enable_when(condition);
     }
 
     /// This driver and its networking, as the agent uses them.

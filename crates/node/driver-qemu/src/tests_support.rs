@@ -29,6 +29,7 @@ pub(crate) fn guests(world: &World, dir: &Path) -> Guests {
         share: Share::default(),
         acceleration: Acceleration::default(),
         processor: None,
+        withheld_cpu_flags: Vec::new(),
     };
     let net = crate::net::open(world, &config.networking).expect("the network of QEMU itself needs nothing");
     Guests::open(world.clone(), config, net, (7, 2, 0)).expect("a directory that can be written")
@@ -69,6 +70,7 @@ pub(crate) fn hardware_record() -> HardwareRecord {
         version: 1,
         machine: "pc-i440fx-7.2".into(),
         processor: DEFAULT_CPU_MODEL.into(),
+        cpu_flags: <_>::default(),
         slots: BTreeMap::new(),
     }
 }

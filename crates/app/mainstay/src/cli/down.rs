@@ -63,7 +63,7 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
         for entry in fs::read_dir(&agents).context("cannot list the agents")? {
             // Stopping does not depend on the boot id. No guest is started, so KVM need not be tested.
             let boot = String::new();
-            let cpu = CpuOptions { acceleration: Acceleration::Tcg, cpu_model: None };
+            let cpu = CpuOptions { acceleration: Acceleration::Tcg, ..CpuOptions::default() };
             let driver = agents::qemu_driver(&world, &home, &entry?.path(), boot, share, &cpu).await?;
             let ended = driver.find().await?.into_iter().map(|found| {
                 let driver = &driver;

@@ -25,6 +25,7 @@ use telemetry::metrics::Metrics;
 use tonic::service::Routes;
 use world::{DiskError, World};
 
+use super::certificates::Certificates;
 use super::logs::Logs;
 use super::membership::{self, JoinOptions, Membership};
 use super::options::{Acceleration, CpuOptions, MachineShare, TelemetryOptions};
@@ -153,7 +154,11 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
             Some(machine) => Driver::new(machine.driver(name)),
-            None => qemu_driver(world, home, dir, process.boot.id.clone(), plan.share, &plan.cpu).await?.driver(),
+            None => {
+                let driver = qemu_driver(world, home, dir, process.boot.id.clone(), plan.share, &plan.cpu).await?;
+                format::follow_in_driver(&process.settings, &process.journal, &driver);
+                driver.driver()
+            }
         };
         let listen = if index == 0 { plan.rpc_listen } else { SocketAddr::new(plan.rpc_listen.ip(), 0) };
         let (member, node) = start_node(&process, name, driver, listen).await?;
@@ -195,6 +200,7 @@ pub async fn qemu_driver(
             Acceleration::Tcg => qemu::accel::Acceleration::Tcg,
         },
         processor: cpu.cpu_model.clone(),
+        withheld_cpu_flags: cpu.withhold_cpu_flags.clone(),
     };
     QemuDriver::open(world.clone(), config).await.map_err(Into::into)
 }
@@ -229,10 +235,14 @@ async fn start_node(
         settings,
     });
     membership::remember_instances(world, home, &membership, listener.address());
+    let certificates = Certificates::start(world, home, (Role::Agent, name), &credentials);
     match home.is_member(Role::Agent, name) {
-        true => join::start_renewal(world, home, (Role::Agent, name), &ring, &membership, &credentials),
+        true => {
+            join::start_renewal(world, home, (Role::Agent, name), &ring, &membership, (&credentials, &certificates))
+        }
         false => renew::start_agent_renewal(world, home, name, &credentials),
     }
+    let keys = super::keys::node_service(&driver);
     let session = Arc::clone(&membership.session);
     let node = Node::start(
         world,
@@ -253,10 +263,14 @@ async fn start_node(
             images: vec![Target::any(Role::Api)],
             scratch: dir.join("scratch").join(name),
             files: Arc::new(agent::OnDisk),
+            verifier: super::signatures::verifier(&credentials),
+            refusals: signing::Refusals::new(world, metrics),
             ring: Arc::clone(&ring),
         },
     );
     let routes = Routes::new(agent::service(&node))
+        .add_service(keys)
+        .add_service(certificates.service())
         .add_service(telemetry::service::service(&ring))
         .add_service(health.service());
     let server = Server::new(&ring, metrics, rpc::Limits::default(), routes.prepare());

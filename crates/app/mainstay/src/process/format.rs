@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use agent::Journal;
 use config::Settings;
+use driver_qemu::QemuDriver;
 use names::FormatRange;
 use proto::release::Format;
 use rpc::Server;
@@ -31,6 +32,12 @@ pub fn follow(world: &World, settings: &Arc<Settings>, server: &Server, membersh
 pub fn record_in_log(world: &World, settings: &Arc<Settings>, journal: &Arc<Journal>) {
     let journal = Arc::clone(journal);
     settings.follow(world, move |settings| journal.raise_format(settings.format()));
+}
+
+/// For a node with real guests: they get CPU flags from format 3 on. The log has the level before the configuration arrives.
+pub fn follow_in_driver(settings: &Arc<Settings>, journal: &Journal, driver: &QemuDriver) {
+    let (settings, logged) = (Arc::clone(settings), journal.format());
+    driver.enable_cpu_flags_when(move || settings.format().max(*logged.borrow()) >= Format::new(3));
 }
 
 /// For each node of an agent process: enforces the level that the log has.

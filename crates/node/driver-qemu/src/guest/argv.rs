@@ -171,6 +171,9 @@ fn firmware(line: &mut CommandLine) {
 
 fn cpu_argument(plan: &Plan<'_>, recorded: &HardwareRecord) -> String {
     let mut name = model(plan.accel, &recorded.processor).to_owned();
+    if plan.accel == Accel::Kvm {
+        name.extend(recorded.cpu_flags.iter().map(|flag| format!(",{flag}=on")));
+    }
     match plan.accel {
         Accel::Kvm if plan.wanted.windows => name.push_str(HYPER_V),
         Accel::Kvm | Accel::Tcg => {}

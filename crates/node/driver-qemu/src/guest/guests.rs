@@ -12,6 +12,7 @@ use qemu::{Cgroups, Context, MarkedProcess, Phase, Process, Result, Running, acc
 use world::World;
 
 use crate::guest::care::care;
+use crate::guest::cpu_flags::CpuFlags;
 use crate::guest::full_pools;
 use crate::guest::hardware::DEFAULT_CPU_MODEL;
 use crate::guest::reports::Reports;
@@ -31,6 +32,7 @@ pub(crate) struct Guests {
     pub(crate) kvm: KvmStatus,
     /// The CPU model of new guests.
     pub(crate) processor: String,
+    pub(crate) cpu_flags: CpuFlags,
     pub(crate) net: Arc<dyn Net>,
 
     /// The release of QEMU.
@@ -77,6 +79,7 @@ impl Guests {
             layout,
             kvm,
             processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
+            cpu_flags: CpuFlags::new(config.withheld_cpu_flags),
             net,
 
             version,
@@ -108,7 +111,8 @@ impl Guests {
     pub(crate) async fn refresh_features(&self) -> Result<()> {
         let query = features::query(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
         let late = |_| failed!("QEMU does not report the guest CPU model");
-        let current = self.world.timeout(features::ANSWER_WAIT_MAX, query).await.map_err(late)??;
+        let (current, host) = self.world.timeout(features::ANSWER_WAIT_MAX, query).await.map_err(late)??;
+        self.cpu_flags.detect(self.kvm.accel(), &host);
         let before = std::mem::replace(&mut *self.features.lock(), current.clone());
         let watcher = self.reports.lock().watcher.clone();
         if let Some(watcher) = watcher.filter(|_| before != current) {

@@ -68,6 +68,9 @@ pub(crate) struct HardwareRecord {
     pub(crate) machine: String,
     /// Its CPU model, as QEMU names it, or [`HOST_CPU_MODEL`].
     pub(crate) processor: String,
+    /// The [mitigation flags](super::cpu_flags) that were added to the model at its last boot. Format 3.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) cpu_flags: BTreeSet<String>,
     /// The PCI slots of its devices and attached volumes.
     pub(crate) slots: BTreeMap<String, u8>,
 }
@@ -173,7 +176,8 @@ impl HardwareRecord {
         let listed = tools.machines().await?;
         let machine = machine_in(&listed, name)
             .ok_or_else(|| refused!("hw_machine_type {name} is not available with the QEMU of this node"))?;
-        Ok(HardwareRecord { version: 1, machine, processor: processor.to_owned(), slots: BTreeMap::new() })
+        let (processor, cpu_flags) = (processor.to_owned(), BTreeSet::new());
+        Ok(HardwareRecord { version: 1, machine, processor, cpu_flags, slots: BTreeMap::new() })
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{GuestId, GuestSpec, Run, Volume};
+use driver::{GuestId, GuestSpec, Power, Run, Volume};
 use node_storage::check_exported;
 use qemu::files::ids_in;
 use qemu::{Context, Phase, Result, Running, failed, io_error, process, refused};
@@ -56,11 +56,18 @@ impl Guests {
         }
         let record = self.record(&dir, spec).await?;
         let wanted = hardware::wanted(spec)?;
-        let recorded = match HardwareRecord::read(&dir)? {
+        let mut recorded = match HardwareRecord::read(&dir)? {
             Some(recorded) => recorded,
             // An earlier release created it, with this CPU model.
             None => HardwareRecord::fresh(&self.tools, &wanted, HOST_CPU_MODEL).await?,
         };
+        match spec.incoming_migration() {
+            Some(incoming) if incoming.power != Power::Off => {
+                self.cpu_flags.require(&recorded, "choose another host, or migrate the server cold")?;
+            }
+            None if suspend::is_suspended(&dir) => self.cpu_flags.require(&recorded, "reboot the server")?,
+            Some(_) | None => self.cpu_flags.assign(&mut recorded),
+        }
         for volume in &spec.volumes {
             self.storage.backend(volume).check(volume).await?;
         }

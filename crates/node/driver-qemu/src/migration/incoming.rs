@@ -69,6 +69,7 @@ pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<Hardwar
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let recorded = serde_json::from_str::<HardwareRecord>(&incoming.hardware).ok();
     let recorded = recorded.filter(|recorded| is_name(&recorded.machine) && is_name(&recorded.processor));
+    let recorded = recorded.filter(|recorded| recorded.cpu_flags.iter().all(|flag| is_name(flag)));
     recorded.map(Some).ok_or_else(|| refused!("the source sent an invalid description of the guest's hardware"))
 }
 

@@ -101,6 +101,7 @@ async fn open(world: &World, dir: &Path, networking: Networking) -> QemuDriver {
         share: Share::default(),
         acceleration: Acceleration::default(),
         processor: None,
+        withheld_cpu_flags: Vec::new(),
     };
     QemuDriver::open(world.clone(), config).await.unwrap()
 }
