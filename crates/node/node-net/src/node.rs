@@ -16,7 +16,7 @@ use crate::locks::Locks;
 use crate::metadata::Tree;
 use crate::names::{BRIDGE, OVERLAY, Tag};
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
-use crate::router::{Agent, Routers};
+use crate::router::{Agent, Routers, neighbours};
 use crate::rtnetlink::{self, RouteFilter, Vxlan};
 use crate::rules::members::{self, Members};
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
@@ -66,6 +66,9 @@ pub(crate) fn parse_tag(config: &Config) -> Result<Tag, NetError> {
 impl NodeNet {
     /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
     pub fn open(config: &Config) -> Result<NodeNet, NetError> {
+        for warning in neighbours::raise_thresholds(Path::new("/proc/sys/net")) {
+            tracing::warn!("{warning}");
+        }
         NodeNet::with_resolvers(config, Path::new(RESOLVERS))
     }
 
@@ -90,6 +93,12 @@ impl NodeNet {
     /// The node's WireGuard public key. An error explains why encryption is unavailable on this node.
     pub fn public_key(&self) -> Result<String, NetError> {
         tunnel::key(&self.tag)
+    }
+
+    /// Replaces the WireGuard key, and returns the public key. `report` sends it to the cell. The call blocks until an
+    /// underlay with that key is applied, or for some seconds.
+    pub fn replace_key(&self, report: impl FnOnce(&str)) -> Result<String, NetError> {
+        self.tunnel.replace_key(&self.tag, report)
     }
 
     /// Applies the network description and starts its services. A description older than the last one is ignored.
@@ -256,7 +265,7 @@ fn settings(plan: &Plan<'_>) -> Vec<(&'static str, &'static str)> {
     ]
 }
 
-fn answers(plan: &Plan<'_>) -> Answers {
+pub(crate) fn answers(plan: &Plan<'_>) -> Answers {
     let of_port = |port: &PlannedPort<'_>| {
         let answers = PortAnswers {
             guest: port.state.guest,

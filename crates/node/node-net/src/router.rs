@@ -13,6 +13,7 @@ mod claims;
 mod connections;
 mod floating;
 mod interfaces;
+pub(crate) mod neighbours;
 mod outside;
 mod routes;
 mod shared;

@@ -9,7 +9,7 @@ use driver::{RemoteRouter, Underlay};
 
 use super::across::{self, Peer};
 use super::tables::Tables;
-use super::{Agent, Router, RouterRecord, SETTINGS, claims, floating, outside, routes, shared};
+use super::{Agent, Router, RouterRecord, SETTINGS, claims, floating, neighbours, outside, routes, shared};
 use crate::error::NetError;
 use crate::locations::LocationDiff;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
@@ -61,6 +61,7 @@ pub(super) fn ensure(
     known.applied = None;
     // An earlier release may have created the namespace.
     netns::settings(&namespace, SETTINGS)?;
+    tables.ensure(&neighbours::table())?;
     tables.ensure(&claims::table(&peers))?;
     if !peers.is_empty() {
         claims::fill(&namespace, &claims::all(&router, &peers))?;

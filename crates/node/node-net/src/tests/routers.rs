@@ -7,6 +7,9 @@ use super::hosts::{Hosts, reaches};
 use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::samples;
 use super::topology::Topology;
+use crate::names::Tag;
+use crate::programs;
+use crate::router::neighbours::NEXT_HOPS_MAX;
 
 #[test]
 fn routed_guests_reach_each_other_across_hosts() {
@@ -60,6 +63,31 @@ fn routed_guests_reach_each_other_across_hosts() {
     assert_eq!(hosts.on(0, Lab::resources), Vec::<String>::new());
     let senders = hosts.on(0, |_| crate::nft::elements("mainstay_rx_4", "senders")).unwrap();
     assert_eq!(senders.len(), 0, "{senders:?}");
+}
+
+#[test]
+fn full_router_resolves_no_further_next_hops() {
+    let hosts = Hosts::new("rn", &[]);
+    let topology = Topology::new(88, &[&[0], &[0]], 1);
+    topology.ensure(&hosts);
+    let (a, b) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 1, 0));
+    b.echo(7);
+    let router = Tag::parse("rn", None).unwrap().router(&topology.router.id);
+    let run = |words: &[&str], input: &str| programs::run(Some(&router), words[0], &words[1..], input).unwrap();
+    // These elements do not expire during the test, and leave space for three more.
+    let scanned = (0..NEXT_HOPS_MAX - 5).map(|number| format!("198.18.{}.{}", number / 256, number % 256));
+    let elements: Vec<_> =
+        scanned.chain([a.v4(), b.v4()].map(|it| it.to_string())).map(|it| it + " timeout 1h").collect();
+    run(&["nft", "-f", "-"], &format!("add element inet neighbours next_hops_ip {{ {} }}\n", elements.join(", ")));
+
+    let socket = a.run(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    for last in 100..200 {
+        socket.send_to(b"scan", format!("198.19.89.{last}:9")).unwrap();
+    }
+    assert!(reaches(&a, b.v4()), "a next hop in use is not affected");
+    let neighbours = run(&["ip", "-4", "neighbour", "show"], "");
+    let resolved = (100..200).filter(|last| neighbours.contains(&format!("198.19.89.{last} "))).count();
+    assert_eq!(resolved, 3, "{neighbours}");
 }
 
 #[test]
