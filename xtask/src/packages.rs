@@ -90,6 +90,16 @@ pub(crate) fn for_migrations() -> anyhow::Result<()> {
     install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())
 }
 
+/// Installs an ACME server and an ACME client. Neither package starts a service.
+pub(crate) fn for_acme() -> anyhow::Result<()> {
+    install(["lego", "openssl", "pebble"].into())
+}
+
+/// Installs libFuzzer, and the C++ library that it needs.
+pub(crate) fn for_fuzzing() -> anyhow::Result<()> {
+    install(BTreeSet::from(["g++", "libclang-rt-dev"]))
+}
+
 /// Installs the packages for browser tests.
 pub(crate) fn for_browsers() -> anyhow::Result<()> {
     install(BROWSERS.iter().copied().collect())

@@ -6,6 +6,7 @@
 //!
 //! Nothing here modifies the sources.
 
+mod acme;
 mod client;
 mod count;
 mod doctests;

@@ -123,5 +123,10 @@ pub(crate) async fn asset(Path(name): Path<String>, request_headers: HeaderMap) 
 
 /// `GET /console/authority.crt`
 pub(crate) async fn authority(State(console): State<Arc<Console>>) -> Response {
-    ([(header::CONTENT_TYPE, "application/x-pem-file")], console.authority.clone()).into_response()
+    match std::fs::read(&console.authority) {
+        Ok(pem) => ([(header::CONTENT_TYPE, "application/x-pem-file")], pem).into_response(),
+        Err(error) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("The CA certificate cannot be read: {error}\n")).into_response()
+        }
+    }
 }

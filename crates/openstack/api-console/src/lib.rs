@@ -11,6 +11,7 @@
 
 mod assets;
 mod audience;
+mod audit;
 mod cell;
 mod error;
 mod gate;
@@ -45,8 +46,8 @@ pub struct Console {
     pub cell: String,
     /// Where clients reach the APIs.
     pub public_url: String,
-    /// The certificate of the cell's authority, for clients' configurations.
-    pub authority: String,
+    /// The file with the CA certificates that clients of the APIs must trust. Its content can change.
+    pub authority: std::path::PathBuf,
     /// Verifies tokens and identifies operators.
     pub identity: Arc<Identity>,
     /// Resolves console tickets of servers.
@@ -61,6 +62,8 @@ pub struct Console {
     pub stopping: watch::Receiver<()>,
     /// The buffer for trace spans.
     pub ring: Arc<Ring>,
+    /// Records logins, sessions and refusals.
+    pub audit: audit_log::AuditLog,
     /// The clock.
     pub world: World,
 }
@@ -78,6 +81,7 @@ pub fn router(console: Console) -> Router {
         .nest("/console/cell", cell::routes())
         .merge(live::routes(&console))
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), audit::layer))
         .with_state(console)
         .fallback_service(site)
 }

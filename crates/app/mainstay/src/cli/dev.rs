@@ -52,7 +52,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
             rpc_listen: ([127, 0, 0, 1], 0).into(),
             bootstrap: Vec::new(),
             zone: String::new(),
-            public_url: None,
+            public: args.public.clone(),
             dns_listen: args.dns_listen.clone(),
             join_listen: None,
             telemetry: args.telemetry.clone(),

@@ -1,5 +1,6 @@
 //! `mainstay serve`: runs control roles in this process.
 
+use pki::Role;
 use world::os::OsHost;
 
 use super::args::Serve;
@@ -26,13 +27,18 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
             home,
             rpc_listen: args.rpc_listen,
             zone: args.zone.clone(),
-            public_url: args.public_url.clone(),
+            public: args.public.clone(),
             dns_listen: args.dns_listen.clone(),
             join_listen: args.join_listen,
             telemetry: args.telemetry.clone(),
             events: args.events.clone(),
             logs,
         };
+        let serves_api = [Role::Api, Role::Control].iter().any(|role| plan.roles.contains(role));
+        anyhow::ensure!(
+            serves_api || args.public.tls_cert.is_none(),
+            "--tls-cert needs the role api: leave it out here"
+        );
         let running = control::start(&world, plan).await?;
         ready(&format!("{}={}", running.rpc(), running.rpc().endpoint));
         wait_for_shutdown().await?;

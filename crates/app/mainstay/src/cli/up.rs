@@ -11,8 +11,9 @@ mod first;
 mod floating;
 mod outside;
 mod programs;
+mod tls;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -28,9 +29,10 @@ use cell_dir::CellDir;
 /// Succeeds only if a guest responded.
 pub fn run(args: &Up) -> anyhow::Result<()> {
     let cell = cell_dir::choose(args.home.as_deref())?;
+    let options = args.public.arguments()?;
     if !geteuid().is_root() {
         println!("A cell creates network devices and confines its guests, so it runs as root: continuing with sudo.\n");
-        return rerun_as_root(&cell, &["up"]);
+        return rerun_as_root(&cell, &[vec!["up".into()], options].concat());
     }
     let mut stages = Stages::new();
     let image = tiny_image::find();
@@ -39,7 +41,7 @@ pub fn run(args: &Up) -> anyhow::Result<()> {
         Some(image) => image,
         None => stages.run("guest image", || build_image(&cell))?,
     };
-    stages.run("cell", || daemons::start(&cell, &image))?;
+    stages.run("cell", || daemons::start(&cell, &image, &options))?;
     let api = stages.run("token", || api::Api::login(&cell.openrc()))?;
     let key = stages.run("key pair", || first::key_pair(&api, &cell))?;
     stages.run("security group", || first::open_security_group(&api))?;
@@ -78,7 +80,7 @@ fn build_image(cell: &CellDir) -> anyhow::Result<PathBuf> {
 }
 
 /// Reruns the command as root, passing the environment variables that it uses. Reading the resulting files needs sudo.
-pub fn rerun_as_root(cell: &CellDir, command: &[&str]) -> anyhow::Result<()> {
+pub fn rerun_as_root(cell: &CellDir, command: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
     let mut again = Command::new("sudo");
     // Without a terminal, sudo cannot prompt for a password.
     if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {

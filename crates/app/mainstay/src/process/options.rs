@@ -1,10 +1,54 @@
 //! Command line options for processes.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use clap::builder::PossibleValuesParser;
+
+/// The URL and certificate of the public API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct PublicOptions {
+    /// The URL at which clients reach the public API, https://HOST:PORT, for example that of a load balancer. The certificate
+    /// includes its host.
+    #[arg(long, value_parser = public_url)]
+    pub public_url: Option<String>,
+    /// Your own certificate for the API and the console, with its intermediates. It is reloaded when it changes [default: a
+    /// certificate of the cell's CA].
+    #[arg(long, value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+    /// The private key of --tls-cert [default: the key in that file].
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// The root certificate of --tls-cert, if this host does not trust it. The chain must end there, and clouds.yaml trusts it.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_ca: Option<PathBuf>,
+}
+
+impl PublicOptions {
+    /// The same options for another process, which may have another working directory.
+    pub fn arguments(&self) -> std::io::Result<Vec<OsString>> {
+        let mut words: Vec<OsString> = Vec::new();
+        words.extend(self.public_url.iter().flat_map(|url| ["--public-url".into(), url.into()]));
+        for (option, file) in [("--tls-cert", &self.tls_cert), ("--tls-key", &self.tls_key), ("--tls-ca", &self.tls_ca)]
+        {
+            if let Some(file) = file {
+                // Symbolic links stay: a renewal may point them elsewhere.
+                words.extend([option.into(), std::path::absolute(file)?.into()]);
+            }
+        }
+        Ok(words)
+    }
+}
+
+/// Parses a URL without a path.
+fn public_url(text: &str) -> Result<String, String> {
+    let url = text.trim_end_matches('/');
+    let rest = url.strip_prefix("https://").filter(|rest| !rest.is_empty() && !rest.contains('/'));
+    rest.map(|_| url.to_owned()).ok_or_else(|| format!("{text:?} is not of the form https://HOST:PORT"))
+}
 
 /// Where a process reports metrics and traces.
 #[derive(Clone, Debug, clap::Args)]
@@ -51,6 +95,10 @@ pub struct CpuOptions {
     /// CPU. Guests keep the model of their first start.
     #[arg(long, alias = "processor", env = "MAINSTAY_PROCESSOR", value_parser = cpu_model)]
     pub cpu_model: Option<String>,
+    /// CPU flags against speculative execution attacks that guests do not get on this node. Name those that other nodes lack, so
+    /// that guests can migrate live to them.
+    #[arg(long, value_name = "FLAG", value_delimiter = ',', value_parser = PossibleValuesParser::new(driver_qemu::MITIGATION_FLAGS))]
+    pub withhold_cpu_flags: Vec<String>,
 }
 
 fn cpu_model(text: &str) -> Result<String, String> {

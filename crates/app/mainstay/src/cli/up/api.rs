@@ -1,16 +1,18 @@
 //! A small client of the public API: logs in with the cell's `openrc`, finds services in the catalog, and trusts only
-//! the cell's CA.
+//! the certificates that it names.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 use ureq::http;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector as _, TcpConnector};
+
+use super::tls::TlsConnector;
 
 /// Request timeout. This client makes no long-running calls.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,7 +81,8 @@ impl Api {
         }});
         let url = get("OS_AUTH_URL")?.trim_end_matches('/');
         let url = if url.ends_with("/v3") { url.to_owned() } else { format!("{url}/v3") };
-        let mut response = agent.post(format!("{url}/auth/tokens")).send_json(&body)?;
+        let response = agent.post(format!("{url}/auth/tokens")).send_json(&body);
+        let mut response = response.with_context(|| format!("cannot log in at {url}"))?;
         let status = response.status();
         let token = response.headers().get("x-subject-token").and_then(|token| token.to_str().ok()).map(str::to_owned);
         let answer: Value = response.body_mut().read_json().unwrap_or_default();
@@ -154,14 +157,12 @@ pub fn text_at(answer: &Value, pointer: &str) -> anyhow::Result<String> {
 
 fn agent(authority: &Path) -> anyhow::Result<ureq::Agent> {
     let pem = fs::read(authority).with_context(|| format!("cannot read {}", authority.display()))?;
-    let certificate = Certificate::from_pem(&pem).context("the cell's CA file is not a certificate")?;
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&[certificate]))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .build();
+    let tls =
+        TlsConnector::trusting(&pem).with_context(|| format!("{} has no usable certificate", authority.display()))?;
     // Do not treat error statuses as transport errors: their bodies should be shown to the user.
-    let config = ureq::Agent::config_builder().tls_config(tls).http_status_as_error(false).proxy(None);
-    Ok(config.timeout_global(Some(REQUEST_TIMEOUT)).build().new_agent())
+    let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
+    let config = config.timeout_global(Some(REQUEST_TIMEOUT)).build();
+    Ok(ureq::Agent::with_parts(config, ().chain(TcpConnector::default()).chain(tls), DefaultResolver::default()))
 }
 
 /// `export NAME=value`, with or without quotes.

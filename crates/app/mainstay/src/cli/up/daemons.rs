@@ -1,6 +1,6 @@
 //! Starts the cell's daemons in the background, finds them and stops them.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::ffi::OsStrExt as _;
@@ -24,9 +24,17 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_SHOWN_LINES: usize = 30;
 
 /// Starts the cell in the background unless it is running, and waits for its `ready` line. `image` is the image for its
-/// first guests.
-pub fn start(cell: &CellDir, image: &Path) -> anyhow::Result<()> {
-    if let Some(pid) = daemons(cell)?.first() {
+/// first guests, and `options` are further options of `mainstay dev`, each followed by its value.
+pub fn start(cell: &CellDir, image: &Path, options: &[OsString]) -> anyhow::Result<()> {
+    let running = daemons(cell)?;
+    if let Some(pid) = running.first() {
+        let command = |pid: &Pid| fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
+        if !running.iter().any(|pid| has_options(&command(pid), options)) {
+            bail!(
+                "the cell in {} is running with another URL or certificate: stop it with `mainstay down`, and repeat this command",
+                cell.dir().display()
+            );
+        }
         println!("the cell in {} is running, process {}", cell.dir().display(), pid.as_raw_nonzero());
         return Ok(());
     }
@@ -37,7 +45,7 @@ pub fn start(cell: &CellDir, image: &Path) -> anyhow::Result<()> {
     // A session of its own: the cell outlives this terminal, and signals typed here do not reach it.
     let mut daemon = Command::new("setsid");
     daemon.arg(this_program::path()?);
-    daemon.args(["dev", "--home"]).arg(cell.dir()).env(tiny_image::VARIABLE, image);
+    daemon.args(["dev", "--home"]).arg(cell.dir()).args(options).env(tiny_image::VARIABLE, image);
     daemon.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
     let mut child = daemon.spawn().context("cannot start the cell")?;
     println!("process {}, log in {}", child.id(), log_path.display());
@@ -49,6 +57,12 @@ pub fn start(cell: &CellDir, image: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+fn has_options(command: &[u8], options: &[OsString]) -> bool {
+    let words: Vec<OsString> =
+        command.split(|byte| *byte == 0).map(|word| OsStr::from_bytes(word).to_owned()).collect();
+    options.chunks(2).all(|option| words.windows(2).any(|pair| pair == option))
 }
 
 fn print_log_tail(log: &Path) {
@@ -159,6 +173,13 @@ fn is_agent_of(command: &[u8], home: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn running_cell_must_have_the_requested_options() {
+        let command = b"mainstay\0dev\0--home\0/cell\0--tls-cert\0/a.pem\0";
+        assert!(has_options(command, &[]) && has_options(command, &["--tls-cert".into(), "/a.pem".into()]));
+        assert!(!has_options(command, &["--tls-cert".into(), "/b.pem".into()]));
+    }
 
     #[test]
     fn only_daemons_of_this_home_are_found() {

@@ -1,16 +1,18 @@
 //! The client configuration files in the home. `clouds.yaml` depends on whether the cell has floating IPs.
 
+use std::path::PathBuf;
+
 use networks::keys::{EXTERNAL, NETWORKS};
 use store::View;
 
 use super::Process;
 
 /// Writes the files, and rewrites them when the cell gains its first external network or loses its last.
-pub(super) fn maintain(process: &Process, url: String) -> anyhow::Result<()> {
+pub(super) fn maintain(process: &Process, url: String, cacert: PathBuf) -> anyhow::Result<()> {
     let (view, home) = (process.view.clone(), process.base.plan.home.clone());
     let mut seen = view.revision();
     let mut written = has_floating_ips(&view);
-    home.write_client_files(&url, written)?;
+    home.write_client_files(&url, &cacert, written)?;
     process.base.world.spawn("client files", async move {
         loop {
             seen = view.advanced(seen).await;
@@ -18,7 +20,7 @@ pub(super) fn maintain(process: &Process, url: String) -> anyhow::Result<()> {
             if now == written {
                 continue;
             }
-            match home.write_client_files(&url, now) {
+            match home.write_client_files(&url, &cacert, now) {
                 Ok(()) => written = now,
                 Err(error) => tracing::warn!(%error, "clients' files are out of date until they can be written"),
             }

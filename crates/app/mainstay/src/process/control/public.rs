@@ -1,9 +1,11 @@
 //! The public API of a process: HTTPS, the OpenStack services, and their shared state.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
+use api::serve::{ProxyHeader, TrustedProxies};
 use api::{Platform, Site};
 use config::{Settings, keys};
 use identity::{Identity, Passwords, Signer};
@@ -11,16 +13,14 @@ use images::Images;
 use nodes::Hosts;
 use pki::Role;
 use rpc::Target;
-use secrets::Vault;
 use store::Record;
 use tokio::net::TcpListener;
 use volumes::Volumes;
 use world::World;
 
 use super::base::Base;
-use super::{Process, client_files, count, seed};
+use super::{Process, certificate, client_files, count, seed};
 use crate::home::REGION;
-use crate::process::renew;
 use crate::process::request_metrics::Observer;
 
 /// Threads that hash passwords.
@@ -30,6 +30,8 @@ const PASSWORD_THREADS: usize = 2;
 pub(super) struct Public {
     /// Its URL.
     pub(super) url: String,
+    /// The file with the certificates that its clients must trust.
+    client_trust: PathBuf,
     /// The image service behind it.
     pub(super) images: Arc<Images>,
     /// Completes when it has ended.
@@ -48,12 +50,12 @@ impl Public {
     /// Creates the cell's default resources and client files, once the view is loaded.
     pub(super) async fn seed_defaults(&self, process: &Process) -> anyhow::Result<()> {
         seed::seed(process, &self.identity, &process.networks, &self.images).await?;
-        client_files::maintain(process, self.url.clone())
+        client_files::maintain(process, self.url.clone(), self.client_trust.clone())
     }
 }
 
 async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::Notify>) -> anyhow::Result<Public> {
-    let Process { base, view, networks } = process;
+    let Process { base, view, networks, .. } = process;
     let Base { world, plan, ring, membership, metrics, settings, .. } = base;
     let listen = plan.home.cell.listen;
     let listener = TcpListener::bind(listen).await.with_context(|| {
@@ -61,12 +63,13 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     })?;
     let listens = listener.local_addr()?;
     let address = advertised_address(listens, plan.rpc_listen.ip());
-    let public_url = plan.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
+    let public_url = plan.public.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
+    let certificate =
+        certificate::start(base, host_of(&public_url).unwrap_or_default(), hosts([listens, address], &public_url))?;
     let passwords = Passwords::start(PASSWORD_THREADS)?;
     let user_cleanups = &[keypairs::remove_of_user as identity::UserCleanup];
     let signer = Signer::new(membership.own.to_string(), plan.home.token_key(world, &membership.own));
-    let home = plan.home.clone();
-    let secrets = (signer, Vault::new(move || home.credentials_key()));
+    let secrets = (signer, plan.home.vault());
     let identity = Identity::with(world, Arc::clone(view), passwords, secrets, user_cleanups, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
     let platform = Platform {
@@ -107,6 +110,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let named = origins.clone();
     settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
     let (router, table) = Site::new(&platform)
+        .audited(&process.audit)
         .open_to(&origins)
         .nest("/identity", api_identity::discovery(), Arc::clone(&identity))
         .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
@@ -124,18 +128,19 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         site: router,
         cell: plan.home.cell.name.clone(),
         public_url: public_url.clone(),
-        authority: std::fs::read_to_string(plan.home.path("pki/authority.crt"))
-            .context("cannot read the CA certificate")?,
+        authority: certificate.client_trust.clone(),
         identity: Arc::clone(&identity),
         servers: process.servers(),
         peers: Arc::clone(&membership.peers),
         coordinator: Target::any(Role::Coordinator),
         directory: Arc::clone(&membership.directory),
         stopping,
+        audit: process.audit.clone(),
         ring: Arc::clone(ring),
         world: world.clone(),
     });
-    let tls = public_tls(process, hosts([listens, address], &public_url))?;
+    let tls = certificate.served.server_config()?;
+    let proxies = trusted_proxies(world, settings, listens.port());
     let (ended, api_ended) = tokio::sync::oneshot::channel();
     let (serving, limits) = (world.clone(), limits(world, settings));
     world.spawn("public api", async move {
@@ -143,20 +148,27 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
             stop.notified().await;
             drop(stopped);
         };
-        api::serve(listener, tls, router, serving, limits, stop).await;
+        api::serve(listener, tls, router, serving, limits, proxies, stop).await;
         let _no_receiver = ended.send(());
     });
-    Ok(Public { url: public_url, images, ended: api_ended, identity })
+    Ok(Public { url: public_url, client_trust: certificate.client_trust, images, ended: api_ended, identity })
 }
 
-/// The TLS configuration of the public API, with a certificate that is renewed while it runs.
-fn public_tls(process: &Process, hosts: Vec<String>) -> anyhow::Result<tokio_rustls::rustls::ServerConfig> {
-    let (world, home) = (process.base.world.clone(), process.base.plan.home.clone());
-    let issued = move || home.public_certificate(&world, &hosts);
-    // Clients present no certificate, so no CA is needed.
-    let credentials = rpc::tls::Credentials::new(&issued()?, "")?;
-    renew::start_renewal(&process.base.world, "public API".to_owned(), &credentials, issued);
-    Ok(credentials.public_server_config()?)
+/// The proxies that may name the client of an API process that listens on `port`.
+fn trusted_proxies(world: &World, settings: &Arc<Settings>, port: u16) -> TrustedProxies {
+    let proxies = TrustedProxies::default();
+    let followed = proxies.clone();
+    settings.follow(world, move |settings| {
+        let is_standard = settings.get(&keys::API_PROXY_HEADER) == "forwarded";
+        let header = if is_standard { ProxyHeader::Forwarded } else { ProxyHeader::XForwardedFor };
+        let networks = settings.get(&keys::API_TRUSTED_PROXIES);
+        followed.replace(header, move |address| {
+            // An operator may copy an address from a log that shows it IPv6-mapped.
+            let is_mapped = matches!(address, IpAddr::V4(v4) if networks.has(v4.to_ipv6_mapped().into(), port));
+            is_mapped || networks.has(address, port)
+        });
+    });
+    proxies
 }
 
 /// Limits for clients of the public API. Connections are capped so that file descriptors remain for other uses.
@@ -197,13 +209,17 @@ fn default_source_address(any: IpAddr) -> Option<IpAddr> {
 /// The names and addresses under which clients may reach the public API.
 fn hosts(addresses: [SocketAddr; 2], public_url: &str) -> Vec<String> {
     let mut hosts = addresses.map(|address| address.ip().to_string()).to_vec();
-    let url: Option<http::Uri> = public_url.parse().ok();
-    hosts.extend(url.and_then(|url| url.host().map(|host| host.trim_matches(['[', ']']).to_owned())));
+    hosts.extend(host_of(public_url));
     // Local tools use these, regardless of the listen address.
     hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()]);
     hosts.sort();
     hosts.dedup();
     hosts
+}
+
+/// The host name or address in a URL.
+fn host_of(url: &str) -> Option<String> {
+    Some(url.parse::<http::Uri>().ok()?.host()?.trim_matches(['[', ']']).to_owned())
 }
 
 #[cfg(test)]

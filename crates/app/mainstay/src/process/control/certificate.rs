@@ -1,0 +1,73 @@
+//! The certificate of the public API: the operator's, or else one from the cell's CA. Both are replaced at run time.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::Context;
+use api_tls::{CertificateFiles, OperatorCertificate, Reloader, ServedCertificate};
+use pki::IssuedCertificate;
+
+use super::base::Base;
+use crate::home::write_private;
+use crate::process::renew;
+
+/// The file in the home that clients trust while the API has an operator's certificate.
+const CLIENT_TRUST: &str = "api-ca.crt";
+
+/// The API's certificate, and the file that its clients must trust.
+pub(super) struct PublicCertificate {
+    pub(super) served: ServedCertificate,
+    pub(super) client_trust: PathBuf,
+}
+
+/// Loads the certificate, and keeps it current. `host` is that of the public URL; the cell's own certificate names all `hosts`.
+pub(super) fn start(base: &Base, host: String, hosts: Vec<String>) -> anyhow::Result<PublicCertificate> {
+    let options = &base.plan.public;
+    let Some(chain) = options.tls_cert.clone() else { return from_cell(base, hosts) };
+    let key = options.tls_key.clone().unwrap_or_else(|| chain.clone());
+    from_operator(base, CertificateFiles { chain, key, ca: options.tls_ca.clone(), host })
+}
+
+fn from_cell(base: &Base, hosts: Vec<String>) -> anyhow::Result<PublicCertificate> {
+    let (world, home) = (base.world.clone(), base.plan.home.clone());
+    let issued = move || home.public_certificate(&world, &hosts);
+    let parse = |issued: &IssuedCertificate| ServedCertificate::parse(&issued.certificate_pem, &issued.key_pem);
+    let served = ServedCertificate::new(parse(&issued()?)?);
+    let replaced = served.clone();
+    let install = move |issued: &IssuedCertificate| anyhow::Ok(replaced.replace(parse(issued)?));
+    renew::start_renewal_with(&base.world, "public API".to_owned(), issued.clone(), install.clone());
+    base.certificates.on_change(move || install(&issued()?).map(drop));
+    Ok(PublicCertificate { served, client_trust: base.plan.home.path("pki/authority.crt") })
+}
+
+fn from_operator(base: &Base, files: CertificateFiles) -> anyhow::Result<PublicCertificate> {
+    let reloader = Reloader::open(files, base.world.wall()).context("the API's certificate cannot be used")?;
+    let client_trust = base.plan.home.path(CLIENT_TRUST);
+    let served = ServedCertificate::new(Arc::clone(&reloader.current().certified));
+    let (replaced, file) = (served.clone(), client_trust.clone());
+    let install = move |next: &OperatorCertificate| {
+        // A renewal under the same root must also succeed on a full disk.
+        if std::fs::read_to_string(&file).ok().as_ref() != Some(&next.client_trust) {
+            write_private(&file, next.client_trust.as_bytes())?;
+        }
+        replaced.replace(Arc::clone(&next.certified));
+        anyhow::Ok(())
+    };
+    install(reloader.current())?;
+
+    // A copy, so that a health check never waits for the files.
+    let problems = Arc::new(Mutex::new(reloader.problems(base.world.wall())));
+    let reported = Arc::clone(&problems);
+    let current = move || reported.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    current().iter().for_each(|problem| tracing::warn!("{problem}"));
+    base.health.add_problem_source(current);
+    let (world, mut reloader) = (base.world.clone(), reloader);
+    base.world.spawn("operator's certificate", async move {
+        loop {
+            world.sleep(api_tls::CHECK_INTERVAL).await;
+            reloader.check(world.wall(), |next| install(next).map_err(|error| format!("{error:#}")));
+            *problems.lock().unwrap_or_else(PoisonError::into_inner) = reloader.problems(world.wall());
+        }
+    });
+    Ok(PublicCertificate { served, client_trust })
+}

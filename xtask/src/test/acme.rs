@@ -1,0 +1,17 @@
+//! The API with a certificate that `lego` gets from the ACME server `pebble`, and renews under load.
+//!
+//! The steps are in `acme/steps.py`, so that OpenSSL judges the certificates. They run in namespaces of their own: the only
+//! network is loopback, and every process ends with them.
+
+use crate::{packages, paths, run};
+
+/// The suite.
+pub(super) fn suite() -> anyhow::Result<()> {
+    packages::for_acme()?;
+    super::build()?;
+    let binary = std::env::var_os("MAINSTAY_BIN").map_or_else(|| paths::target().join("debug/mainstay"), Into::into);
+    let mut steps = run::command("unshare");
+    steps.args(["--map-root-user", "--net", "--mount-proc", "--pid", "--fork", "--kill-child", "python3"]);
+    steps.arg(paths::root().join("xtask/src/test/acme/steps.py")).arg(binary);
+    run::check(&mut steps)
+}

@@ -1,0 +1,206 @@
+"""Gets a certificate from pebble with lego, serves the API with it, and renews it under load.
+
+The argument is the binary. `acme.rs` provides the network, mount and process namespaces.
+"""
+
+import http.client
+import json
+import os
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+MAINSTAY = os.path.abspath(sys.argv[1])
+NAME = "cloud.example.test"
+PORT = 8774
+# No proxy and no other setting of the caller reaches the programs.
+ENVIRONMENT = {
+    "PATH": os.environ["PATH"],
+    "LEGO_CA_CERTIFICATES": "pebble.crt",
+    "PEBBLE_VA_NOSLEEP": "1",
+    "PEBBLE_WFE_NONCEREJECT": "0",
+}
+CHAIN = Path(f"lego/certificates/{NAME}.crt")
+KEY = CHAIN.with_suffix(".key")
+DEV = [MAINSTAY, "dev", "--home", "home", "--driver", "fake", "--nodes", "0", "--listen", f"127.0.0.1:{PORT}"]
+DEV += ["--public-url", f"https://{NAME}:{PORT}", "--tls-cert", CHAIN, "--tls-key", KEY]
+
+
+def run(*words):
+    done = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def start(log, *words):
+    with open(log, "w") as file:
+        return subprocess.Popen(words, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+
+
+def until(description, attempt):
+    deadline, last = time.monotonic() + 90, None
+    while time.monotonic() < deadline:
+        try:
+            if last := attempt():
+                print(description, flush=True)
+                return last
+        except OSError as error:
+            last = error
+        time.sleep(0.1)
+    raise AssertionError(f"not reached: {description}; last result: {last!r}")
+
+
+def connect(cafile, host=NAME, port=PORT):
+    connection = http.client.HTTPSConnection(host, port, context=ssl.create_default_context(cafile=cafile), timeout=30)
+    connection.connect()
+    # A connection that the server has closed must fail, not reopen.
+    connection.auto_open = False
+    return connection
+
+
+def request(connection, path, body=None):
+    connection.request("POST" if body else "GET", path, body and json.dumps(body), {"content-type": "application/json"})
+    response = connection.getresponse()
+    text = response.read().decode()
+    assert response.status in (200, 201), f"{path}: {response.status} {text}"
+    return text
+
+
+def lego(*words):
+    server = ["--server", "https://127.0.0.1:14000/dir", "--accept-tos", "--email", f"operator@{NAME}", "--path", "lego"]
+    run("lego", *server, "--domains", NAME, "--http", "--http.port", "127.0.0.1:5002", *words)
+
+
+def renew(*options, key_type="ec256"):
+    lego("--key-type", key_type, "renew", "--days", "9999", "--no-random-sleep", *options)
+
+
+def issued():
+    end = "-----END CERTIFICATE-----"
+    return ssl.PEM_cert_to_DER_cert(CHAIN.read_text().split(end)[0].strip() + "\n" + end)
+
+
+def served():
+    return connect("root.crt").sock.getpeercert(binary_form=True)
+
+
+def problems():
+    words = [MAINSTAY, "status", "--home", "home", "--output", "json"]
+    status = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, timeout=60).stdout
+    return [problem for problem in json.loads(status)["troubles"] if "certificate" in problem]
+
+
+def start_cell(*options):
+    cell = start("cell.log", *DEV, *options)
+    until("the cell is ready", lambda: "ready https://" in Path("cell.log").read_text())
+    return cell
+
+
+def log_in_with_openrc():
+    variables = dict(line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines())
+    assert variables["OS_AUTH_URL"] == f"https://{NAME}:{PORT}/identity/v3", variables["OS_AUTH_URL"]
+    cacert = variables["OS_CACERT"]
+    assert f"cacert: {cacert}\n" in Path("home/clouds.yaml").read_text()
+    user = {"name": "admin", "domain": {"name": "Default"}, "password": variables["OS_PASSWORD"]}
+    connection = connect(cacert)
+    identity = {"methods": ["password"], "password": {"user": user}}
+    request(connection, "/identity/v3/auth/tokens", {"auth": {"identity": identity}})
+    assert request(connection, "/console/authority.crt") == Path(cacert).read_text()
+    print("openrc, clouds.yaml and the console name a CA file that works", flush=True)
+
+
+def isolate():
+    assert os.getpid() == 1 and [name for _, name in socket.if_nameindex()] == ["lo"], "run this through its suite"
+    run("ip", "link", "set", "lo", "up")
+    Path("hosts").write_text(f"127.0.0.1 localhost {NAME}\n")
+    run("mount", "--bind", "hosts", "/etc/hosts")
+
+
+def start_pebble():
+    subject = ["-subj", "/CN=pebble", "-addext", "subjectAltName=IP:127.0.0.1"]
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-keyout", "pebble.key", "-out", "pebble.crt", *subject)
+    addresses = {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000"}
+    files = {"certificate": "pebble.crt", "privateKey": "pebble.key"}
+    Path("pebble.json").write_text(json.dumps({"pebble": {**addresses, **files, "httpPort": 5002, "tlsPort": 5001}}))
+    start("pebble.log", "pebble", "-config", "pebble.json")
+    until("pebble serves", lambda: request(connect("pebble.crt", "127.0.0.1", 14000), "/dir"))
+    root = until("pebble has a root", lambda: request(connect("pebble.crt", "127.0.0.1", 15000), "/roots/0"))
+    Path("root.crt").write_text(root)
+
+
+class Load(threading.Thread):
+    """Requests on one connection that stays open, and on new connections."""
+
+    def __init__(self):
+        super().__init__(daemon=True)
+        self.stopped, self.rounds, self.failure = threading.Event(), 0, None
+        self.open = connect("root.crt")
+        self.start()
+
+    def run(self):
+        try:
+            while not self.stopped.wait(0.02):
+                request(self.open, "/identity/v3")
+                request(connect("root.crt"), "/identity/v3")
+                self.rounds += 1
+        except Exception as failure:
+            self.failure = failure
+
+    def finish(self):
+        self.stopped.set()
+        self.join()
+        assert self.failure is None and self.rounds > 0, repr(self.failure)
+        print(f"{2 * self.rounds} requests, none failed", flush=True)
+
+
+def steps():
+    isolate()
+    start_pebble()
+    lego("run")
+    cell = start_cell()
+    assert served() == issued() and problems() == []
+    log_in_with_openrc()
+    assert run(MAINSTAY, "console", "login", "--home", "home").startswith(f"https://{NAME}:{PORT}/#ticket=")
+
+    load = Load()
+    for key_type in ["ec384", "rsa2048"]:
+        before = issued()
+        renew(key_type=key_type)
+        until(f"a renewal with a new {key_type} key is served", lambda: served() == issued() != before)
+    before = issued()
+    renew("--no-bundle")
+    until("status reports a missing intermediate", lambda: "lacks an intermediate" in "".join(problems()))
+    assert served() == before
+    shutil.copy("pebble.key", KEY)
+    until("status reports a wrong key", lambda: "does not match" in "".join(problems()))
+    assert served() == before
+    renew()
+    until("the next renewal is served, and the report ends", lambda: served() == issued() and problems() == [])
+    load.finish()
+    cell.terminate()
+    assert cell.wait(60) == 0
+
+    renew("--no-bundle")
+    assert start("refused.log", *DEV, "--tls-ca", "root.crt").wait(60) != 0
+    assert "lacks an intermediate" in Path("refused.log").read_text()
+    print("a start without the intermediate fails", flush=True)
+    renew()
+    start_cell("--tls-ca", "root.crt")
+    assert served() == issued()
+    log_in_with_openrc()
+
+
+with tempfile.TemporaryDirectory(prefix="mainstay-acme-", ignore_cleanup_errors=True) as directory:
+    os.chdir(directory)
+    try:
+        steps()
+    except BaseException:
+        for log in Path().glob("*.log"):
+            print(f"{log} ends with", *log.read_text().splitlines()[-15:], sep="\n  ")
+        raise
