@@ -3,6 +3,9 @@
 //! A certificate can be replaced at run time: [`Credentials`] are shared by every configuration built from them, and
 //! the next handshake uses the new one. Open connections continue until the certificate they were verified with
 //! expires. TLS sessions are never resumed.
+//!
+//! The trusted CAs can be replaced too. A connection whose peer's CA is no longer trusted accepts no new calls, ends its
+//! endless streams, which their callers open again, and closes when its other calls have finished.
 
 mod client;
 mod clock;
@@ -13,6 +16,7 @@ mod probe;
 mod server;
 mod socket;
 mod tcp_info;
+mod trust;
 mod unauthenticated;
 mod verify;
 
@@ -21,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use pki::IssuedCertificate;
+use pki::{IssuedCertificate, KeyHash, TrustBundle};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -29,6 +33,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 
+use self::trust::TrustedCas;
 use crate::revoked::RevokedKeys;
 
 pub use client::TlsPeers;
@@ -59,12 +64,14 @@ pub enum TlsError {
     Address(String),
 }
 
-/// A process's certificate and the CA that it trusts. Cloning shares them.
+/// A process's certificate and the CAs that it trusts. Cloning shares them.
 #[derive(Clone)]
 pub struct Credentials {
     own: Arc<OwnCertificate>,
-    authority_pem: String,
+    trusted: Arc<TrustedCas>,
     revoked: Arc<RevokedKeys>,
+    /// The only key that servers may present.
+    server_key: Option<KeyHash>,
 }
 
 /// A process's key, to sign something outside of a connection. ECDSA on P-256 with SHA-256.
@@ -145,8 +152,35 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 impl Credentials {
     /// The certificate and key `own`, and the authority (PEM) that peers are verified against.
     pub fn new(own: &IssuedCertificate, authority_pem: &str) -> Result<Credentials, TlsError> {
+        Credentials::trusting(own, TrustBundle::new(authority_pem))
+    }
+
+    /// The certificate and key `own`, and the CAs that peers are verified against.
+    pub fn trusting(own: &IssuedCertificate, bundle: TrustBundle) -> Result<Credentials, TlsError> {
         let own = Arc::new(OwnCertificate(RwLock::new(OwnCertificate::read(own)?)));
-        Ok(Credentials { own, authority_pem: authority_pem.to_owned(), revoked: Arc::default() })
+        let trusted = Arc::new(TrustedCas::new(bundle)?);
+        Ok(Credentials { own, trusted, revoked: Arc::default(), server_key: None })
+    }
+
+    /// The same credentials, for calls to a server that must have the key `key` in addition to a valid certificate.
+    #[must_use]
+    pub fn requiring_server_key(&self, key: KeyHash) -> Credentials {
+        Credentials { server_key: Some(key), ..self.clone() }
+    }
+
+    /// The trusted and the retired CAs.
+    pub fn trust(&self) -> Arc<TrustBundle> {
+        self.trusted.bundle()
+    }
+
+    /// Trusts `bundle` from now on, and drains the connections of other CAs. Returns whether the bundle changed.
+    pub fn replace_trust(&self, bundle: TrustBundle) -> Result<bool, TlsError> {
+        self.trusted.replace(bundle)
+    }
+
+    /// The number of incoming connections that are still draining because their CA is no longer trusted.
+    pub fn draining_connections(&self) -> usize {
+        self.trusted.distrusted_connections()
     }
 
     /// Revoked keys, which are refused on every connection that was or will be made with these credentials.
@@ -176,7 +210,7 @@ impl Credentials {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(verify::ServerVerifier::new(roots(&self.authority_pem)?, &self.revoked)?)
+            .with_custom_certificate_verifier(verify::ServerVerifier::new(self)?)
             .with_client_cert_resolver(Arc::clone(&self.own) as Arc<dyn ResolvesClientCert>);
         // A resumed session would keep using the certificates that began it, even if they were replaced or have expired.
         config.resumption = Resumption::disabled();
@@ -186,7 +220,7 @@ impl Credentials {
 
     /// For incoming calls: demands a certificate of the cell from every peer.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let verifier = verify::ClientVerifier::new(roots(&self.authority_pem)?, &self.revoked)?;
+        let verifier = verify::ClientVerifier::new(self)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)

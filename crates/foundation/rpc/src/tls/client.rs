@@ -16,6 +16,7 @@ use tonic::body::Body;
 use world::{BoxFuture, World};
 
 use super::connection::{Connection, Endpoint};
+use super::trust::TrustedCas;
 use super::{Credentials, TlsError, clock};
 use crate::channel::{Channel, Peers, Target, Wire};
 use crate::error::elsewhere;
@@ -29,6 +30,7 @@ pub struct TlsPeers {
     own: Identity,
     config: Arc<ClientConfig>,
     revoked: Arc<RevokedKeys>,
+    trusted: Arc<TrustedCas>,
     connections: Mutex<BTreeMap<Target, Arc<Connection>>>,
     local: Mutex<BTreeMap<Role, Arc<dyn Wire>>>,
 }
@@ -43,6 +45,7 @@ impl TlsPeers {
             own,
             config: Arc::new(config),
             revoked: Arc::clone(credentials.revoked()),
+            trusted: Arc::clone(&credentials.trusted),
             connections: Mutex::default(),
             local: Mutex::default(),
         }))
@@ -82,7 +85,13 @@ impl TlsPeers {
             .parse()
             .map_err(|_| format!("{target} cannot be reached: {:?} is not an address", target.endpoint))?;
         let tls = TlsConnector::from(Arc::clone(&self.config));
-        Ok(Endpoint { tls, server_name, authority, revoked: Arc::clone(&self.revoked) })
+        Ok(Endpoint {
+            tls,
+            server_name,
+            authority,
+            revoked: Arc::clone(&self.revoked),
+            trusted: Arc::clone(&self.trusted),
+        })
     }
 
     /// The name that the peer's certificate must contain: that of the process, or of its role.

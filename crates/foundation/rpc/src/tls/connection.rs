@@ -21,8 +21,10 @@ use tonic::body::Body;
 use world::{BoxFuture, Wall, World};
 
 use super::socket::tune_outgoing;
+use super::trust::{Direction, TrustedCas, VerifiedPeer};
 use super::{EXPIRY_GRACE, STREAMS_MAX, clock};
-use crate::body::hold_until_end;
+use crate::authz;
+use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::elsewhere;
 use crate::revoked::RevokedKeys;
@@ -47,6 +49,7 @@ pub(super) struct Endpoint {
     pub(super) authority: Authority,
     /// Revoked keys.
     pub(super) revoked: Arc<RevokedKeys>,
+    pub(super) trusted: Arc<TrustedCas>,
 }
 
 /// A wire to one endpoint.
@@ -72,6 +75,13 @@ struct OpenConnection {
     /// Each call holds one slot until it ends. HTTP/2 would also queue excess calls, but if the connection closed
     /// meanwhile, it would be unknown whether they were sent.
     slots: Arc<Semaphore>,
+    peer: Arc<VerifiedPeer>,
+}
+
+impl OpenConnection {
+    fn is_usable(&self) -> bool {
+        !self.sender.is_closed() && !self.peer.is_distrusted()
+    }
 }
 
 /// A connection, or the reason why there is none.
@@ -88,7 +98,7 @@ impl Connection {
         match &*self.0.state.lock() {
             State::Idle => false,
             State::Connecting(_) => true,
-            State::Connected(open) => !open.sender.is_closed(),
+            State::Connected(open) => open.is_usable(),
         }
     }
 }
@@ -103,12 +113,23 @@ impl Wire for Connection {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             inner.address(&mut request)?;
+            let is_endless = authz::is_endless(request.uri().path());
             for _ in 0..CONNECTIONS_MAX {
-                let OpenConnection { mut sender, slots } = inner.connection().await?;
+                let OpenConnection { mut sender, slots, peer } = inner.connection().await?;
                 // The semaphore is closed as soon as the connection is found to be closed.
                 let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { continue };
                 let mut failed = match sender.try_send_request(request).await {
-                    Ok(response) => return Ok(response.map(|body| hold_until_end(Body::new(body), slot))),
+                    Ok(response) => {
+                        let response = response.map(|body| hold_until_end(Body::new(body), slot));
+                        if !is_endless {
+                            return Ok(response);
+                        }
+                        let end = Box::pin(async move {
+                            peer.distrusted().await;
+                            elsewhere("leaving", "the CA of the peer's certificate was replaced")
+                        });
+                        return Ok(response.map(|body| end_with(body, end)));
+                    }
                     Err(failed) => failed,
                 };
                 if sender.is_closed() {
@@ -138,7 +159,7 @@ impl Inner {
 
     async fn connection(self: &Arc<Self>) -> Result<OpenConnection, Status> {
         let mut attempt = match &mut *self.state.lock() {
-            State::Connected(open) if !open.sender.is_closed() => return Ok(open.clone()),
+            State::Connected(open) if open.is_usable() => return Ok(open.clone()),
             State::Connecting(attempt) => attempt.clone(),
             state @ (State::Idle | State::Connected(_)) => {
                 let (result_tx, attempt) = watch::channel(None);
@@ -170,6 +191,8 @@ impl Inner {
         tune_outgoing(&socket).map_err(text)?;
         let stream = self.endpoint.tls.connect(self.endpoint.server_name.clone(), socket).await.map_err(text)?;
         let (end, key) = expiry_and_key(&stream)?;
+        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let peer = self.endpoint.trusted.register(certificates, Direction::Outgoing, self.world.wall());
         let mut http = Builder::new(TokioExecutor::new());
         http.timer(TokioTimer::new())
             .keep_alive_interval(KEEPALIVE_EVERY)
@@ -193,7 +216,7 @@ impl Inner {
                 Either::Right((Either::Right(_), _)) => retire(&owner),
             }
         });
-        Ok(OpenConnection { sender, slots: Arc::new(Semaphore::new(CALLS_MAX)) })
+        Ok(OpenConnection { sender, slots: Arc::new(Semaphore::new(CALLS_MAX)), peer })
     }
 }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use http::uri::Authority as Place;
+use pki::TrustBundle;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -15,6 +16,7 @@ use tokio_rustls::TlsConnector;
 use world::World;
 
 use super::connection::{Connection, Endpoint};
+use super::trust::TrustedCas;
 use super::verify::PinnedCaVerifier;
 use super::{TlsError, provider};
 use crate::channel::{Channel, Wire};
@@ -37,6 +39,8 @@ pub fn pinned(world: &World, endpoint: &str, server_name: &str, authority: [u8; 
         server_name,
         authority: address,
         revoked: Arc::default(),
+        // The pinned CA never changes.
+        trusted: Arc::new(TrustedCas::new(TrustBundle::default())?),
     };
     Ok(PinnedWire(Arc::new(Connection::new(world, target))))
 }

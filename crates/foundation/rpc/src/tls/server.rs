@@ -17,10 +17,13 @@ use world::{Wall, World};
 
 use super::handshakes::{Handshakes, SLOTS};
 use super::socket::AcceptedSocket;
+use super::trust::{Direction, VerifiedPeer};
 use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock};
+use crate::authz;
+use crate::body::end_with;
+use crate::error::elsewhere;
 use crate::link::Link;
-use crate::revoked::RevokedKeys;
-use crate::server::{Peer, Server};
+use crate::server::{Peer, PeerAddress, Server};
 use crate::shutdown::Stage;
 
 /// The handshake timeout, so that a slow peer cannot hold a slot for longer.
@@ -28,6 +31,11 @@ const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often a quiet connection is probed, and how long the answer may take.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 const KEEPALIVE_WAIT: Duration = Duration::from_secs(5);
+/// After the peer's CA was replaced: the time for the peer to learn that the connection is closing, so that it opens
+/// its endless streams again on another one.
+const STREAMS_GRACE: Duration = Duration::from_millis(250);
+/// How long its other calls may continue, such as an image download or a live migration.
+const DRAIN_WAIT_MAX: Duration = Duration::from_secs(900);
 /// How long to wait after a failed accept.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -76,8 +84,8 @@ impl Listener {
         let mut config = credentials.server_config()?;
         config.time_provider = clock::of(world);
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        let (accepting, revoked) = (world.clone(), Arc::clone(credentials.revoked()));
-        let accepted = async move { accept(&accepting, &self.socket, &acceptor, &server, &revoked).await };
+        let (accepting, credentials) = (world.clone(), credentials.clone());
+        let accepted = async move { accept(&accepting, &self.socket, &acceptor, &server, &credentials).await };
         world.spawn("rpc accept", accepted);
         Ok(())
     }
@@ -88,7 +96,7 @@ async fn accept(
     listener: &TcpListener,
     acceptor: &TlsAcceptor,
     server: &Server,
-    revoked: &Arc<RevokedKeys>,
+    credentials: &Credentials,
 ) {
     let handshakes = Handshakes::new(world, SLOTS);
     loop {
@@ -109,7 +117,7 @@ async fn accept(
             }
         };
         let (acceptor, server, task) = (acceptor.clone(), server.clone(), world.clone());
-        let revoked = Arc::clone(revoked);
+        let Credentials { revoked, trusted, .. } = credentials.clone();
         world.spawn("rpc connection", async move {
             let opening = task.timeout(HANDSHAKE_WAIT_MAX, open(&task, &acceptor, socket));
             let opened = match select(pin!(opening), pin!(slot.evicted())).await {
@@ -120,7 +128,9 @@ async fn accept(
             match opened {
                 Some(Ok(Some(opened))) => {
                     let (key, link) = (opened.key, opened.link.clone());
-                    let serving = pin!(serve(&task, server, opened));
+                    let chain = opened.stream.get_ref().1.peer_certificates().unwrap_or_default();
+                    let verified = trusted.register(chain, Direction::Incoming, task.wall());
+                    let serving = pin!(serve(&task, server, opened, from, verified));
                     if let Either::Right(((), _)) = select(serving, pin!(revoked.wait_until_revoked(key))).await {
                         tracing::warn!(%from, %key, "a connection was ended: its peer was removed from the cell");
                         link.refuse();
@@ -174,16 +184,34 @@ async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Resul
 }
 
 /// Serves until the connection ends, at the latest when the peer's certificate expires: a peer with a newer one connects again.
-async fn serve(world: &World, server: Server, opened: VerifiedConnection) {
+async fn serve(
+    world: &World,
+    server: Server,
+    opened: VerifiedConnection,
+    from: SocketAddr,
+    verified: Arc<VerifiedPeer>,
+) {
     let VerifiedConnection { stream, peer, end, link, .. } = opened;
     // A draining process refuses each call with that reason: if it only closed the connection, it would appear dead.
     let stage = if server.shutdown().is_draining() { Stage::Closed } else { Stage::Draining };
     let shutdown = pin!(server.shutdown().clone().reached(stage));
+    let (own, streaming) = (world.clone(), Arc::clone(&verified));
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(link.clone());
+        request.extensions_mut().insert(PeerAddress(from.ip()));
+        let endless = authz::is_endless(request.uri().path()).then(|| (own.clone(), Arc::clone(&streaming)));
         let server = server.clone();
-        async move { Ok::<_, std::convert::Infallible>(server.answer(request.map(Body::new)).await) }
+        async move {
+            let response = server.answer(request.map(Body::new)).await;
+            let Some((world, peer)) = endless else { return Ok::<_, std::convert::Infallible>(response) };
+            let end = Box::pin(async move {
+                peer.distrusted().await;
+                world.sleep(STREAMS_GRACE).await;
+                elsewhere("leaving", "the CA of the caller's certificate was replaced")
+            });
+            Ok(response.map(|body| end_with(body, end)))
+        }
     });
     let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
@@ -193,12 +221,17 @@ async fn serve(world: &World, server: Server, opened: VerifiedConnection) {
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let mut ended = pin!(clock::reached(world, end));
     // How a connection ends does not matter here: every call on it has had its own outcome.
-    match select(connection.as_mut(), select(ended.as_mut(), shutdown)).await {
+    let distrusted = pin!(Arc::clone(&verified).distrusted());
+    match select(connection.as_mut(), select(ended.as_mut(), select(shutdown, distrusted))).await {
         Either::Left(_) => return,
         Either::Right((Either::Left(_), _)) => connection.as_mut().graceful_shutdown(),
         Either::Right((Either::Right(_), _)) => {
             connection.as_mut().graceful_shutdown();
-            if let Either::Left(_) = select(connection.as_mut(), ended).await {
+            let overdue = pin!(async {
+                Arc::clone(&verified).distrusted().await;
+                world.sleep(DRAIN_WAIT_MAX).await;
+            });
+            if let Either::Left(_) = select(connection.as_mut(), select(ended, overdue)).await {
                 return;
             }
         }

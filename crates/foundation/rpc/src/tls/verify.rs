@@ -11,11 +11,11 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use super::{TlsError, provider};
+use super::trust::{TrustedCas, Verifiers};
+use super::{Credentials, TlsError, provider};
 use crate::revoked::RevokedKeys;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| provider().signature_verification_algorithms);
@@ -53,24 +53,29 @@ fn check_not_revoked(revoked: &RevokedKeys, certificate: &CertificateDer<'_>) ->
     if revoked.contains(&key) { Err(Error::InvalidCertificate(CertificateError::Revoked)) } else { Ok(()) }
 }
 
+fn current(trusted: &TrustedCas) -> Result<Verifiers, Error> {
+    trusted.verifiers().map_err(|error| Error::General(error.to_string()))
+}
+
 /// Verifies clients.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    inner: Arc<dyn ClientCertVerifier>,
+    trusted: Arc<TrustedCas>,
     revoked: Arc<RevokedKeys>,
 }
 
 impl ClientVerifier {
-    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<RevokedKeys>) -> Result<Arc<ClientVerifier>, TlsError> {
-        let inner = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
-        let inner = inner.map_err(|error| TlsError::Verifier(error.to_string()))?;
-        Ok(Arc::new(ClientVerifier { inner, revoked: Arc::clone(revoked) }))
+    pub(super) fn new(credentials: &Credentials) -> Result<Arc<ClientVerifier>, TlsError> {
+        let Credentials { trusted, revoked, .. } = credentials.clone();
+        trusted.verifiers()?;
+        Ok(Arc::new(ClientVerifier { trusted, revoked }))
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        // A client has only one certificate to choose from.
+        &[]
     }
 
     fn verify_client_cert(
@@ -79,7 +84,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
+        let verified = current(&self.trusted)?.of_clients.verify_client_cert(end_entity, intermediates, now)?;
         check_not_revoked(&self.revoked, end_entity)?;
         Ok(verified)
     }
@@ -90,15 +95,16 @@ impl ClientCertVerifier for ClientVerifier {
 /// Verifies servers.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    inner: Arc<WebPkiServerVerifier>,
+    trusted: Arc<TrustedCas>,
     revoked: Arc<RevokedKeys>,
+    server_key: Option<KeyHash>,
 }
 
 impl ServerVerifier {
-    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<RevokedKeys>) -> Result<Arc<ServerVerifier>, TlsError> {
-        let inner = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
-        let inner = inner.map_err(|error| TlsError::Verifier(error.to_string()))?;
-        Ok(Arc::new(ServerVerifier { inner, revoked: Arc::clone(revoked) }))
+    pub(super) fn new(credentials: &Credentials) -> Result<Arc<ServerVerifier>, TlsError> {
+        let Credentials { trusted, revoked, server_key, .. } = credentials.clone();
+        trusted.verifiers()?;
+        Ok(Arc::new(ServerVerifier { trusted, revoked, server_key }))
     }
 }
 
@@ -111,8 +117,12 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
+        let verifier = current(&self.trusted)?.of_servers;
+        let verified = verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
         check_not_revoked(&self.revoked, end_entity)?;
+        if self.server_key.is_some_and(|key| KeyHash::of_certificate(end_entity).ok() != Some(key)) {
+            return Err(Error::General("the server has another key than the one that it joined with".into()));
+        }
         Ok(verified)
     }
 

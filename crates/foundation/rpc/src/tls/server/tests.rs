@@ -303,3 +303,51 @@ fn x509_key(issued: &pki::IssuedCertificate) -> KeyHash {
     let der = rustls::pki_types::CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
     KeyHash::of_certificate(&der).unwrap()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_ca_drains_its_connections_and_is_refused() {
+    let fixture = Arc::new(Fixture::new().await);
+    let (world, old) = (&fixture.world, &fixture.authority);
+    let (new, _) = old.create_successor(world).unwrap();
+    let both = pki::TrustBundle::new(&format!("{}{}", old.certificate_pem, new.certificate_pem));
+    let admin = identity(Role::Operator, "admin");
+    let own = Credentials::trusting(&old.issue(world, &admin).unwrap(), both.clone()).unwrap();
+    let peers = TlsPeers::new(world, admin.clone(), &own).unwrap();
+    let link = fixture.call(&peers).await.unwrap();
+    assert!(fixture.credentials.replace_trust(both).unwrap());
+    fixture.credentials.replace(&new.issue(world, &identity(Role::Scheduler, "s")).unwrap()).unwrap();
+    assert_eq!(fixture.credentials.draining_connections(), 0);
+
+    let held = fixture.service.may_answer.acquire().await.unwrap();
+    *fixture.service.link.lock() = None;
+    let (under_way, caller) = (Arc::clone(&fixture), Arc::clone(&peers));
+    let (sender, result) = tokio::sync::oneshot::channel();
+    world.spawn("a call", async move { drop(sender.send(under_way.call(&caller).await)) });
+    while fixture.service.link.lock().is_none() {
+        world.sleep(Duration::from_millis(1)).await;
+    }
+    fixture.credentials.replace_trust(pki::TrustBundle::new(&new.certificate_pem)).unwrap();
+    assert_eq!(fixture.credentials.draining_connections(), 1);
+    drop(held);
+    result.await.unwrap().expect("a call in progress finishes");
+    fixture.ended(&link).await;
+
+    let stolen = TlsPeers::new(world, admin.clone(), &own).unwrap();
+    fixture.call(&stolen).await.unwrap_err();
+    own.replace(&new.issue(world, &admin).unwrap()).unwrap();
+    // The client must not use its connection of the old CA again, even if it has not seen it close.
+    own.replace_trust(pki::TrustBundle::new(&new.certificate_pem)).unwrap();
+    fixture.call(&peers).await.unwrap();
+}
+
+#[tokio::test]
+async fn server_with_another_key_than_required_is_refused() {
+    let fixture = Fixture::new().await;
+    let admin = identity(Role::Operator, "admin");
+    let issued = fixture.authority.issue(&fixture.world, &admin).unwrap();
+    let own = Credentials::new(&issued, &fixture.authority.certificate_pem).unwrap();
+    let requiring = |of| TlsPeers::new(&fixture.world, admin.clone(), &own.requiring_server_key(x509_key(of))).unwrap();
+    fixture.call(&requiring(&fixture.certificate)).await.unwrap();
+    let refused = fixture.call(&requiring(&issued)).await.unwrap_err();
+    assert!(refused.message().contains("another key"), "{refused}");
+}
