@@ -6,6 +6,8 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TOKEN_RETENTION, TokenHash, Use};
+use crate::refusal::{Decision, DecisionResult, Refusal};
+use crate::rotation;
 
 /// Expired records that a commit removes along the way.
 const SWEPT_PER_COMMIT: usize = 16;
@@ -13,89 +15,6 @@ const SWEPT_PER_COMMIT: usize = 16;
 const COPIES_NAMED_MAX: usize = 20;
 /// The longest DNS label.
 const LABEL_BYTES_MAX: usize = 63;
-
-/// Why a request is refused. The messages are for the requester, and suggest a fix.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// No such token.
-    #[error(
-        "the cell has no such join token: it was revoked, or expired long ago; ask for another (mainstay token create)"
-    )]
-    UnknownToken,
-    /// The token has expired.
-    #[error("the join token expired {ago_secs} s ago; ask for another (mainstay token create), or check the clocks")]
-    Expired {
-        /// How long ago, in seconds.
-        ago_secs: u64,
-    },
-    /// The token was used with another key.
-    #[error(
-        "the join token was used by {by}, with another key; if that was not you, remove {by} and ask for another token"
-    )]
-    Used {
-        /// The process that used it: role/name.
-        by: String,
-    },
-    /// It is for another role.
-    #[error("the join token is for the role {good_for}, and not for {wanted}")]
-    WrongRole {
-        /// The token's role.
-        good_for: Role,
-        /// The requested role.
-        wanted: Role,
-    },
-    /// It is for another name.
-    #[error("the join token is for the name {good_for:?}, and not for {wanted:?}")]
-    WrongName {
-        /// The token's name.
-        good_for: String,
-        /// The requested name.
-        wanted: String,
-    },
-    /// The name is not valid.
-    #[error("{0:?} cannot be the name of a process: use a DNS label of lower-case letters, digits and hyphens")]
-    BadName(String),
-    /// Processes with this role cannot join.
-    #[error("a process cannot join as {0}")]
-    BadRole(Role),
-    /// Another member or process has the name.
-    #[error(
-        "{0} is a member with another key, or is running now; choose another name, or remove it first (mainstay node remove)"
-    )]
-    NameTaken(String),
-    /// The key was removed.
-    #[error(
-        "this key was removed from the cell and is not accepted again; join with a new --home, which gets a new key"
-    )]
-    KeyRemoved,
-    /// It was removed, or never joined.
-    #[error(
-        "{0} is no member of the cell that has joined: it was removed, or has its certificate from the home of the authority"
-    )]
-    NoMember(String),
-    /// The member has another key.
-    #[error("{0} is a member with another key")]
-    OtherKey(String),
-    /// No token has an id that begins like this, or several have.
-    #[error("{found} join tokens have an id that begins with {id:?}; `mainstay token list` shows them")]
-    WhichToken {
-        /// The given prefix.
-        id: String,
-        /// The number of matches.
-        found: usize,
-    },
-    /// The node has servers.
-    #[error("{node} has servers: {}; delete them or migrate them first, or remove it anyway with --force", .servers.join(", "))]
-    HasServers {
-        /// The node.
-        node: String,
-        /// Their ids.
-        servers: Vec<String>,
-    },
-    /// The member has the only copy of tenants' data.
-    #[error("{0}")]
-    HasOnlyCopies(String),
-}
 
 /// The resources that removing a member would lose.
 #[derive(Clone, Debug, Default)]
@@ -119,15 +38,6 @@ fn only_copies(removal: &Removal, copies: &[String]) -> Refusal {
         "{name} has the only copy of:\n{lines}{fix}; --force removes it and loses this data"
     ))
 }
-
-/// The transaction to commit, unless it is empty, and the result to return.
-pub(crate) struct Decision<T> {
-    pub(crate) txn: Txn,
-    pub(crate) outcome: T,
-}
-
-/// A decision, a refusal, or a record that cannot be read.
-pub(crate) type DecisionResult<T> = Result<Result<Decision<T>, Refusal>, DecodeError>;
 
 fn nothing<T>(outcome: T) -> DecisionResult<T> {
     Ok(Ok(Decision { txn: Txn::new(), outcome }))
@@ -163,6 +73,10 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
     let Some((token, revision)) = reader.get::<JoinToken>(&join.token)? else {
         return Ok(Err(Refusal::UnknownToken));
     };
+    let mut txn = Txn::new();
+    if let Err(refusal) = rotation::require_none(reader, &mut txn)? {
+        return Ok(Err(refusal));
+    }
     let existing = reader.get::<Member>(&Member::id_of(join.role, &join.name))?;
     if let Err(refusal) = admissible(&token, join, now) {
         return Ok(Err(refusal));
@@ -182,7 +96,6 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
     }
     let Join { role, name, key, .. } = join.clone();
     let member = Member { role, name: name.clone(), key, joined: now, token: token.hash };
-    let mut txn = Txn::new();
     txn.replace(token.key(), revision, JoinToken { used: Some(Use { name, key }), ..token }.encode());
     txn.absent(RemovedMember::key_of(&key));
     match existing {
@@ -242,6 +155,9 @@ pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> Decis
         return nothing(());
     }
     let mut txn = Txn::new();
+    if let Err(refusal) = rotation::require_none(reader, &mut txn)? {
+        return Ok(Err(refusal));
+    }
     txn.create(token.key(), token.encode());
     for (old, revision) in reader.all::<JoinToken>().filter_map(Result::ok) {
         if old.expires + TOKEN_RETENTION < now && txn.ops.len() <= SWEPT_PER_COMMIT {

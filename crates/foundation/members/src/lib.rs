@@ -6,7 +6,7 @@
 //! revokes the key until the last certificate that may have been issued for it has expired.
 //!
 //! [`decide`] contains the rules, over one state of the store; [`MemberRegistry`] reads, decides, and commits; an
-//! [`Invite`] is the text form of a token.
+//! [`Invite`] is the text form of a token. [`rotation`] has the phases in which a CA is replaced.
 //!
 //! Deliberately absent: certificates and keys themselves, sockets, and any judgement of which processes are alive.
 
@@ -16,15 +16,18 @@ mod tests;
 pub mod decide;
 mod invite;
 mod record;
+mod refusal;
 mod registry;
+pub mod rotation;
 mod stored;
 
-pub use decide::{Holdings, Join, Refusal, Removal};
+pub use decide::{Holdings, Join, Removal};
 pub use invite::{Invite, NoInvite};
 pub use record::{JoinToken, Member, RemovedMember, TokenHash, Use, refused, refused_revision};
+pub use refusal::Refusal;
 pub use registry::{Error, MemberRegistry};
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: record::JoinToken, record::Member, record::RemovedMember, record::RemovedHead
+    pub TABLES: record::JoinToken, record::Member, record::RemovedMember, record::RemovedHead, rotation::Rotation
 }

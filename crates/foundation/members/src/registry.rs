@@ -7,9 +7,11 @@ use pki::{KeyHash, Role};
 use store::{DecideError, DecodeError, ReadError, Reader, View};
 use world::World;
 
-use crate::decide::{self, DecisionResult, Join, Refusal, Removal};
+use crate::decide::{self, Join, Removal};
 use crate::invite::Invite;
 use crate::record::{JoinToken, Member, RemovedMember, TokenHash};
+use crate::refusal::{DecisionResult, Refusal};
+use crate::rotation::{self, Rotation};
 
 /// The longest validity of a join token.
 pub(crate) const TOKEN_SPAN_MAX: Duration = Duration::from_secs(30 * 86_400);
@@ -107,6 +109,30 @@ impl MemberRegistry {
         holdings: impl Fn(&Reader<'_>) -> decide::Holdings,
     ) -> Result<KeyHash, Error> {
         self.change(|reader| decide::remove(reader, removal, holdings(reader), self.world.wall())).await
+    }
+
+    /// Records the phase `next` of a rotation, provided that the stored record has the step `expected`; 0: there is none.
+    /// Returns the number of join tokens that were revoked.
+    pub async fn advance_rotation(&self, next: &Rotation, expected: u64) -> Result<u64, Error> {
+        // A crash may have interrupted the revocation in the previous phase.
+        let earlier = self.revoke_unused_tokens().await?;
+        self.change(|reader| rotation::advance(reader, next, expected)).await?;
+        Ok(earlier + self.revoke_unused_tokens().await?)
+    }
+
+    async fn revoke_unused_tokens(&self) -> Result<u64, Error> {
+        let mut total = 0;
+        loop {
+            match self.change(rotation::revoke_tokens).await? {
+                0 => return Ok(total),
+                count => total += count,
+            }
+        }
+    }
+
+    /// Fails while a CA is being rotated.
+    pub async fn require_no_rotation(&self) -> Result<(), Error> {
+        Ok(self.view.read(|reader| rotation::require_none(reader, &mut store::Txn::new())).await???)
     }
 
     /// Members, by role and name, and removals that are still remembered.

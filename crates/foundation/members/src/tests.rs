@@ -8,6 +8,7 @@ use pki::{KeyHash, Role};
 use store::View;
 use world::World;
 
+use crate::rotation::{AuthorityKind, Phase, Rotation};
 use crate::{Error, Invite, Join, MemberRegistry, Refusal, Removal, TokenHash, refused, refused_revision};
 
 /// A world with a wall clock that the test can shift.
@@ -180,5 +181,58 @@ fn removed_key_is_refused_but_its_name_is_free() {
         assert_eq!(cell.remove("n1", &[], false).await, Ok(KeyHash([2; 32])));
         assert_eq!(cell.view.peek(refused), [KeyHash([2; 32])].into());
         assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved), "a token is valid once");
+    });
+}
+
+/// The first phase of a rotation of the cell's CA, after the step `after`.
+fn rotation(after: u64) -> Rotation {
+    let world = world_sim::world();
+    let old = pki::Authority::create(&world, "c").unwrap();
+    let (new, cross) = old.create_successor(&world).unwrap();
+    Rotation::begin(AuthorityKind::Cell, [old.certificate_pem, new.certificate_pem, cross], None, (after, world.wall()))
+}
+
+#[test]
+fn rotation_revokes_tokens_and_suspends_joins() {
+    world_sim::run(async {
+        let cell = cell().await;
+        let used = cell.token(Role::Agent, None).await;
+        cell.join(used, Role::Agent, "n1", 1).await.unwrap();
+        let mut unused = Vec::new();
+        for _ in 0..150 {
+            unused.push(cell.token(Role::Agent, None).await);
+        }
+        let mut phase = rotation(0);
+        assert_eq!(cell.registry.advance_rotation(&phase, 0).await, Ok(150));
+        let rotating = Refusal::Rotating(AuthorityKind::Cell);
+        assert_eq!(cell.join(used, Role::Agent, "n1", 1).await, Err(rotating.clone()));
+        let created = cell.registry.create_token(("c", [1; 32]), (Role::Agent, None), HOUR, "operator/admin").await;
+        assert_eq!(created.map(drop).map_err(why), Err(rotating));
+
+        while let Some(next) = phase.next(world_sim::world().wall()) {
+            cell.registry.advance_rotation(&next, phase.step).await.unwrap();
+            assert_eq!(next.retired.len(), usize::from(next.phase >= Phase::Retire));
+            phase = next;
+        }
+        assert_eq!(cell.join(unused[0], Role::Agent, "n2", 2).await, Err(Refusal::UnknownToken));
+        let fresh = cell.token(Role::Agent, None).await;
+        assert_eq!(cell.registry.advance_rotation(&phase, 0).await, Ok(0), "a repeated call revokes no later token");
+        cell.join(fresh, Role::Agent, "n2", 2).await.unwrap();
+    });
+}
+
+#[test]
+fn rotation_record_changes_only_from_the_expected_step() {
+    world_sim::run(async {
+        let cell = cell().await;
+        let (one, other) = (rotation(0), rotation(0));
+        assert_eq!(<Rotation as store::Record>::decode(&store::Record::encode(&one)), Ok(one.clone()));
+        cell.registry.advance_rotation(&one, 0).await.unwrap();
+        cell.registry.advance_rotation(&one, 0).await.expect("a repeated call");
+        let refused = cell.registry.advance_rotation(&other, 0).await.map_err(why);
+        assert_eq!(refused, Err(Refusal::OtherRotation(AuthorityKind::Cell)));
+        cell.registry.advance_rotation(&rotation(one.step), one.step).await.unwrap();
+        let late = one.next(world_sim::world().wall()).unwrap();
+        assert!(cell.registry.advance_rotation(&late, one.step).await.is_err(), "its rotation was replaced");
     });
 }
