@@ -9,7 +9,7 @@
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
 //! - `cluster`, `connection`, `endpoint`: calls with failover between members. `wire`: etcd's messages.
-//! - [`users`]: permissions. `generation`: the generation of the cell.
+//! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`: the state of members.
 //!
 //! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
 
@@ -19,6 +19,7 @@ mod compaction;
 mod connection;
 mod endpoint;
 mod generation;
+mod inspect;
 mod keys;
 mod merge;
 mod open;
@@ -36,6 +37,7 @@ mod wire;
 mod tests;
 
 pub use generation::{GenerationError, generation, raise};
+pub use inspect::{MemberState, member_state, member_urls};
 pub use open::{EtcdStore, open};
 pub use settings::{OpenError, Settings, User};
 pub use tls::Tls;

@@ -51,7 +51,7 @@ mod tests {
     fn low_space_and_alarms_cause_warnings() {
         let warning = |db_size, db_size_quota, errors: &[&str]| {
             let errors = errors.iter().map(|error| (*error).to_owned()).collect();
-            space_warning(&StatusResponse { db_size, db_size_quota, errors })
+            space_warning(&StatusResponse { db_size, db_size_quota, errors, ..StatusResponse::default() })
         };
         assert_eq!(warning(400 << 20, 0, &[]), None);
         assert!(warning(1300 << 20, 0, &[]).unwrap().contains("1300 of 2048 MiB"));
