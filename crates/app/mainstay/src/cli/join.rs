@@ -2,19 +2,21 @@
 //!
 //! The private key is written to disk before any request is sent, and `cell.json` is written last. After a crash in
 //! between, the same command resumes: joining is idempotent for the same key and token. With a new token, it renews a
-//! home with an expired certificate.
+//! home with an expired certificate, or one that has missed the rotation of a CA.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use members::Invite;
+use members::rotation::{AuthorityKind, Rotation};
 use pki::{CertificateRequest, Identity, IssuedCertificate, Role};
 use proto::join::v1 as wire;
 use proto::join::v1::join_service_client::JoinServiceClient;
 use proto::join::v1::members_service_client::MembersServiceClient;
 use rpc::tls::{Credentials, TlsPeers};
 use rpc::{Peers, Target};
+use store::Record;
 use telemetry::{Cx, Ring};
 use world::World;
 use world::os::OsHost;
@@ -31,13 +33,19 @@ const CLOCK_SKEW_WARN_SECS: u64 = 300;
 pub fn run(args: &JoinArgs) -> anyhow::Result<()> {
     let invite: Invite = args.token.parse()?;
     let role = args.role.unwrap_or(invite.role);
-    check_home(&args.home, &invite, role, &args.name)?;
+    let has_other_ca = check_home(&args.home, &invite, role, &args.name)?;
     home::make_dir(&args.home)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let joining = Joiner { ring: Ring::new(&world, format!("{role}/{}", args.name)), world, invite, role, args };
-        let joined = joining.join().await?;
+        let joined = match joining.join().await {
+            Err(error) if has_other_ca => Err(error.context(format!(
+                "{} trusts another CA than the token: unless the CA was rotated, the token is for another cell",
+                args.home.display()
+            ))),
+            joined => joined,
+        }?;
         println!("joined {}", joined.cell.joined.map(|joined| joined.to_string()).unwrap_or_default());
         anyhow::Ok(())
     })
@@ -45,20 +53,35 @@ pub fn run(args: &JoinArgs) -> anyhow::Result<()> {
 
 /// Checks that `dir` can become the home of `role`/`name` in the cell of `invite`. A home that already joined with this
 /// identity joins again with the same key: only the cell knows whether it is still a member, and the current addresses.
-fn check_home(dir: &Path, invite: &Invite, role: Role, name: &str) -> anyhow::Result<()> {
+/// Returns whether the home trusts another CA than the token names, as it does after it has missed a rotation.
+fn check_home(dir: &Path, invite: &Invite, role: Role, name: &str) -> anyhow::Result<bool> {
     if !dir.join("cell.json").exists() {
-        return Ok(());
+        return Ok(false);
     }
     let home = Home::open(dir)?;
     let (path, cell) = (dir.display(), &home.cell.name);
     let Some(joined) = &home.cell.joined else {
         bail!("{path} is the home of the cell {cell}, which was created there; use another home");
     };
-    if *cell != invite.cell || pki::fingerprint(&home.read_pki("authority.crt")?)? != invite.authority {
+    if *cell != invite.cell {
         bail!("{path} has joined {cell} as {joined}, and the token is for another cell; use another home");
     }
     if !home.is_member(role, name) {
         bail!("{path} has joined {cell} as {joined} already; use another home");
+    }
+    Ok(pki::fingerprint(&home.trusted_pem(AuthorityKind::Cell)?)? != invite.authority)
+}
+
+/// Checks that a home which joins again trusts the cell's CA, or one that it has replaced.
+fn check_lineage(dir: &Path, authority: &str, rotations: &[Rotation]) -> anyhow::Result<()> {
+    if !dir.join("cell.json").exists() {
+        return Ok(());
+    }
+    let home = Home::open(dir)?;
+    let trusted = home.trusted_pem(AuthorityKind::Cell)?;
+    let retired = rotations.iter().flat_map(|rotation| &rotation.retired).map(|it| it.certificate_pem.as_str());
+    if !retired.chain([authority]).any(|known| pki::contains(&trusted, known)) {
+        bail!("{} has joined another cell with the name {}; use another home", dir.display(), home.cell.name);
     }
     Ok(())
 }
@@ -81,6 +104,9 @@ impl Joiner<'_> {
         let answer = self.request_join(&CertificateRequest::write(&key_pem)?).await?;
         let own = IssuedCertificate { certificate_pem: answer.certificate.clone(), key_pem };
         self.check(&answer, &own)?;
+        let rotations: Result<Vec<_>, _> = answer.rotations.iter().map(|bytes| Rotation::decode(bytes)).collect();
+        let rotations = rotations.context("the cell's record of its CA rotations cannot be read")?;
+        check_lineage(&self.args.home, &answer.authority, &rotations)?;
         let keys = if self.role == Role::Control { Some(self.fetch_keys(&answer, &own).await?) } else { None };
         let cell = Cell {
             name: answer.cell,
@@ -99,6 +125,7 @@ impl Joiner<'_> {
             liveness: answer.liveness,
             quorum: QuorumCertificates { authority: answer.quorum_authority, certificate: answer.quorum_certificate },
             keys,
+            rotations,
         };
         Home::join(&self.world, &self.args.home, grant)
     }
@@ -156,7 +183,12 @@ impl Joiner<'_> {
             anyhow!("{target} at {} did not return the CA key: {reason}; run the same command again", target.endpoint)
         })?;
         let keys = keys.into_inner();
-        Ok(Keys { authority: keys.authority_key, quorum: keys.quorum_key, admin_password: keys.admin_password })
+        Ok(Keys {
+            authority: keys.authority_key,
+            quorum: keys.quorum_key,
+            admin_password: keys.admin_password,
+            secrets: keys.secrets_keys,
+        })
     }
 }
 
@@ -170,7 +202,7 @@ fn is_rejection(status: &tonic::Status) -> bool {
 fn explain(at: &str, reason: &str) -> String {
     let low = reason.to_lowercase();
     let hint = if low.contains("not part of the cell") {
-        "; is this the cell's --join-listen address, and is the token for that cell?"
+        "; is this the cell's --join-listen address, and is the token for that cell? A rotation of its CA ends all tokens"
     } else if low.contains("not valid yet") || low.contains("notvalidyet") || low.contains("expired") {
         "; is this machine's clock right?"
     } else {

@@ -13,11 +13,17 @@ use super::args::BusCommand;
 use crate::home::{Home, make_dir, write_private};
 
 /// Creates, in the directory `to`, `NAME.key` and `NAME.crt` for a server named `hosts`, and `authority.crt` for
-/// verifying its clients.
-pub fn write(to: &Path, name: &str, world: &World, authority: &Authority, hosts: &[String]) -> anyhow::Result<()> {
+/// verifying its clients, with the certificates `trusted_pem`.
+pub fn write(
+    to: &Path,
+    name: &str,
+    world: &World,
+    (authority, trusted_pem): (&Authority, &str),
+    hosts: &[String],
+) -> anyhow::Result<()> {
     let issued = authority.issue_named(world, name, hosts)?;
     make_dir(to)?;
-    write_private(&to.join("authority.crt"), authority.certificate_pem.as_bytes())?;
+    write_private(&to.join("authority.crt"), trusted_pem.as_bytes())?;
     write_private(&to.join(format!("{name}.key")), issued.key_pem.as_bytes())?;
     write_private(&to.join(format!("{name}.crt")), issued.certificate_pem.as_bytes())
 }
@@ -77,7 +83,7 @@ pub fn bus(request: &BusCommand) -> anyhow::Result<()> {
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     create_owned_dir(to, owner.as_deref())?;
-    write(to, "server", &world, &home.authority()?, hosts)?;
+    write(to, "server", &world, (&home.authority()?, &home.trust_bundle()?.trusted_pem), hosts)?;
     write_private(&to.join("clients.conf"), clients(&home.cell.name).as_bytes())?;
     write_private(&to.join("nats.conf"), nats_configuration(&std::path::absolute(to)?, hosts).as_bytes())
 }

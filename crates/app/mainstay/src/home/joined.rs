@@ -9,6 +9,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
+use members::rotation::{AuthorityKind, Rotation};
 use pki::{CertificateRequest, IssuedCertificate, LEAF_VALID, Role};
 use proto::release::Format;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,8 @@ pub struct JoinGrant {
     pub quorum: QuorumCertificates,
     /// For a control host.
     pub keys: Option<Keys>,
+    /// The last rotation of each CA that was ever rotated.
+    pub rotations: Vec<Rotation>,
 }
 
 /// The etcd CA certificate and this member's etcd client certificate; empty if not needed.
@@ -61,6 +64,8 @@ pub struct Keys {
     /// Empty if the store is not on etcd.
     pub quorum: String,
     pub admin_password: String,
+    /// The keys of stored secrets; empty from the previous release.
+    pub secrets: String,
 }
 
 /// The key of the process `role`/`name` in `dir`, which may not be a home yet. A new key is written to disk before it
@@ -82,15 +87,23 @@ pub fn key_for(dir: &Path, role: Role, name: &str) -> anyhow::Result<String> {
 impl Home {
     /// Creates the home `dir` from the result of a join.
     pub fn join(world: &World, dir: &Path, grant: JoinGrant) -> anyhow::Result<Home> {
-        let JoinGrant { cell, certificate, authority, liveness, quorum, keys } = grant;
+        let JoinGrant { cell, certificate, authority, liveness, quorum, keys, rotations } = grant;
         let joined = cell.joined.clone().context("a joining home must have a role and a name")?;
         let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
         let home = Home { dir, cell };
+        let _lock = home.lock_pki()?;
+        if home.authority().is_ok_and(|own| !pki::contains(&authority, &own.certificate_pem)) {
+            // This control host has missed a rotation, and its CA key is about to be replaced.
+            home.persist_secrets_keys(world)?;
+        }
+        home.adopt_rotations(&rotations)?;
         write_private(&home.path("pki/authority.crt"), authority.as_bytes())?;
         write_private(&home.path(format!("pki/{}-{}.crt", joined.role, joined.name)), certificate.as_bytes())?;
         let bootstrap = Bootstrap { liveness, minimum_format: None };
         write_private(&home.path("bootstrap.json"), serde_json::to_string_pretty(&bootstrap)?.as_bytes())?;
         if let Some(keys) = keys {
+            // First: with a CA key and no keyring, the home would derive one.
+            home.import_secrets_keys(world, &keys.secrets)?;
             home.write_encrypted(world, super::unlock::AUTHORITY, &keys.authority)?;
             if !keys.quorum.is_empty() {
                 home.write_encrypted(world, super::unlock::QUORUM, &keys.quorum)?;
@@ -177,13 +190,15 @@ impl Home {
 
     /// A certificate request for the member `role`/`name`, if its certificate is due for renewal or not valid yet (it
     /// was issued with a clock that was ahead). Renewal is also due if the member lacks the certificate for this
-    /// release's etcd user.
+    /// release's etcd user, and after a CA was rotated.
     pub fn renewal_request(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Option<String>> {
         let issued = self.member(role, name)?;
         // A certificate that does not match its key counts as missing.
         let now = world.wall();
         let due = issued.validity().map_or(true, |validity| now < validity.start || validity.renew <= now);
         let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::CURRENT });
+        let is_outdated = !self.is_from_issuer(AuthorityKind::Cell, &issued.certificate_pem);
+        let due = due || is_outdated || self.has_outdated_quorum_client(role);
         Ok(if due { Some(CertificateRequest::write(&issued.key_pem)?) } else { None })
     }
 
@@ -222,6 +237,14 @@ impl Home {
     pub fn lacks_quorum_client(&self, user: EtcdUser) -> bool {
         let has = |user| self.quorum_client_file(user).exists();
         !self.holds_authority() && has(EtcdUser { format: Format::PREVIOUS, ..user }) && !has(user)
+    }
+
+    /// Whether this member has received an etcd certificate from a CA that no longer issues.
+    pub fn has_outdated_quorum_client(&self, role: Role) -> bool {
+        let files =
+            [Format::PREVIOUS, Format::CURRENT].map(|format| self.quorum_client_file(EtcdUser { role, format }));
+        let mut received = files.into_iter().filter_map(|file| fs::read_to_string(file).ok());
+        !self.holds_authority() && received.any(|certificate| !self.is_from_issuer(AuthorityKind::Etcd, &certificate))
     }
 
     /// Stores the certificate of an etcd user, unless it is empty.

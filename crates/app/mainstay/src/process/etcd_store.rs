@@ -13,14 +13,26 @@ use store::Generation;
 use store_etcd::EtcdStore;
 use world::World;
 
+use super::certificates::Certificates;
 use super::renew;
-use crate::home::{EtcdUser, Home};
+use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
 
 /// Opens the store for a process of `role`. Its etcd client certificate is renewed while it runs.
 pub async fn open(world: &World, home: &Home, members: &[String], role: Role) -> anyhow::Result<EtcdStore> {
+    open_following(world, home, members, role, None).await
+}
+
+/// The same for a process with `certificates`, which reload the client when etcd's CA is rotated.
+pub async fn open_following(
+    world: &World,
+    home: &Home,
+    members: &[String],
+    role: Role,
+    certificates: Option<&Certificates>,
+) -> anyhow::Result<EtcdStore> {
     let [current, previous] = [Format::CURRENT, Format::PREVIOUS].map(|format| EtcdUser { role, format });
     let mut settings = settings(home, members, || home.quorum_client(world, previous), Generation::FIRST)?;
     if let Some(fallback) = settings.tls.take() {
@@ -28,11 +40,27 @@ pub async fn open(world: &World, home: &Home, members: &[String], role: Role) ->
         let tls = tls(home, &home.quorum_client(world, own)?)?;
         start_renewal(world, home, current, &tls);
         start_renewal(world, home, previous, &fallback);
+        if let Some(certificates) = certificates {
+            reload_on_change(world, home, current, &tls, certificates);
+            reload_on_change(world, home, previous, &fallback, certificates);
+        }
         settings.tls = Some(tls.with_fallback(fallback));
     }
     let generation =
         store_etcd::generation(world, settings.clone()).await.context("the store on etcd cannot be read")?;
     opened(world, store_etcd::Settings { generation: number(generation), ..settings })
+}
+
+fn reload_on_change(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls, certificates: &Certificates) {
+    let (world, home, tls) = (world.clone(), home.clone(), tls.clone());
+    certificates.on_change(move || {
+        tls.replace_trust(&home.quorum_certificate()?)?;
+        if !home.lacks_quorum_client(user) {
+            let issued = home.quorum_client(&world, user)?;
+            tls.replace(&issued.certificate_pem, &issued.key_pem)?;
+        }
+        Ok(())
+    });
 }
 
 /// Loads the certificate of `user` into `tls` as soon as it exists, and again after each renewal.
@@ -78,6 +106,14 @@ fn number(generation: Generation) -> u32 {
 /// Issues a certificate for etcd's root user.
 pub(super) fn root(world: &World, home: &Home) -> anyhow::Result<IssuedCertificate> {
     Ok(home.quorum_authority(world)?.issue_named(world, store_etcd::users::ROOT, &[])?)
+}
+
+/// The settings of etcd's root user, who accepts only members with certificates of the CAs in `trusted_pem`.
+pub fn as_root(world: &World, home: &Home, trusted_pem: &str) -> anyhow::Result<store_etcd::Settings> {
+    let StoredAt::Etcd(members) = &home.cell.store else { anyhow::bail!("the store of this cell is not on etcd") };
+    let settings = settings(home, members, || root(world, home), Generation::FIRST)?;
+    settings.tls.iter().try_for_each(|tls| tls.replace_trust(trusted_pem))?;
+    Ok(settings)
 }
 
 pub(super) fn settings(

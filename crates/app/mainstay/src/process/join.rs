@@ -9,6 +9,7 @@
 mod holdings;
 mod renewal;
 mod revocation;
+mod rotation;
 mod server;
 
 pub use renewal::start_renewal;

@@ -14,7 +14,7 @@ use crate::home::Home;
 /// The wall clock may jump at any time, so it is checked periodically.
 const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 /// An agent's supervisor renews its certificate. An unsupervised agent renews it itself, this much later.
-const AGENT_GRACE: Duration = Duration::from_secs(2 * 86_400);
+pub(super) const AGENT_GRACE: Duration = Duration::from_secs(2 * 86_400);
 
 /// Periodically updates the certificate of `credentials`. `issued` reads the current one, and renews it if due.
 pub fn start_renewal(

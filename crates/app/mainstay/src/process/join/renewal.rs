@@ -19,6 +19,7 @@ use world::World;
 
 use super::AUTHORITY;
 use crate::home::{EtcdUser, Home};
+use crate::process::certificates::Certificates;
 use crate::process::membership::Membership;
 
 /// The wall clock may jump at any time, so it is checked periodically.
@@ -33,16 +34,17 @@ const LACKING_TRY_EVERY: Duration = Duration::from_secs(30);
 /// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Renews the certificate of `role`/`name`, the member of `home`, for as long as the process runs.
+/// Renews the certificate of `role`/`name`, the member of `home`, for as long as the process runs, and when a CA
+/// is rotated.
 pub fn start_renewal(
     world: &World,
     home: &Home,
     (role, name): (Role, &str),
     ring: &Arc<Ring>,
     membership: &Membership,
-    credentials: &Credentials,
+    (credentials, certificates): (&Credentials, &Certificates),
 ) {
-    let renewer = Renewer {
+    let renewer = Arc::new(Renewer {
         world: world.clone(),
         home: home.clone(),
         role,
@@ -51,7 +53,13 @@ pub fn start_renewal(
         peers: Arc::clone(&membership.peers),
         directory: Arc::clone(&membership.directory),
         credentials: credentials.clone(),
-    };
+        renewing: tokio::sync::Mutex::default(),
+    });
+    let on_demand = Arc::clone(&renewer);
+    certificates.renew_with(move || {
+        let renewer = Arc::clone(&on_demand);
+        Box::pin(async move { renewer.renew_if_due().await.map(drop) })
+    });
     world.spawn("certificate of a member", renewer.run());
 }
 
@@ -64,10 +72,11 @@ struct Renewer {
     peers: Arc<dyn Peers>,
     directory: Arc<Directory>,
     credentials: Credentials,
+    renewing: tokio::sync::Mutex<()>,
 }
 
 impl Renewer {
-    async fn run(self) {
+    async fn run(self: Arc<Self>) {
         let (mut tries, member) = (0, format!("{}/{}", self.role, self.name));
         loop {
             let listed = self.directory.changes();
@@ -97,6 +106,7 @@ impl Renewer {
     }
 
     async fn renew_if_due(&self) -> anyhow::Result<bool> {
+        let _one_at_a_time = self.renewing.lock().await;
         let fresh = match self.home.renewal_request(&self.world, self.role, &self.name)? {
             Some(request) => self.request_renewal(request).await?,
             // The home may have joined again after its certificate expired.

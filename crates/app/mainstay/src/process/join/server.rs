@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use members::rotation::{AuthorityKind, Phase, Rotation};
 use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Removal};
 use names::Directory;
+use operator::token_keys::TokenKeys;
 use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
 use proto::join::v1 as wire;
 use proto::join::v1::join_service_server::{JoinService, JoinServiceServer};
@@ -14,15 +16,16 @@ use proto::join::v1::members_service_server::{MembersService, MembersServiceServ
 use proto::release::Format;
 use rpc::tls::{Credentials, Listener};
 use rpc::{Server, Target, UnauthenticatedPeer, peer_of};
-use store::{Reader, View};
+use store::{Reader, Record, View};
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use world::World;
 
-use super::holdings;
+use super::{holdings, rotation};
 use crate::home::{EtcdUser, Home};
+use crate::process::certificates::Certificates;
 use crate::process::{etcd_users, renew};
 
 /// The limit on concurrent unauthenticated calls; each costs a signature and a commit.
@@ -40,6 +43,7 @@ struct Inner {
     directory: Arc<Directory>,
     /// The RPC address at which this process serves members.
     own: Target,
+    token_keys: TokenKeys,
 }
 
 fn rejected(error: impl std::fmt::Display) -> Status {
@@ -59,10 +63,17 @@ fn failed(error: impl Into<anyhow::Error>) -> Status {
 
 impl JoinServer {
     /// Creates the services for the process `own` of `home`.
-    pub fn new(world: &World, home: &Home, view: &Arc<View>, directory: &Arc<Directory>, own: &Target) -> JoinServer {
+    pub fn new(
+        world: &World,
+        home: &Home,
+        view: &Arc<View>,
+        directory: &Arc<Directory>,
+        own: &Target,
+        token_keys: TokenKeys,
+    ) -> JoinServer {
         let (desk, view) = (MemberRegistry::new(world, view), Arc::clone(view));
         let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
-        JoinServer(Arc::new(Inner { world, home, desk, view, directory, own }))
+        JoinServer(Arc::new(Inner { world, home, desk, view, directory, own, token_keys }))
     }
 
     /// The gRPC service for members and operators.
@@ -79,6 +90,7 @@ pub async fn start(
     join_server: &JoinServer,
     (ring, metrics): (&Arc<Ring>, &Metrics),
     settings: &Arc<config::Settings>,
+    certificates: &Certificates,
 ) -> anyhow::Result<SocketAddr> {
     if !home.holds_authority() {
         anyhow::bail!(
@@ -89,6 +101,8 @@ pub async fn start(
     let credentials = Credentials::new(&issued, &home.read_pki("authority.crt")?)?;
     let (own, renewal_home) = (world.clone(), home.clone());
     renew::start_renewal(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
+    let (own, rotated_home, rotated) = (world.clone(), home.clone(), credentials.clone());
+    certificates.on_change(move || Ok(rotated.replace(&rotated_home.join_certificate(&own)?).map(drop)?));
     let routes = Routes::new(JoinServiceServer::new(join_server.clone())).prepare();
     let server = Server::new(ring, metrics, rpc::Limits { calls: UNAUTHENTICATED_CALLS_MAX }, routes);
     let refusing = server.clone();
@@ -105,6 +119,23 @@ impl Inner {
             return Err(rpc::Error::not_now("this process does not hold the authority's key").into());
         }
         self.home.authority().map_err(failed)
+    }
+
+    /// The rotations that this home has completed. Fails during one: the holder of a stolen key is still accepted then,
+    /// and must not obtain the new key or a membership.
+    async fn completed_rotations(&self) -> Result<Vec<Rotation>, Status> {
+        self.desk.require_no_rotation().await.map_err(status)?;
+        let mut completed = Vec::new();
+        for kind in AuthorityKind::ALL {
+            match self.home.rotation(kind).map_err(failed)? {
+                // The record may be from before a restore.
+                Some(rotation) if rotation.phase < Phase::Retire => {
+                    return Err(rejected(members::Refusal::Rotating(kind)));
+                }
+                applied => completed.extend(applied),
+            }
+        }
+        Ok(completed)
     }
 
     /// The etcd CA certificate, for a role that uses a store on etcd; otherwise empty.
@@ -152,12 +183,13 @@ impl JoinService for JoinServer {
         let from =
             request.extensions().get::<UnauthenticatedPeer>().map_or_else(String::new, |peer| peer.0.to_string());
         let params = request.into_inner();
-        let authority = self.0.authority()?;
         let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
         // Validate first: this unauthenticated input is logged below.
         members::decide::check(role, &params.name).map_err(rejected)?;
         let certificate_request = CertificateRequest::read(&params.certificate_request);
         let certificate_request = certificate_request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let rotations = self.0.completed_rotations().await?;
+        let authority = self.0.authority()?;
         let token = members::TokenHash::of(&params.secret);
         let join = Join { token, role, name: params.name, key: certificate_request.key_hash() };
         let present = self.0.is_running(role, &join.name);
@@ -182,6 +214,7 @@ impl JoinService for JoinServer {
             server: format!("{}/{}", self.0.own.role, self.0.own.name),
             endpoint: self.0.own.endpoint.clone(),
             now_us: self.0.world.wall().as_micros(),
+            rotations: rotations.iter().map(Record::encode).collect(),
         }))
     }
 }
@@ -208,13 +241,21 @@ impl MembersService for JoinServer {
     ) -> Result<Response<wire::FetchKeysResponse>, Status> {
         let peer = peer_of(&request)?;
         let authority = self.0.authority()?;
+        let secrets_keys = self.0.home.export_secrets_keys().map_err(failed)?;
         let admin_password = self.0.home.admin_password().map_err(failed)?;
         let quorum_key = match self.0.home.cell.store.is_embedded() {
             true => String::new(),
             false => self.0.home.quorum_authority(&self.0.world).map_err(failed)?.key_pem,
         };
+        // After the keys were read, so that none is from a rotation that has just begun.
+        self.0.completed_rotations().await?;
         tracing::warn!(process = %peer, "the CA key was sent to a control host");
-        Ok(Response::new(wire::FetchKeysResponse { authority_key: authority.key_pem, admin_password, quorum_key }))
+        Ok(Response::new(wire::FetchKeysResponse {
+            authority_key: authority.key_pem,
+            admin_password,
+            quorum_key,
+            secrets_keys,
+        }))
     }
 
     async fn create_token(
@@ -225,6 +266,7 @@ impl MembersService for JoinServer {
         let params = request.into_inner();
         let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
         let name = Some(params.name).filter(|name| !name.is_empty());
+        self.0.completed_rotations().await?;
         let authority = self.0.home.read_pki("authority.crt").map_err(failed)?;
         let cell = (self.0.home.cell.name.as_str(), pki::fingerprint(&authority).map_err(failed)?);
         let span = Duration::from_secs(params.ttl_secs);
@@ -297,12 +339,32 @@ impl MembersService for JoinServer {
         let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
         // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
         // reaches this point again.
-        identity::keys::forget(&self.0.world, &self.0.view, &process).await.map_err(failed)?;
+        self.0.token_keys.forget(&process).await?;
         if role == Role::Agent {
             nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;
         }
         tracing::warn!(%role, name = removal.name, %key, by = removal.by, "a member was removed");
         Ok(Response::new(wire::RemoveMemberResponse { key_hash: key.to_string() }))
+    }
+
+    async fn get_rotation(
+        &self,
+        request: Request<wire::GetRotationRequest>,
+    ) -> Result<Response<wire::GetRotationResponse>, Status> {
+        let kind = request.into_inner().authority.parse().map_err(Status::invalid_argument)?;
+        let read = self.0.view.read(|reader| rotation::status(reader, &self.0.directory, kind)).await;
+        Ok(Response::new(read.map_err(rpc::Error::not_now)??))
+    }
+
+    async fn advance_rotation(
+        &self,
+        request: Request<wire::AdvanceRotationRequest>,
+    ) -> Result<Response<wire::AdvanceRotationResponse>, Status> {
+        let params = request.into_inner();
+        let next = Rotation::decode(&params.rotation).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let revoked_tokens = self.0.desk.advance_rotation(&next, params.expected_step).await.map_err(status)?;
+        tracing::warn!(ca = next.kind.as_str(), phase = next.phase.as_str(), "a CA rotation has entered a phase");
+        Ok(Response::new(wire::AdvanceRotationResponse { revoked_tokens }))
     }
 }
 
