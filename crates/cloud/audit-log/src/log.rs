@@ -63,8 +63,8 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Reports the end of a request that is a login, was refused, or [acts on](origin::acts_on) a subject. `reason` applies unless the login has its
-    /// own.
+    /// Reports the end of a request that is a login, was refused, or [acts on](origin::acts_on) a subject. `reason`
+    /// applies unless the login has its own.
     pub fn report(&self, origin: &Origin, outcome: Outcome, reason: &str) {
         let mut event = Entry { reason: reason.to_owned(), ..self.0.author.entry_for(origin, outcome) };
         let login = origin.login.lock().clone().unwrap_or_default();

@@ -12,7 +12,7 @@ use tower_service::Service;
 use world::BoxFuture;
 
 use crate::error::Error;
-use crate::{format, headers};
+use crate::{format, headers, origins};
 
 /// The destination of a call: a process by role and name, and its endpoint (empty: within this process or simulation).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -118,6 +118,7 @@ impl Service<Request<Body>> for Channel {
         let cx = self.cx.clone();
         headers::write(request.headers_mut(), &cx);
         format::write(request.headers_mut());
+        origins::forward(&mut request);
         let (wire, observer) = (Arc::clone(&self.wire), self.observer.clone());
         Box::pin(async move {
             if cx.left().is_zero() {

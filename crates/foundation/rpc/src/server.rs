@@ -235,7 +235,7 @@ impl Server {
         let (inside, mut span) = cx.span(authz_name(&method));
         request.extensions_mut().insert(inside);
         let start = world.now();
-        let origin = caller.is_external().then(|| Arc::new(caller.origin(authz_name(&method), &cx)));
+        let origin = caller.scope_of(&request, authz_name(&method), &cx).map(Arc::new);
         let call = match &origin {
             Some(origin) => Either::Left(origin::scope(Arc::clone(origin), routes.call(request))),
             None => Either::Right(routes.call(request)),
