@@ -22,6 +22,7 @@ use store::{Batch, Entry, Key, Record, Revision};
 
 pub use operations::Operations;
 
+use crate::audit_trail::AuditTrail;
 use crate::epochs::StoreEpochs;
 use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Process};
@@ -55,6 +56,7 @@ struct DiskState {
     ledger: Ledger,
     operations: Operations,
     epochs: StoreEpochs,
+    audit_trail: AuditTrail,
 }
 
 /// The disk under the store.
@@ -78,6 +80,7 @@ impl StoreDisk {
             ledger: Ledger::new(exec),
             operations: Operations::default(),
             epochs: StoreEpochs::default(),
+            audit_trail: AuditTrail::default(),
         };
         Arc::new(StoreDisk { exec: exec.clone(), inside: Mutex::new(inside) })
     }
@@ -158,6 +161,11 @@ impl StoreDisk {
         self.inside.lock().ledger.first().map(str::to_owned)
     }
 
+    /// The check of the audit log, which follows its commits.
+    pub fn audit_trail(&self) -> AuditTrail {
+        self.inside.lock().audit_trail.clone()
+    }
+
     /// Operations that were taken over from another coordinator so far.
     pub fn taken_over(&self) -> u64 {
         self.inside.lock().epochs.taken
@@ -188,6 +196,7 @@ impl DiskState {
         self.ledger.follow(batch);
         self.operations.follow(batch);
         self.epochs.follow(batch);
+        self.audit_trail.follow(batch);
     }
 }
 
