@@ -20,6 +20,7 @@ use tonic::service::Routes;
 use world::World;
 
 use super::Plan;
+use crate::process::certificates::Certificates;
 use crate::process::join::{self, JoinServer};
 use crate::process::membership::{self, JoinOptions, Membership};
 use crate::process::{RELEASE, format, metrics, otlp, renew};
@@ -44,6 +45,8 @@ pub(super) struct Base {
     tls: Arc<TlsPeers>,
     /// Its TLS credentials.
     pub(super) credentials: rpc::tls::Credentials,
+    /// Reloads its certificates when a CA is rotated.
+    pub(super) certificates: Certificates,
     metrics_at: String,
 }
 
@@ -56,6 +59,7 @@ impl Base {
         if !joined {
             start_renewal(world, &plan, role, &credentials);
         }
+        let certificates = Certificates::start(world, &plan.home, (role, &plan.name), &credentials);
         let own = plan.home.identity(role, &plan.name);
         let ring = Ring::new(world, own.to_string());
         let metrics = Metrics::default();
@@ -74,6 +78,7 @@ impl Base {
         join::refuse_removed(world, &settings, &credentials);
         let instance = plan.has(Role::Liveness).then(|| start_instance(world, &plan, &own, &tls, &ring, &settings));
         let routes = Routes::new(health.service()).add_service(telemetry::service::service(&ring));
+        let routes = routes.add_service(certificates.service());
         let routes = instance.iter().fold(routes, |routes, instance| routes.add_service(instance.service()));
         let server = Server::starting(&ring, &metrics, rpc::Limits::default(), routes.clone().prepare());
         membership::bound_calls(world, &settings, &server);
@@ -104,7 +109,14 @@ impl Base {
         membership::report_load(world, &membership, &server);
         membership::remember_instances(world, &plan.home, &membership, address);
         if joined {
-            join::start_renewal(world, &plan.home, (role, &plan.name), &ring, &membership, &credentials);
+            join::start_renewal(
+                world,
+                &plan.home,
+                (role, &plan.name),
+                &ring,
+                &membership,
+                (&credentials, &certificates),
+            );
         }
         let target = Target { role, name: plan.name.clone(), endpoint: address.to_string() };
         let base = Base {
@@ -122,6 +134,7 @@ impl Base {
             routes,
             tls,
             credentials,
+            certificates,
             metrics_at,
         };
         base.start_dns().await?;
@@ -151,8 +164,16 @@ impl Base {
     /// Starts accepting join requests at `listen`.
     pub(super) async fn accept_joins(&self, listen: SocketAddr, join_server: &JoinServer) -> anyhow::Result<()> {
         let home = &self.plan.home;
-        let at =
-            join::start(&self.world, home, listen, join_server, (&self.ring, &self.metrics), &self.settings).await?;
+        let at = join::start(
+            &self.world,
+            home,
+            listen,
+            join_server,
+            (&self.ring, &self.metrics),
+            &self.settings,
+            &self.certificates,
+        )
+        .await?;
         tracing::info!(%at, "accepting join requests");
         if !at.ip().is_loopback() && self.plan.rpc_listen.ip().is_loopback() {
             tracing::warn!(

@@ -45,7 +45,8 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             bail!("the store of this cell is {}: no process plays the role store", plan.home.cell.store)
         }
         StoredAt::Etcd(members) => {
-            let store = etcd_store::open(world, &plan.home, members, plan.certificate_role()).await?;
+            let (role, certificates) = (plan.certificate_role(), Some(&base.certificates));
+            let store = etcd_store::open_following(world, &plan.home, members, role, certificates).await?;
             // On etcd, only coordinators change the configuration.
             let publishes = plan.has(Role::Coordinator);
             Ok(OpenStore { store: Arc::new(store.clone()), engine: None, etcd: Some(store), publishes })
