@@ -1,9 +1,11 @@
-//! The local disk as the shells need it: append-only logs only.
+//! The local disk as the shells need it: append-only logs, and folders of files.
 //!
-//! A log is the only thing a daemon keeps on a disk by itself (the store's engine and the drivers own their files). The
+//! A daemon stores nothing else on a disk by itself (the store's engine and the drivers own their files). The
 //! interface is small on purpose, so that the simulator can lose exactly the data that a power cut would lose: every
 //! record that no completed [`Log::append`] covers, and any suffix of a torn write.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +44,7 @@ pub struct Tally {
     pub spent: Duration,
 }
 
-/// Opens logs by name.
+/// Opens logs and folders.
 #[async_trait]
 pub trait Disk: Send + Sync {
     /// The totals of all logs; empty if they are not counted.
@@ -53,6 +55,32 @@ pub trait Disk: Send + Sync {
     /// Opens or creates the log `name` and returns it with all its complete records, oldest first. A torn tail is
     /// truncated.
     async fn open_log(&self, name: &str) -> Result<(Arc<dyn Log>, Vec<Bytes>), DiskError>;
+
+    /// Opens or creates the folder at `path`, and locks it until it is dropped. `None`: it is locked already.
+    async fn open_folder(&self, path: &Path) -> Result<Option<Arc<dyn Folder>>, DiskError>;
+}
+
+/// Named files, for data that is too large to read at every start. A folder stays usable after an error.
+#[async_trait]
+pub trait Folder: Send + Sync {
+    /// The names and sizes of the files.
+    async fn list(&self) -> Result<BTreeMap<String, u64>, DiskError>;
+
+    /// The start of a file; `None` if it does not exist.
+    async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, DiskError>;
+
+    /// Appends durably to a file of `size` bytes; an absent file has 0. Returns `false`, without writing, if the size
+    /// differs. A crash may leave any part of `data`, or garbage.
+    async fn append(&self, name: &str, size: u64, data: Bytes) -> Result<bool, DiskError>;
+
+    /// Makes a file durable, whose writer may have been killed before its sync.
+    async fn sync(&self, name: &str) -> Result<(), DiskError>;
+
+    /// Writes a whole file atomically and durably.
+    async fn replace(&self, name: &str, data: Bytes) -> Result<(), DiskError>;
+
+    /// Removes a file, if it exists. A crash may undo that.
+    async fn remove(&self, name: &str) -> Result<(), DiskError>;
 }
 
 /// An append-only sequence of records.

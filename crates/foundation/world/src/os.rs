@@ -2,6 +2,7 @@
 //!
 //! This is the one place of the product that reads clocks, draws randomness and starts tasks.
 
+mod folder;
 mod log;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ring::rand::SecureRandom;
 
-use crate::{BoxFuture, Disk, DiskError, Host, Log, Mono, Tally, Wall, World};
+use crate::{BoxFuture, Disk, DiskError, Folder, Host, Log, Mono, Tally, Wall, World};
 
 /// The operating system, with the logs of this process under one directory.
 pub struct OsHost {
@@ -81,5 +82,11 @@ impl Disk for OsDisk {
     async fn open_log(&self, name: &str) -> Result<(Arc<dyn Log>, Vec<Bytes>), DiskError> {
         let (log, records) = log::FileLog::open(&self.dir, name, &self.counts)?;
         Ok((Arc::new(log), records))
+    }
+
+    async fn open_folder(&self, path: &Path) -> Result<Option<Arc<dyn Folder>>, DiskError> {
+        let opened = folder::OsFolder::open(path.to_path_buf());
+        let opened = opened.map_err(|error| log::classify(&path.display().to_string(), &error))?;
+        Ok(opened.map(|folder| Arc::new(folder) as Arc<dyn Folder>))
     }
 }

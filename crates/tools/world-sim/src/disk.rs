@@ -4,13 +4,16 @@
 //! the bytes, as the seed decides, and a torn part may read as zeros or garbage: stricter than `kill -9`, which the
 //! page cache survives, and as strict as a power cut. Records use the product's own framing.
 
+mod folder;
+
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use world::{Disk, DiskError, Log, frames};
+use world::{Disk, DiskError, Folder, Log, frames};
 
 use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Process};
@@ -54,6 +57,8 @@ struct DiskState {
     logs: BTreeMap<String, Content>,
     rng: Rng,
     fail_next: Option<DiskFault>,
+    /// Whether writes to its folders fail for lack of space.
+    is_full: bool,
     /// Until when it is slow.
     slow_until: u64,
     /// Notified of each append when it is durable.
@@ -75,7 +80,8 @@ impl SimDisk {
     /// An empty disk.
     pub fn new(seed: u64, machine: &str) -> Arc<SimDisk> {
         let rng = Rng::new(seed, &format!("disk {machine}"));
-        let inside = DiskState { logs: BTreeMap::new(), rng, fail_next: None, slow_until: 0, observer: None };
+        let inside =
+            DiskState { logs: BTreeMap::new(), rng, fail_next: None, is_full: false, slow_until: 0, observer: None };
         Arc::new(SimDisk { inside: Mutex::new(inside) })
     }
 
@@ -119,6 +125,11 @@ impl SimDisk {
         self.inside.lock().fail_next = Some(fault);
     }
 
+    /// Writes to its folders fail for lack of space, until [`SimDisk::heal`].
+    pub fn fill(&self) {
+        self.inside.lock().is_full = true;
+    }
+
     /// It is slow until that moment.
     pub fn slow_until(&self, nanos: u64) {
         self.inside.lock().slow_until = nanos;
@@ -132,7 +143,7 @@ impl SimDisk {
     /// Clears all faults and slowness.
     pub fn heal(&self) {
         let inside = &mut *self.inside.lock();
-        (inside.fail_next, inside.slow_until) = (None, 0);
+        (inside.fail_next, inside.is_full, inside.slow_until) = (None, false, 0);
     }
 
     /// Whether an append or a rewrite is in progress.
@@ -188,6 +199,11 @@ impl Disk for ProcessDisk {
         };
         let disk = ProcessDisk::new(&self.exec, self.process, &self.disk);
         Ok((Arc::new(SimLog { disk, name: name.to_owned() }), records))
+    }
+
+    async fn open_folder(&self, path: &Path) -> Result<Option<Arc<dyn Folder>>, DiskError> {
+        let disk = ProcessDisk::new(&self.exec, self.process, &self.disk);
+        Ok(Some(Arc::new(folder::SimFolder { disk, prefix: format!("{}/", path.display()) })))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{DiskError, Log, Tally};
 /// The queue length of the log's thread. When the queue is full an append waits, which bounds memory.
 const WAITING_APPENDS_MAX: usize = 1024;
 /// The logs may contain secrets: commands carry the data that users pass to their guests.
-const OWNERS_ONLY: u32 = 0o600;
+pub(super) const OWNERS_ONLY: u32 = 0o600;
 
 enum Request {
     Append(Vec<Bytes>, oneshot::Sender<Result<(), DiskError>>),
@@ -219,7 +219,7 @@ impl Writer {
     }
 }
 
-fn classify(name: &str, error: &std::io::Error) -> DiskError {
+pub(super) fn classify(name: &str, error: &std::io::Error) -> DiskError {
     if error.kind() == std::io::ErrorKind::StorageFull {
         DiskError::Full { log: name.to_owned() }
     } else {
@@ -227,7 +227,7 @@ fn classify(name: &str, error: &std::io::Error) -> DiskError {
     }
 }
 
-fn sync_dir(dir: &Path) -> std::io::Result<()> {
+pub(super) fn sync_dir(dir: &Path) -> std::io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
