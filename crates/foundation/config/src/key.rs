@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::networks::Networks;
 use crate::scope::Level;
-use crate::value::{Bucket, Physnets, Pools, Ratio, Unit, Value, ValueKind, Weights, Words};
+use crate::value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
 
 /// The description of a key, except for the Rust type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,6 +143,11 @@ pub(crate) const fn bucket() -> Shape<Option<Bucket>> {
     Shape::new(ValueKind::Bucket, Value::Text(""))
 }
 
+/// A syslog receiver; none by default.
+pub(crate) const fn syslog() -> Shape<Option<Syslog>> {
+    Shape::new(ValueKind::Syslog, Value::Text(""))
+}
+
 /// A Rust type that values of some kind have.
 pub trait FromValue: Sized {
     /// From a value, if it is of that kind.
@@ -172,4 +177,5 @@ typed! {
     Physnets: Text(text) => Physnets::parse(text)?;
     Pools: Text(text) => Pools::parse(text)?;
     Option<Bucket>: Text(text) => if text.is_empty() { None } else { Some(Bucket::parse(text)?) };
+    Option<Syslog>: Text(text) => if text.is_empty() { None } else { Some(Syslog::parse(text)?) };
 }

@@ -39,7 +39,7 @@ pub use scope::{ConfigLocation, Level, Scope};
 pub use settings::Settings;
 pub use source::Source;
 pub use stored::carry;
-pub use value::{Bucket, Physnets, Pools, Ratio, Unit, Value, ValueKind, Weights, Words};
+pub use value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
 
 #[cfg(test)]
 mod tests;

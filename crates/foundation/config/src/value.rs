@@ -5,6 +5,7 @@
 mod bucket;
 mod physnets;
 mod pools;
+mod syslog;
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::time::Duration;
 pub use self::bucket::Bucket;
 pub use self::physnets::Physnets;
 pub use self::pools::{LOCAL, Pools};
+pub use self::syslog::Syslog;
 use crate::networks::Networks;
 
 /// A factor, exact to a thousandth.
@@ -226,6 +228,8 @@ pub enum ValueKind {
     },
     /// The address of an S3 bucket, or empty; stored as text.
     Bucket,
+    /// The address of a syslog receiver, or empty; stored as text.
+    Syslog,
     /// Ceph pools; stored as text.
     Pools {
         /// The maximum count.
@@ -307,7 +311,8 @@ impl ValueKind {
                 Weights::parse(text).filter(known).map(|weights| Value::Weights(weights.to_string().into()))
             }
             ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
-            ValueKind::Bucket if text.trim().is_empty() => Some(Value::Text("".into())),
+            ValueKind::Bucket | ValueKind::Syslog if text.trim().is_empty() => Some(Value::Text("".into())),
+            ValueKind::Syslog => Syslog::parse(text).map(|syslog| Value::Text(syslog.to_string().into())),
             ValueKind::Bucket => Bucket::parse(text).map(|bucket| Value::Text(bucket.to_string().into())),
             ValueKind::Networks { most } => {
                 let networks = Networks::parse(text).filter(|networks| networks.count() <= most);
@@ -341,6 +346,7 @@ impl ValueKind {
                 | ValueKind::Weights { .. }
                 | ValueKind::Local
                 | ValueKind::Bucket
+                | ValueKind::Syslog
                 | ValueKind::Networks { .. }
                 | ValueKind::Physnets { .. }
                 | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
@@ -363,7 +369,7 @@ impl ValueKind {
             ValueKind::Origins { .. } => "origins",
             ValueKind::Words { .. } => "words",
             ValueKind::Weights { .. } => "weights",
-            ValueKind::Local => "address",
+            ValueKind::Local | ValueKind::Syslog => "address",
             ValueKind::Bucket => "bucket",
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
@@ -380,6 +386,7 @@ impl ValueKind {
             ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
             ValueKind::Local
             | ValueKind::Bucket
+            | ValueKind::Syslog
             | ValueKind::Networks { .. }
             | ValueKind::Physnets { .. }
             | ValueKind::Pools { .. } => "",
@@ -400,6 +407,7 @@ impl ValueKind {
             ValueKind::Words { of } => format!("any of {}", of.join(", ")),
             ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
             ValueKind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
+            ValueKind::Syslog => "unix:/PATH, udp://HOST:PORT, tcp://HOST:PORT, nothing".into(),
             ValueKind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
             ValueKind::Networks { most } => format!("up to {most} addresses or networks"),
             ValueKind::Physnets { most } => format!("up to {most} physical networks, each as NAME:BRIDGE"),
@@ -434,6 +442,9 @@ impl ValueKind {
                 Weights::MOST,
                 of.join(", ")
             ),
+            ValueKind::Syslog => {
+                "the address of a syslog receiver (unix:/dev/log, udp://HOST:PORT or tcp://HOST:PORT), or nothing".into()
+            }
             ValueKind::Local => {
                 "the address of a program on the same machine (127.0.0.1:PORT, [::1]:PORT or unix:/PATH), or nothing"
                     .into()
