@@ -3,6 +3,7 @@
 mod allocations;
 mod alone;
 mod answers;
+mod audit;
 mod binary;
 mod creates;
 mod cycles;
@@ -83,6 +84,8 @@ pub enum Figure {
     Volumes,
     /// Pages of every list of the APIs, with a thousand to a hundred thousand records of each kind.
     Lists,
+    /// Archiving, queries and verification of an audit log with a million entries.
+    Audit,
 }
 
 /// Pause between two benchmarks, so that the writeback of one does not burden the next.
@@ -140,6 +143,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Packets => packets::measure().await,
         Figure::Ports => ports::measure(settings).await,
         Figure::Volumes => volumes::measure(settings).await,
+        Figure::Audit => audit::measure(settings).await,
         Figure::Lists => lists::measure().await,
     }
 }

@@ -1,0 +1,77 @@
+//! Entries as JSON lines, for exports and `mainstay audit log --json`.
+
+use std::fmt::Write;
+
+use proto::audit::state::v1::{ActorType, Entry, Outcome, Resource, Usage};
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+
+/// RFC 3339 in UTC, with microseconds.
+pub fn timestamp(micros: u64) -> String {
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let (hour, minute, second, micro) = at.to_hms_micro();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{micro:06}Z", at.date())
+}
+
+/// The name of an outcome.
+pub fn outcome(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Unspecified => "unknown",
+        Outcome::Success => "success",
+        Outcome::Denied => "denied",
+        Outcome::Failure => "failure",
+    }
+}
+
+/// The name of an actor's class.
+pub fn actor_type(actor_type: ActorType) -> &'static str {
+    match actor_type {
+        ActorType::Unspecified => "anonymous",
+        ActorType::User => "user",
+        ActorType::Operator => "operator",
+        ActorType::Process => "process",
+    }
+}
+
+fn resource(resource: &Resource) -> Value {
+    json!({ "type": resource.r#type, "id": resource.id, "name": resource.name, "project_id": resource.project_id,
+            "detail": resource.detail })
+}
+
+fn usage(usage: &Usage) -> Value {
+    json!({ "resource": usage.resource.as_ref().map(resource), "ended": usage.ended, "vcpus": usage.vcpus,
+            "memory_mib": usage.memory_mib, "bytes": usage.bytes, "class": usage.class,
+            "project_name": usage.project_name })
+}
+
+/// An entry at `sequence`, which is 0 if it is not in a segment yet.
+pub fn object(sequence: u64, entry: &Entry) -> Value {
+    let actor = entry.actor.clone().unwrap_or_default();
+    let operation = world::ids::uuid::Uuid::from_slice(&entry.operation).ok();
+    json!({
+        "sequence": (sequence > 0).then_some(sequence), "id": hex::encode(&entry.id), "time": timestamp(entry.at_us),
+        "process": entry.process, "client": entry.client, "request_id": entry.request_id, "action": entry.action,
+        "actor": { "type": actor_type(actor.r#type()), "id": actor.id, "name": actor.name, "domain": actor.domain,
+                   "project_id": actor.project_id, "project_name": actor.project_name, "credential": actor.credential },
+        "resources": entry.resources.iter().map(resource).collect::<Vec<_>>(),
+        "outcome": outcome(entry.outcome()), "reason": entry.reason, "count": entry.count.max(1),
+        "operation": operation.map(|id| id.to_string()), "usage": entry.usage.iter().map(usage).collect::<Vec<_>>(),
+    })
+}
+
+/// One line of printable ASCII, without the line break. Users' text can then neither end the line nor control a
+/// terminal.
+pub fn line(object: &Value) -> String {
+    let text = object.to_string();
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if (' '..='~').contains(&character) {
+            line.push(character);
+            continue;
+        }
+        for unit in character.encode_utf16(&mut [0; 2]) {
+            let _infallible = write!(line, "\\u{unit:04x}");
+        }
+    }
+    line
+}
