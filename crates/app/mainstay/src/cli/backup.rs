@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use identity::record::UserCredential;
 use images::image::Image;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use store::{Entry, Key, Record};
 use store_copy::backup::{BackupError, Header, Reader};
+use volumes::VolumeRecord;
 use world::os::OsHost;
 
 use super::args::{Backup, BackupCommand};
@@ -82,6 +84,8 @@ pub struct BackupSummary {
     operations: u64,
     /// Hashes of the image blobs that the backup refers to.
     blobs: BTreeSet<String>,
+    /// Ids of the keys that decrypt its secrets.
+    secrets_keys: BTreeSet<String>,
 }
 
 /// Opens a backup.
@@ -97,7 +101,8 @@ pub fn open(file: &Path) -> anyhow::Result<Reader<BufReader<fs::File>>> {
 pub fn read(file: &Path) -> anyhow::Result<BackupSummary> {
     let mut reader = open(file)?;
     let header = reader.header.clone();
-    let mut summary = BackupSummary { header, entries: 0, servers: 0, operations: 0, blobs: BTreeSet::new() };
+    let (blobs, secrets_keys) = Default::default();
+    let mut summary = BackupSummary { header, entries: 0, servers: 0, operations: 0, blobs, secrets_keys };
     loop {
         let page = reader.page().map_err(|error: BackupError| anyhow::Error::new(error));
         let page = page.with_context(|| file.display().to_string())?;
@@ -119,6 +124,14 @@ impl BackupSummary {
         {
             self.blobs.extend(image.blobs().iter().map(|blob| blob.hash.to_string()));
         }
+        let secret = if in_table(UserCredential::TABLE) {
+            UserCredential::decode_entry(entry).ok().map(|(credential, _)| credential.encrypted)
+        } else if in_table(VolumeRecord::TABLE) {
+            VolumeRecord::decode_entry(entry).ok().and_then(|(volume, _)| Some(volume.encryption?.key))
+        } else {
+            None
+        };
+        self.secrets_keys.extend(secret.map(|secret| secrets::key_id(&secret).to_owned()));
     }
 
     /// A human-readable summary.
@@ -132,6 +145,23 @@ impl BackupSummary {
             self.entries,
             self.servers,
             self.operations
+        )
+    }
+
+    /// A warning if `home` lacks keys that the backup's secrets need; otherwise empty.
+    pub fn missing_keys(&self, home: &Home) -> String {
+        // Without the unlock key this is unknown, and the cell reports it when it starts.
+        let Ok(held) = home.secrets_keys() else { return String::new() };
+        let missing: Vec<&str> =
+            self.secrets_keys.iter().map(String::as_str).filter(|id| held.get(id).is_none()).collect();
+        if missing.is_empty() {
+            return String::new();
+        }
+        format!(
+            "warning: {} lacks the secrets key {}, so credentials and encrypted volumes of this backup could not be used. \
+             Use a copy of pki/ from the time of the backup\n",
+            home.path("pki").display(),
+            missing.join(", ")
         )
     }
 

@@ -69,10 +69,15 @@ pub fn run(args: &Asked) -> anyhow::Result<()> {
 
 /// The processes with `role` that accept calls, according to any liveness instance.
 pub async fn resolve(world: &World, home: &Home, role: Role) -> anyhow::Result<Vec<Listing>> {
-    let mut stream = open(world, home, Some(role)).await?;
+    Ok(list(world, home, Some(role)).await?.into_iter().filter(Listing::takes_calls).collect())
+}
+
+/// The processes with `role`, or all, whatever their status.
+pub async fn list(world: &World, home: &Home, role: Option<Role>) -> anyhow::Result<Vec<Listing>> {
+    let mut stream = open(world, home, role).await?;
     let mut known = Listings::new();
     apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
-    Ok(known.into_values().filter(Listing::takes_calls).collect())
+    Ok(known.into_values().collect())
 }
 
 /// Watches the processes with `role` on the first instance that responds.

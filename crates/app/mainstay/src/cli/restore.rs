@@ -36,6 +36,7 @@ pub fn restore(args: &Restore) -> anyhow::Result<()> {
     if home.cell.name != summary.header.cell {
         bail!("the backup is of the cell {}, and these keys are of {}", summary.header.cell, home.cell.name);
     }
+    stdout::write(&summary.missing_keys(&home))?;
     let min_generation =
         Generation::new(args.min_generation).with_context(|| format!("--min-generation {}", args.min_generation))?;
     // A restore with the same keys into yet another home must get a later generation.
@@ -170,6 +171,7 @@ async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation) -> anyhow
     }
     let generation = store_location::next_generation([before, key_home.generation()?])?;
     for home in &noted {
+        home.copy_secrets_keys(world, &key_home)?;
         home.note_generation(generation)?;
     }
     let (target, generation) = to.open_to_fill(world, &key_home, generation).await?;

@@ -3,14 +3,20 @@
 //! The unlock key is the file named by `--unlock-key`, or the systemd credential `mainstay-unlock`, or `unlock.key` in
 //! the home. The last protects only copies of the home that exclude this file, such as a backup. Commands run by root
 //! decrypt the credential themselves.
+//!
+//! During a [`rotation`] that file has several keys, the newest first. Readers try each, and take no lock.
+
+pub mod rotation;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use pki::UnlockKey;
+use pki::{DecryptError, UnlockKey};
+use rustix::fs::{FlockOperation, flock};
 use world::World;
 
 use super::{Home, write_private};
@@ -25,6 +31,12 @@ pub const OWN: &str = "unlock.key";
 const ENCRYPTED_FILES: [&str; 2] = [AUTHORITY, QUORUM];
 pub const AUTHORITY: &str = "authority.key";
 pub const QUORUM: &str = "quorum.key";
+/// How long a writer of encrypted files waits for another.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
+
+/// The keys that rotations have sent to this process. A systemd credential does not change until a restart.
+static RECEIVED: Mutex<Vec<UnlockKey>> = Mutex::new(Vec::new());
 
 /// The file that the command line names.
 static NAMED: OnceLock<PathBuf> = OnceLock::new();
@@ -32,6 +44,18 @@ static NAMED: OnceLock<PathBuf> = OnceLock::new();
 /// Uses `file` as the unlock key for every home that this process opens.
 pub fn set_file(file: PathBuf) {
     let _first_wins = NAMED.set(file);
+}
+
+/// Lets this process use `key` once a rotation has encrypted the home with it.
+pub fn receive_key(key: UnlockKey) {
+    let mut received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner);
+    received.retain(|known| known.write() != key.write());
+    received.push(key);
+}
+
+/// The exclusive right to write a home's encrypted files, among all processes.
+pub(super) struct WriteLock {
+    _directory: fs::File,
 }
 
 impl Home {
@@ -44,27 +68,55 @@ impl Home {
         credential_file.filter(|file| file.exists()).unwrap_or_else(|| self.path(OWN))
     }
 
-    fn unlock_key(&self) -> anyhow::Result<UnlockKey> {
+    /// The keys in the unlock file or the credential; at least one.
+    fn stored_unlock_keys(&self) -> anyhow::Result<Vec<UnlockKey>> {
         let file = self.unlock_file();
         let text = match fs::read_to_string(&file) {
             Ok(text) => text,
-            Err(_) if file == self.path(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => credential()?,
+            Err(_) if file == self.path(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => {
+                decrypt_credential(Path::new(ENCRYPTED_CREDENTIAL))?
+            }
             Err(error) => {
                 return Err(error).with_context(|| {
                     format!("cannot read the unlock key {}; specify its path with --unlock-key FILE", file.display())
                 });
             }
         };
-        UnlockKey::read(&text).with_context(|| format!("{} is not an unlock key", file.display()))
+        parse_keys(&text).with_context(|| format!("{} is not an unlock key", file.display()))
     }
 
-    /// The unlock key, created in the home if none exists. If several processes create it concurrently, one wins and
+    /// The key that decrypts `encrypted`, the content of the file `name`, and the secret.
+    fn decrypt(&self, name: &str, encrypted: &str) -> anyhow::Result<(UnlockKey, String)> {
+        let mut keys = self.stored_unlock_keys()?;
+        keys.extend(RECEIVED.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
+        let mut result = Err(DecryptError::WrongKey);
+        for key in keys {
+            result = result.or_else(|_| key.decrypt(name, encrypted).map(|secret| (key.clone(), secret)));
+        }
+        result.with_context(|| {
+            let (file, unlock) = (self.path("pki").join(name), self.unlock_file());
+            format!("cannot open {} with the unlock key {}", file.display(), unlock.display())
+        })
+    }
+
+    /// The key for writing the file `name`: the one that decrypts the CA key. So a process that has missed a rotation
+    /// fails, and does not write a file that no stored key decrypts.
+    fn encrypting_key(&self, name: &str) -> anyhow::Result<UnlockKey> {
+        let authority = self.read_pki(AUTHORITY).ok().filter(|text| UnlockKey::is_encrypted(text));
+        match authority.map(|text| self.decrypt(AUTHORITY, &text)) {
+            Some(Ok((key, _))) => Ok(key),
+            Some(Err(error)) if name != AUTHORITY => Err(error),
+            Some(Err(_)) | None => Ok(self.stored_unlock_keys()?.swap_remove(0)),
+        }
+    }
+
+    /// Creates the unlock key in the home if none exists. If several processes create it concurrently, one wins and
     /// all use its key. No key is created if encrypted files exist, because a new key could not decrypt them.
-    fn unlock_key_or_new(&self, world: &World) -> anyhow::Result<UnlockKey> {
+    fn ensure_unlock_key(&self, world: &World) -> anyhow::Result<()> {
         let own = self.path(OWN);
         let is_encrypted = |name| self.read_pki(name).is_ok_and(|text| UnlockKey::is_encrypted(&text));
         if self.unlock_file() != own || own.exists() || ENCRYPTED_FILES.into_iter().any(is_encrypted) {
-            return self.unlock_key();
+            return Ok(());
         }
         let draft = self.path(format!("unlock.{}.draft", hex::encode(world.random::<8>())));
         write_private(&draft, UnlockKey::generate(world).write().as_bytes())?;
@@ -80,26 +132,58 @@ impl Home {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error).with_context(|| format!("cannot create {}", own.display())),
         }
-        self.unlock_key()
+        Ok(())
+    }
+
+    /// Waits until no other thread or process writes encrypted files.
+    pub(super) fn lock_encrypted_files(&self, world: &World) -> anyhow::Result<WriteLock> {
+        let dir = self.path("");
+        let directory = fs::File::open(&dir).with_context(|| format!("cannot open {}", dir.display()))?;
+        let deadline = world.now() + LOCK_WAIT_MAX;
+        while let Err(error) = flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+            ensure!(
+                error == rustix::io::Errno::WOULDBLOCK && world.now() < deadline,
+                "cannot lock {} ({error}): is a `mainstay keys` command suspended?",
+                dir.display()
+            );
+            #[expect(clippy::disallowed_methods, reason = "all access to a home blocks, and is not simulated")]
+            std::thread::sleep(LOCK_PAUSE);
+        }
+        Ok(WriteLock { _directory: directory })
     }
 
     /// Encrypts `secret` and stores it as `name` under `pki/`.
     pub fn write_encrypted(&self, world: &World, name: &str, secret: &str) -> anyhow::Result<()> {
-        let encrypted = self.unlock_key_or_new(world)?.encrypt(world, name, secret);
+        self.write_encrypted_under(&self.lock_encrypted_files(world)?, world, name, secret)
+    }
+
+    /// The same for a caller that has the lock.
+    pub(super) fn write_encrypted_under(
+        &self,
+        _lock: &WriteLock,
+        world: &World,
+        name: &str,
+        secret: &str,
+    ) -> anyhow::Result<()> {
+        self.ensure_unlock_key(world)?;
+        let encrypted = self.encrypting_key(name)?.encrypt(world, name, secret);
         write_private(&self.path("pki").join(name), encrypted.as_bytes())
     }
 
     /// Reads and decrypts `name`. A plaintext file from an earlier release is also accepted.
     pub fn read_encrypted(&self, name: &str) -> anyhow::Result<String> {
-        let text = self.read_pki(name)?;
-        if !UnlockKey::is_encrypted(&text) {
-            return Ok(text);
+        let mut text = self.read_pki(name)?;
+        while UnlockKey::is_encrypted(&text) {
+            let error = match self.decrypt(name, &text) {
+                Ok((_, secret)) => return Ok(secret),
+                Err(error) => error,
+            };
+            // A rotation may have replaced both the file and its key since the file was read.
+            if std::mem::replace(&mut text, self.read_pki(name)?) == text {
+                return Err(error);
+            }
         }
-        let opened = self.unlock_key()?.decrypt(name, &text);
-        opened.with_context(|| {
-            let (file, unlock) = (self.path("pki").join(name), self.unlock_file());
-            format!("cannot open {} with the unlock key {}", file.display(), unlock.display())
-        })
+        Ok(text)
     }
 
     /// Encrypts the keys that an earlier release left in plaintext.
@@ -129,13 +213,19 @@ impl Home {
     }
 }
 
+/// The keys in `text`, one per line; at least one.
+fn parse_keys(text: &str) -> Result<Vec<UnlockKey>, DecryptError> {
+    let keys = text.split_whitespace().map(UnlockKey::read).collect::<Result<Vec<_>, _>>()?;
+    if keys.is_empty() { Err(DecryptError::NoKey) } else { Ok(keys) }
+}
+
 /// Decrypts the credential for a command run by root; systemd passes it only to services.
-fn credential() -> anyhow::Result<String> {
-    let opened = Command::new("systemd-creds").args(["decrypt", ENCRYPTED_CREDENTIAL, "-"]).output();
+fn decrypt_credential(file: &Path) -> anyhow::Result<String> {
+    let opened = Command::new("systemd-creds").args(["decrypt", "--name", CREDENTIAL]).arg(file).arg("-").output();
     let opened = opened.context("cannot run systemd-creds")?;
     let stderr = String::from_utf8_lossy(&opened.stderr);
-    ensure!(opened.status.success(), "cannot open the unlock key {ENCRYPTED_CREDENTIAL}: {}", stderr.trim());
-    String::from_utf8(opened.stdout).with_context(|| format!("{ENCRYPTED_CREDENTIAL} is not an unlock key"))
+    ensure!(opened.status.success(), "cannot open the unlock key {}: {}", file.display(), stderr.trim());
+    String::from_utf8(opened.stdout).with_context(|| format!("{} is not an unlock key", file.display()))
 }
 
 #[cfg(test)]

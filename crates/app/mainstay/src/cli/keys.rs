@@ -1,0 +1,126 @@
+//! `mainstay keys`: lists, rotates and drops keys.
+//!
+//! The command sequences the steps of a rotation and stores nothing. Every state between two steps is valid, so after a crash
+//! it is simply run again.
+
+mod secrets;
+mod session;
+mod unlock;
+mod wireguard;
+
+use anyhow::ensure;
+use members::rotation::AuthorityKind;
+use pki::Role;
+use proto::keys::v1 as wire;
+use serde_json::json;
+use world::Wall;
+use world::os::OsHost;
+
+use super::args::{ClientArgs, KeyType, Keys, KeysCommand, Output, RetainedKeyType, RotateKey};
+use super::request::Request;
+use super::{ask, rotate_authority, stdout, table};
+use crate::home::{self, Home};
+
+use session::{Report, Session};
+
+/// `mainstay keys`.
+pub fn run(args: &Keys) -> anyhow::Result<()> {
+    let (ask, home) = (&args.ask, || Home::open(&home::which(args.ask.home.as_deref())?));
+    let options = match &args.command {
+        KeysCommand::List => return run_steps(ask, home()?, list),
+        KeysCommand::Drop { key: RetainedKeyType::Secrets } => return run_steps(ask, home()?, secrets::drop_old),
+        KeysCommand::Rotate(options) => options,
+    };
+    check_options(options)?;
+    match options.key {
+        KeyType::Token => ask::run(ask, Request::RotateKeys { revoke_tokens: options.revoke_tokens }),
+        KeyType::Signing => run_steps(ask, home()?, rotate_signing),
+        KeyType::Secrets => run_steps(ask, home()?, secrets::rotate),
+        KeyType::Unlock => run_steps(ask, home()?, unlock::rotate),
+        KeyType::Wireguard => run_steps(ask, home()?, async |session| wireguard::rotate(session, &options.node).await),
+        KeyType::Ca => rotate_authority::run(&home()?, AuthorityKind::Cell, &options.ignore, ask.output),
+        KeyType::EtcdCa => rotate_authority::run(&home()?, AuthorityKind::Etcd, &options.ignore, ask.output),
+    }
+}
+
+/// Refuses options that would have no effect on the chosen key.
+fn check_options(RotateKey { key, revoke_tokens, node, ignore }: &RotateKey) -> anyhow::Result<()> {
+    ensure!(!revoke_tokens || *key == KeyType::Token, "--revoke-tokens is only for `mainstay keys rotate token`");
+    ensure!(node.is_empty() || *key == KeyType::Wireguard, "--node is only for `mainstay keys rotate wireguard`");
+    let is_authority = [KeyType::Ca, KeyType::EtcdCa].contains(key);
+    ensure!(ignore.is_empty() || is_authority, "--ignore is only for `mainstay keys rotate ca` and `etcd-ca`");
+    Ok(())
+}
+
+/// Runs `steps` and prints their report. Fails afterwards if they are incomplete.
+fn run_steps(
+    ask: &ClientArgs,
+    home: Home,
+    steps: impl AsyncFnOnce(&Session) -> anyhow::Result<Report>,
+) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
+    let report = runtime.block_on(async { steps(&Session::open(world, home)?).await })?;
+    stdout::write(&match ask.output {
+        Output::Table => report.text,
+        Output::Json => serde_json::to_string_pretty(&report.json)? + "\n",
+    })?;
+    ensure!(report.problems.is_empty(), "{}", report.problems.join("\n  "));
+    Ok(())
+}
+
+async fn list(session: &Session) -> anyhow::Result<Report> {
+    let keys = session.keys_service(Role::Coordinator).await?.list().await?.keys;
+    let created = |key: &wire::Key| (key.created_us > 0).then(|| api::time::rfc3339(Wall::from_micros(key.created_us)));
+    let secrets = |key: &wire::Key| (key.r#type == "secrets").then_some(key.secrets);
+    let state = |key: &wire::Key| if key.is_active { "active" } else { "retired" };
+    let row = |key: &wire::Key| {
+        let (since, secrets) = (created(key), secrets(key).map(|count| count.to_string()));
+        let names = [key.r#type.clone(), key.id.clone(), key.holder.clone(), state(key).to_owned()];
+        names.into_iter().chain([since, secrets].map(Option::unwrap_or_default)).collect()
+    };
+    let value = |key: &wire::Key| {
+        json!({ "type": key.r#type, "id": key.id, "holder": key.holder, "state": state(key), "created": created(key),
+                "secrets": secrets(key) })
+    };
+    let rows: Vec<Vec<String>> = keys.iter().map(row).collect();
+    let text = table::columns(&["KEY", "ID", "HOLDER", "STATE", "CREATED", "SECRETS"], &rows);
+    Ok(Report { text, json: keys.iter().map(value).collect(), problems: Vec::new() })
+}
+
+async fn rotate_signing(session: &Session) -> anyhow::Result<Report> {
+    let coordinator = session.keys_service(Role::Coordinator).await?;
+    let rotated = coordinator.client().rotate_signing_keys(wire::RotateSigningKeysRequest {}).await;
+    coordinator.response(rotated)?;
+    let text = "each process signs with a new key from now on; operations that were accepted earlier complete\n";
+    Ok(Report { text: text.to_owned(), json: json!({ "rotated": "signing" }), problems: Vec::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::super::args::{Args, Command};
+    use super::*;
+
+    fn parse(words: &str) -> anyhow::Result<KeyType> {
+        let args = Args::try_parse_from(["mainstay", "keys", "rotate"].into_iter().chain(words.split_whitespace()))?;
+        let Command::Keys(Keys { command: KeysCommand::Rotate(options), .. }) = args.command else { panic!("{words}") };
+        check_options(&options).map(|()| options.key)
+    }
+
+    #[test]
+    fn options_of_another_key_are_refused() {
+        for (words, key) in [
+            ("", KeyType::Token),
+            ("--revoke-tokens", KeyType::Token),
+            ("WireGuard --node n1", KeyType::Wireguard),
+            ("etcd-CA --ignore c3", KeyType::EtcdCa),
+        ] {
+            assert_eq!(parse(words).unwrap(), key);
+        }
+        for words in ["secrets --revoke-tokens", "--node n1", "unlock --ignore c3", "everything"] {
+            assert!(parse(words).is_err(), "{words}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The connections of one `mainstay keys` command.
+
+use std::time::Duration;
+
+use pki::Role;
+use proto::keys::v1 as wire;
+use proto::keys::v1::keys_service_client::KeysServiceClient;
+use proto::keys::v1::process_keys_service_client::ProcessKeysServiceClient;
+use proto::release::Format;
+use rpc::{Channel, Target};
+use world::World;
+
+use crate::cli::client::{self, Operator};
+use crate::home::Home;
+
+/// Longer than a commit with its retries, and than a node's wait for its new underlay with its report.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The output of a command.
+pub(super) struct Report {
+    pub(super) text: String,
+    pub(super) json: serde_json::Value,
+    /// The parts that failed, and the fix.
+    pub(super) problems: Vec<String>,
+}
+
+/// The operator of a home.
+pub(super) struct Session {
+    pub(super) world: World,
+    pub(super) home: Home,
+    operator: Operator,
+}
+
+impl Session {
+    pub(super) fn open(world: World, home: Home) -> anyhow::Result<Session> {
+        Ok(Session { operator: Operator::of(&world, &home)?, world, home })
+    }
+
+    /// The service of a process with `role`.
+    pub(super) async fn keys_service(&self, role: Role) -> anyhow::Result<KeysService<'_>> {
+        Ok(KeysService { operator: &self.operator, target: client::process(&self.world, &self.home, role).await? })
+    }
+
+    /// A client for one call to a control process.
+    pub(super) fn process(&self, target: &Target) -> ProcessKeysServiceClient<Channel> {
+        ProcessKeysServiceClient::new(self.operator.channel(target, ANSWER_WAIT_MAX))
+    }
+}
+
+/// The keys service of one process.
+pub(super) struct KeysService<'a> {
+    operator: &'a Operator,
+    target: Target,
+}
+
+impl KeysService<'_> {
+    /// A client for one call.
+    pub(super) fn client(&self) -> KeysServiceClient<Channel> {
+        KeysServiceClient::new(self.operator.channel(&self.target, ANSWER_WAIT_MAX))
+    }
+
+    /// The message of a response, or an error that suggests a fix.
+    pub(super) fn response<T>(&self, result: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Result<T> {
+        result.map(tonic::Response::into_inner).map_err(|status| client::call_error(&self.target, status))
+    }
+
+    pub(super) async fn list(&self) -> anyhow::Result<wire::ListKeysResponse> {
+        self.response(self.client().list_keys(wire::ListKeysRequest {}).await)
+    }
+
+    /// The same, unless the cell's format level permits no rotation.
+    pub(super) async fn list_for_rotation(&self) -> anyhow::Result<wire::ListKeysResponse> {
+        let listed = self.list().await?;
+        key_rotation::require_format(Format::new(listed.format))?;
+        Ok(listed)
+    }
+}
