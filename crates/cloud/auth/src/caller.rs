@@ -118,6 +118,17 @@ impl Caller {
         if self.has_role(role) { Ok(()) } else { Err(NotPermitted { role }) }
     }
 
+    /// Whether the token is from an application credential or a trust, so that its holder may not be the user.
+    pub fn is_delegated(&self) -> bool {
+        self.application_credential.is_some() || self.trust.is_some()
+    }
+
+    /// Rejects a delegated token without the role `member`. For changes to the user's own resources, such as key pairs,
+    /// which the user may make with any role.
+    pub fn require_member_if_delegated(&self) -> Result<(), NotPermitted> {
+        if self.is_delegated() && !self.is_admin() { self.require("member") } else { Ok(()) }
+    }
+
     /// Whether the caller may read resources of `project`: its members and readers may, and every admin.
     pub fn may_see(&self, project: &ProjectId) -> bool {
         self.is_admin() || (self.is_in(project) && self.has_role("reader"))

@@ -9,7 +9,7 @@ use auth::{DomainId, ProjectId, RoleId, UserId};
 use store::{DecodeError, Reader, Record};
 
 use crate::index::{TRUSTS, TrustTerm};
-use crate::record::{Actor, DEFAULT_DOMAIN, Grant, NameOf, Role, Target, Trust};
+use crate::record::{Actor, DEFAULT_DOMAIN, Grant, NameOf, Project, Role, Target, Trust, User};
 use crate::rights;
 
 /// The role that administers the cloud or, when assigned on a domain, that domain.
@@ -58,8 +58,8 @@ pub fn is_managed(reader: &Reader<'_>, role: &Role) -> Result<bool, DecodeError>
     Ok(is_named && !names(reader, [role.id.clone()].into())?.iter().any(|name| name == ADMIN || name == SERVICE))
 }
 
-/// Whether `actor` has rights outside `domain` that a manager of that domain must not gain: over the cloud, the
-/// bootstrap project or another domain. Membership in other domains' projects does not count.
+/// Whether `actor` has rights that a manager of `domain` must not gain: over the cloud or the bootstrap project, or any
+/// role in another domain or its projects.
 pub fn is_privileged_outside(reader: &Reader<'_>, actor: &Actor, domain: &DomainId) -> Result<bool, DecodeError> {
     let grants = match actor {
         Actor::User(user) => rights::grants_of(reader, user)?,
@@ -74,9 +74,10 @@ pub fn is_privileged_outside(reader: &Reader<'_>, actor: &Actor, domain: &Domain
         let has = |name: &str| names.iter().any(|other| other == name);
         let reaches = match &target {
             Target::System => true,
-            Target::Domain(other) => other != domain && (has(ADMIN) || has(MANAGER)),
-            Target::Project(_) | Target::ProjectsOf(_) | Target::ProjectsBelow(_) => {
-                has(ADMIN) || own.contains(&target)
+            Target::Domain(other) => other != domain,
+            Target::ProjectsOf(other) => other != domain || has(ADMIN) || own.contains(&target),
+            Target::Project(project) | Target::ProjectsBelow(project) => {
+                is_foreign(reader, project, domain)? || has(ADMIN) || own.contains(&target)
             }
         };
         if reaches || has(SERVICE) {
@@ -84,16 +85,25 @@ pub fn is_privileged_outside(reader: &Reader<'_>, actor: &Actor, domain: &Domain
         }
     }
     match actor {
-        Actor::User(user) => has_privileged_trust(reader, user),
+        Actor::User(user) => has_privileged_trust(reader, user, domain),
         Actor::Group(_) => Ok(false),
     }
 }
 
-/// Whether a trust delegates such rights to `user`.
-fn has_privileged_trust(reader: &Reader<'_>, user: &UserId) -> Result<bool, DecodeError> {
+/// Whether `project` belongs to a domain other than `domain`.
+fn is_foreign(reader: &Reader<'_>, project: &ProjectId, domain: &DomainId) -> Result<bool, DecodeError> {
+    Ok(reader.get::<Project>(project)?.is_some_and(|(project, _)| project.domain != *domain))
+}
+
+/// Whether a trust delegates such rights to `user`, or lets it impersonate a user of another domain.
+fn has_privileged_trust(reader: &Reader<'_>, user: &UserId, domain: &DomainId) -> Result<bool, DecodeError> {
     let own = bootstrap_project(reader)?;
     for found in reader.by::<Trust>(TRUSTS, &TrustTerm::Trustee(user).text()) {
         let (trust, _) = found?;
+        let impersonated = reader.get::<User>(&trust.trustor)?.filter(|_| trust.impersonation);
+        if is_foreign(reader, &trust.project, domain)? || impersonated.is_some_and(|(user, _)| user.domain != *domain) {
+            return Ok(true);
+        }
         let delegated = names(reader, trust.roles.into_iter().collect())?;
         if own.as_ref() == Some(&trust.project) || delegated.iter().any(|name| name == ADMIN || name == SERVICE) {
             return Ok(true);

@@ -123,6 +123,7 @@ async fn create(
     caller: Caller,
     Body(NewKeyPairBody { name, public_key, kind, user }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
+    caller.require_member_if_delegated()?;
     let version = cx.microversion;
     let kind = kind.unwrap_or(KeyType::Ssh);
     let more = version.at_least(2, 92);
@@ -205,6 +206,7 @@ async fn delete(
     Path(name): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<StatusCode, Fault> {
+    caller.require_member_if_delegated()?;
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-keypairs/{name}", None);

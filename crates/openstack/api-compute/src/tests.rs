@@ -2,6 +2,7 @@
 
 mod cloud;
 mod creating;
+mod credentials;
 mod declared;
 mod deleted;
 mod floating;

@@ -118,6 +118,7 @@ async fn delete(
 ) -> Result<StatusCode, Fault> {
     policy::owner_or_admin(&caller, &user, "delete_access_rule")?;
     policy::refuse_trust(&caller)?;
+    caller.require_member_if_delegated()?;
     cloud.delete_access_rule(&user, &id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -178,6 +178,12 @@ async fn delete(
     policy::owner_or_admin(&caller, &user, "delete_application_credential")?;
     policy::refuse_trust(&caller)?;
     refuse_restricted(&caller, &cloud).await?;
+    // Any role suffices to delete what was created with the caller's credential.
+    let target = cloud.get::<ApplicationCredential>("application credential", &id).await;
+    let is_below = |own: &String| target.as_ref().is_ok_and(|target| target.ancestors.contains(own));
+    if !caller.application_credential.as_ref().is_some_and(is_below) {
+        caller.require_member_if_delegated()?;
+    }
     cloud.delete_credential(&user, &id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -128,6 +128,16 @@ pub(crate) fn refuse_trust(caller: &Caller) -> Result<(), Fault> {
     if caller.trust.is_none() { Ok(()) } else { Err(Fault::forbidden(text)) }
 }
 
+/// Limits a delegated token to revoking tokens of its own application credential or trust, unless it has the role
+/// `admin` or `service`.
+pub(crate) fn revokes(caller: &Caller, subject: &Caller) -> Result<(), Fault> {
+    let is_same = caller.application_credential == subject.application_credential && caller.trust == subject.trust;
+    if !caller.is_delegated() || is_same || caller.is_admin() || caller.has_role("service") {
+        return Ok(());
+    }
+    Err(refuse_because("revoke_token", "an application credential or a trust may revoke only its own tokens"))
+}
+
 /// Allows the user itself if it has the role `member` in its token's scope, and administrators.
 pub(crate) fn member_or_admin(caller: &Caller, user: &str, action: &str) -> Result<(), Fault> {
     admin_or(caller.user_id.as_str() == user && caller.has_role("member"), caller, action)

@@ -93,11 +93,20 @@ fn refuse_credential(caller: &Caller) -> Result<(), Fault> {
     if caller.application_credential.is_none() { Ok(()) } else { Err(Fault::forbidden(text)) }
 }
 
-/// A trust, if the caller may see it.
-async fn visible_trust(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Trust, Fault> {
-    let trust = cloud.trust(id).await?;
-    policy::reader_or([&trust.trustor, &trust.trustee].contains(&&caller.user_id), caller, action)?;
+/// A trust, even a used-up one, if the caller may see it. Any other is reported like a missing one.
+async fn known_trust(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Trust, Fault> {
+    policy::refuse_ec2_token(caller)?;
     refuse_credential(caller)?;
+    let trust = cloud.trust(id).await?;
+    let is_party = [&trust.trustor, &trust.trustee].contains(&&caller.user_id);
+    let missing = |_| identity::Error::NotFound { kind: "trust", id: id.to_owned() };
+    policy::reader_or(is_party, caller, action).map_err(missing)?;
+    Ok(trust)
+}
+
+/// A usable trust, if the caller may see it.
+async fn visible_trust(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Trust, Fault> {
+    let trust = known_trust(caller, cloud, id, action).await?;
     // Tokens from its last use stay valid, but it issues no more.
     if trust.remaining_uses == Some(0) {
         return Err(Fault::not_found(format!("Could not find trust: {id}.")));
@@ -185,9 +194,12 @@ async fn create(
 
 /// Also deletes a used-up trust, which invalidates its tokens.
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
-    let trust = cloud.trust(&id).await?;
+    let trust = known_trust(&caller, &cloud, &id, "delete_trust").await?;
     policy::owner_or_admin(&caller, trust.trustor.as_str(), "delete_trust")?;
-    refuse_credential(&caller)?;
+    let is_within = |own: &String| trust.id == *own || trust.chain.iter().any(|link| link.trust == *own);
+    if !caller.is_admin() && !caller.trust.as_ref().is_none_or(is_within) {
+        return Err(Fault::forbidden("A token of a trust may delete only that trust, and trusts redelegated from it."));
+    }
     cloud.delete_trust(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

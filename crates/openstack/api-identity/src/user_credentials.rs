@@ -165,6 +165,7 @@ async fn create(
     Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner_or_admin(&caller, &new.user, "create_credential")?;
+    caller.require_member_if_delegated()?;
     let project = new.project.as_deref().map(project_in).transpose()?;
     let access = CredentialAccess::of(&caller, &cloud).await?;
     access.check_new(&new.kind, project.as_ref())?;
@@ -185,6 +186,7 @@ async fn update(
     Path(id): Path<String>,
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
+    caller.require_member_if_delegated()?;
     let current = own(&caller, &cloud, &id, "update_credential").await?;
     if let Some(user) = &changed.user {
         // Only an administrator may transfer a secret to another user.
@@ -204,6 +206,7 @@ async fn update(
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
+    caller.require_member_if_delegated()?;
     own(&caller, &cloud, &id, "delete_credential").await?;
     cloud.delete_user_credential(&id).await?;
     Ok(StatusCode::NO_CONTENT)

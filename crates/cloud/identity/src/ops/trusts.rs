@@ -67,7 +67,6 @@ impl Identity {
         let id = world::ids::random_uuid(&self.world).simple().to_string();
         self.change(|reader| {
             let mut txn = Txn::new();
-            depend_on::<Project>(reader, &mut txn, &new.project)?;
             let from = match &new.from {
                 Some(from) => Some(parent(reader, &mut txn, from, now)?),
                 None => None,
@@ -97,10 +96,16 @@ impl Identity {
                 chain,
                 deleting: false,
             };
+            // Before any other check, so that another tenant's project is reported like a missing one.
+            let held = rights::all_roles_at(reader, trust.root_trustor(), &Target::Project(new.project.clone()))?;
+            if held.is_empty() {
+                return Err(Error::not_found("project", new.project.as_str()));
+            }
+            depend_on::<Project>(reader, &mut txn, &new.project)?;
             for user in trust.users().collect::<BTreeSet<_>>() {
                 depend_on::<User>(reader, &mut txn, user)?;
             }
-            trust.roles = roles(reader, new, trust.root_trustor())?;
+            trust.roles = roles(new, &held)?;
             if let Some(from) = &from {
                 trust.expires = trust.expires.or(from.expires);
                 check_within_parent(from, &trust)?;
@@ -174,12 +179,11 @@ fn redelegations(new: &NewTrust, from: Option<&Trust>) -> Result<u32, Error> {
     Ok(left)
 }
 
-/// Resolves roles by id or name; `root_trustor` must have all of them on the project.
-fn roles(reader: &Reader<'_>, new: &NewTrust, root_trustor: &UserId) -> Result<Vec<RoleId>, Error> {
+/// Resolves roles by id or name. All of them must be among the roles that the first trustor `has` on the project.
+fn roles(new: &NewTrust, has: &rights::Roles) -> Result<Vec<RoleId>, Error> {
     if new.roles.is_empty() {
         return refused("At least one role should be specified");
     }
-    let has = rights::all_roles_at(reader, root_trustor, &Target::Project(new.project.clone()))?;
     let mut roles = Vec::new();
     for requested in &new.roles {
         let by_id = has.values().find(|role| role.id.as_str() == requested);

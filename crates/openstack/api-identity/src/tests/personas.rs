@@ -370,3 +370,44 @@ async fn reader_of_the_system_sees_all_but_secrets() {
         cloud.check(&token, &call, Value::Null, 403).await;
     }
 }
+
+#[tokio::test]
+async fn manager_cannot_take_over_roles_in_other_domains() {
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, acme, beta } = &two_domains;
+    let (token, member) = (two_domains.of_acme("manager").await, cloud.role(admin, "member").await);
+    let (user, group) = (&acme.user, &acme.group);
+    let (reset, join) = (format!("PATCH /users/{user}"), format!("PUT /groups/{group}/users/{user}"));
+    let password = json!({ "user": { "password": "Secret-2" } });
+    for (actor, call, body) in
+        [(format!("users/{user}"), &reset, password.clone()), (format!("groups/{group}"), &join, Value::Null)]
+    {
+        for grant in [
+            format!("/projects/{}/{actor}/roles/{member}", beta.project),
+            format!("/domains/{}/{actor}/roles/{member}", beta.domain),
+            format!("/OS-INHERIT/domains/{}/{actor}/roles/{member}/inherited_to_projects", beta.domain),
+            format!("/OS-INHERIT/projects/{}/{actor}/roles/{member}/inherited_to_projects", beta.project),
+        ] {
+            cloud.check(admin, &format!("PUT {grant}"), Value::Null, 204).await;
+            cloud.check(&token, call, body.clone(), 403).await;
+            cloud.check(admin, &format!("DELETE {grant}"), Value::Null, 204).await;
+        }
+    }
+    // A user of the other domain delegates a role there, or lets the user impersonate her.
+    let known = json!({ "user": { "password": "Secret-1" } });
+    cloud.check(admin, &format!("PATCH /users/{}", beta.user), known, 200).await;
+    for (project, impersonation) in [(&beta.project, false), (&acme.project, true)] {
+        two_domains.put(&format!("/projects/{project}/users/{}", beta.user), "member").await;
+        let trustor = two_domains.login(&beta.user, json!({ "project": { "id": project } })).await;
+        let trust = json!({
+            "trustor_user_id": beta.user, "trustee_user_id": user, "project_id": project,
+            "impersonation": impersonation, "roles": [{ "name": "member" }],
+        });
+        let trust = cloud.create(&trustor, "/OS-TRUST/trusts", "trust", trust).await;
+        cloud.check(&token, &reset, password.clone(), 403).await;
+        cloud.check(&trustor, &format!("DELETE /OS-TRUST/trusts/{trust}"), Value::Null, 204).await;
+    }
+    two_domains.put(&format!("/projects/{}/groups/{group}", acme.project), "member").await;
+    cloud.check(&token, &join, Value::Null, 204).await;
+    cloud.check(&token, &reset, password, 200).await;
+}

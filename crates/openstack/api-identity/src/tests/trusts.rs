@@ -1,8 +1,10 @@
-//! The trusts API.
+//! The trusts API, and the limits of delegated tokens.
 
+use axum::body::Body;
+use http::Request;
 use serde_json::{Value, json};
 
-use super::{Cloud, TestResponse, cloud, login};
+use super::{Cloud, TestResponse, cloud, id, login};
 
 /// anna has the role member on blue, and delegates it to bob.
 struct Fixture {
@@ -130,4 +132,93 @@ async fn invalid_trusts_get_keystones_statuses() {
     assert_eq!(fixture.log_in_with(&once).await.status, 401);
     cloud.check(anna, &format!("GET {path}"), Value::Null, 404).await;
     cloud.check(anna, &format!("DELETE {path}"), Value::Null, 204).await;
+}
+
+fn token_of(login: &TestResponse) -> String {
+    assert_eq!(login.status, 201, "{}", login.body);
+    login.headers["x-subject-token"].to_str().unwrap().to_owned()
+}
+
+async fn revoke(cloud: &Cloud, token: &str, subject: &str) -> u16 {
+    let request = Request::delete("/identity/v3/auth/tokens").header("x-auth-token", token);
+    cloud.raw(request.header("x-subject-token", subject).body(Body::empty()).unwrap()).await.status.as_u16()
+}
+
+#[tokio::test]
+async fn trustee_cannot_end_the_trustors_other_access() {
+    let fixture = fixture().await;
+    let Fixture { cloud, anna, .. } = &fixture;
+    let create = async |more: Value| cloud.check(anna, "POST /OS-TRUST/trusts", fixture.trust(more), 201).await;
+    let (own, other) = (create(json!({ "roles": [{ "name": "reader" }] })).await, create(json!({})).await);
+    let token = token_of(&fixture.log_in_with(&own["trust"]).await);
+    let sibling = token_of(&fixture.log_in_with(&own["trust"]).await);
+    let unrelated = token_of(&fixture.log_in_with(&other["trust"]).await);
+    for (subject, status) in [(anna, 403), (&unrelated, 403), (&sibling, 204)] {
+        assert_eq!(revoke(cloud, &token, subject).await, status);
+    }
+    for (trust, status) in [(&other, 403), (&own, 204)] {
+        cloud.check(&token, &format!("DELETE /OS-TRUST/trusts/{}", id(trust, "trust")), Value::Null, status).await;
+    }
+    assert_eq!(revoke(cloud, anna, &unrelated).await, 204);
+}
+
+#[tokio::test]
+async fn reader_credential_changes_nothing_of_its_user() {
+    let Fixture { cloud, anna, ids: [user, _, blue], .. } = &fixture().await;
+    let (path, kind) = (format!("/users/{user}/application_credentials"), "application_credential");
+    let reader = json!({ "name": "r", "secret": "Secret-2", "unrestricted": true, "roles": [{ "name": "reader" }] });
+    let reader = cloud.create(anna, &path, kind, reader).await;
+    let rules = json!([{ "service": "compute", "method": "GET", "path": "/**" }]);
+    let other = json!({ kind: { "name": "other", "access_rules": rules } });
+    let other = cloud.check(anna, &format!("POST {path}"), other, 201).await;
+    let method = json!({ "methods": [kind], kind: { "id": reader, "secret": "Secret-2" } });
+    let token = token_of(&cloud.call("", "POST", "/auth/tokens", json!({ "auth": { "identity": method } })).await);
+
+    assert_eq!(revoke(cloud, &token, anna).await, 403);
+    let secret = json!({ "credential": { "type": "cert", "blob": "b", "user_id": user, "project_id": blue } });
+    cloud.check(&token, "POST /credentials", secret, 403).await;
+    let rule = format!("DELETE /users/{user}/access_rules/{}", other[kind]["access_rules"][0]["id"].as_str().unwrap());
+    for call in [format!("DELETE {path}/{}", id(&other, kind)), rule] {
+        cloud.check(&token, &call, Value::Null, 403).await;
+        cloud.check(anna, &call, Value::Null, 204).await;
+    }
+    let child = cloud.create(&token, &path, kind, json!({ "name": "child" })).await;
+    cloud.check(&token, &format!("DELETE {path}/{child}"), Value::Null, 204).await;
+    assert_eq!(revoke(cloud, &token, &token).await, 204);
+}
+
+#[tokio::test]
+async fn other_tenants_ids_are_reported_like_unknown_ids() {
+    let fixture = fixture().await;
+    let Fixture { cloud, admin, anna, ids: [_, _, blue] } = &fixture;
+    let red = cloud.create(admin, "/projects", "project", json!({ "name": "red" })).await;
+    let refusal = async |project: &str| {
+        let trust = fixture.trust(json!({ "project_id": project, "trustee_user_id": "nobody" }));
+        cloud.check(anna, "POST /OS-TRUST/trusts", trust, 404).await.to_string().replace(project, "ID")
+    };
+    assert_eq!(refusal(&red).await, refusal("unknown").await);
+
+    let trust = id(&cloud.check(anna, "POST /OS-TRUST/trusts", fixture.trust(json!({})), 201).await, "trust");
+    let carl = cloud.create(admin, "/users", "user", json!({ "name": "carl", "password": "Secret-1" })).await;
+    let member = cloud.role(admin, "member").await;
+    cloud.check(admin, &format!("PUT /projects/{blue}/users/{carl}/roles/{member}"), Value::Null, 204).await;
+    let carl = cloud.token("carl", "Secret-1", "blue").await;
+    for (method, rest) in [("GET", ""), ("GET", "/roles"), ("DELETE", "")] {
+        let refusal = async |trust: &str| {
+            let call = format!("{method} /OS-TRUST/trusts/{trust}{rest}");
+            cloud.check(&carl, &call, Value::Null, 404).await.to_string().replace(trust, "ID")
+        };
+        assert_eq!(refusal(&trust).await, refusal("unknown").await);
+    }
+}
+
+#[tokio::test]
+async fn body_that_expands_in_memory_is_refused_unparsed() {
+    let cloud = cloud().await;
+    let body = format!(r#"{{"auth":[{}"#, r#"{"":0},"#.repeat(140_000));
+    let request = Request::post("/identity/v3/auth/tokens").header("content-type", "application/json");
+    let refused = cloud.raw(request.body(Body::from(body)).unwrap()).await;
+    // The parser would report that the document is cut short.
+    assert_eq!(refused.status, 400);
+    assert!(refused.body["error"]["message"].as_str().unwrap().contains("too many JSON objects"), "{}", refused.body);
 }
