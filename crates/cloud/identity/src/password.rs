@@ -1,17 +1,20 @@
 //! Password hashing: argon2id on dedicated threads, behind a bounded queue.
 //!
 //! A hash deliberately costs 19 MiB and tens of milliseconds, so it never runs on request threads. A few workers hash
-//! sequentially, each reusing its memory, and a full queue rejects new jobs immediately. A login of an unknown user
-//! costs the same as a wrong password.
+//! sequentially, each reusing its memory, and serve client addresses in turn. A full queue rejects a job of the
+//! busiest client immediately. A login of an unknown user costs the same as a wrong password.
+
+mod queue;
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
 use argon2::password_hash::{Output, PasswordHash, Salt, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use world::World;
+
+use self::queue::{Client, FairQueue};
 
 /// Maximum queued hashes. At 30 ms each on two threads, the last one waits a second.
 pub const QUEUE_JOBS_MAX: usize = 64;
@@ -25,7 +28,7 @@ const OUTPUT_BYTES: usize = 32;
 /// The salt for unknown users.
 const DUMMY_SALT: [u8; 16] = *b"mainstay-nobody!";
 
-/// The queue is full, or the threads have exited; nothing was checked.
+/// The queue is full; nothing was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many passwords are waiting to be checked")]
 pub struct Busy;
@@ -40,51 +43,86 @@ struct Job {
     task: Task,
 }
 
+/// The state that the threads share with their callers.
+struct Jobs {
+    /// `None` once the threads are to end.
+    queue: Mutex<Option<FairQueue<Job>>>,
+    changed: Condvar,
+}
+
+impl Jobs {
+    /// Waits for the next job; `None`: the thread is to end.
+    fn next(&self) -> Option<Job> {
+        let mut queue = self.queue.lock();
+        loop {
+            if let Some(job) = queue.as_mut()?.pop() {
+                return Some(job);
+            }
+            self.changed.wait(&mut queue);
+        }
+    }
+}
+
+/// Ends the threads when it is dropped.
+struct Workers(Arc<Jobs>);
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        *self.0.queue.lock() = None;
+        self.0.changed.notify_all();
+    }
+}
+
 /// The threads that hash. They end when the last clone of this is dropped.
 #[derive(Clone)]
 pub struct Passwords {
-    queue: SyncSender<Job>,
+    workers: Arc<Workers>,
 }
 
 impl Passwords {
     /// Starts `threads` threads, each with 19 MiB.
     pub fn start(threads: usize) -> std::io::Result<Passwords> {
-        let (queue, jobs) = sync_channel(QUEUE_JOBS_MAX);
-        let jobs = Arc::new(Mutex::new(jobs));
+        let passwords = Passwords::without_threads();
         for number in 0..threads.max(1) {
-            let jobs = Arc::clone(&jobs);
+            let jobs = Arc::clone(&passwords.workers.0);
             std::thread::Builder::new().name(format!("passwords-{number}")).spawn(move || run_worker(&jobs))?;
         }
-        Ok(Passwords { queue })
+        Ok(passwords)
+    }
+
+    fn without_threads() -> Passwords {
+        let jobs = Jobs { queue: Mutex::new(Some(FairQueue::new(QUEUE_JOBS_MAX))), changed: Condvar::new() };
+        Passwords { workers: Arc::new(Workers(Arc::new(jobs))) }
     }
 
     /// Hashes `password` into a PHC string for storage.
     pub async fn hash(&self, world: &World, password: &str) -> Result<String, Busy> {
         let (done, result) = oneshot::channel();
-        self.submit(password, Task::Hash { salt: world.random(), done })?;
+        self.submit(password, Task::Hash { salt: world.random(), done });
         result.await.map_err(|_| Busy)
     }
 
     /// Whether `password` matches `hash`. Without a hash the result is `false`, after the same delay.
     pub async fn verify(&self, password: &str, hash: Option<String>) -> Result<bool, Busy> {
         let (done, result) = oneshot::channel();
-        self.submit(password, Task::Verify { hash, done })?;
+        self.submit(password, Task::Verify { hash, done });
         result.await.map_err(|_| Busy)
     }
 
-    fn submit(&self, password: &str, task: Task) -> Result<(), Busy> {
-        match self.queue.try_send(Job { password: password.to_owned(), task }) {
-            Ok(()) => Ok(()),
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => Err(Busy),
+    /// Queues a job. A rejected job is dropped, which closes its caller's channel.
+    fn submit(&self, password: &str, task: Task) {
+        let client = Client::at(origin::current().and_then(|origin| origin.client));
+        let jobs = &self.workers.0;
+        if let Some(queue) = jobs.queue.lock().as_mut() {
+            drop(queue.push(client, Job { password: password.to_owned(), task }));
         }
+        jobs.changed.notify_one();
     }
 }
 
-fn run_worker(jobs: &Mutex<Receiver<Job>>) {
+fn run_worker(jobs: &Jobs) {
     let mut memory = Vec::new();
-    loop {
-        // Only one thread waits at the queue; the others wait at the lock.
-        let Ok(job) = jobs.lock().recv() else { return };
+    while let Some(job) = jobs.next() {
         match job.task {
             // Skip jobs whose requester has gone away.
             Task::Hash { done, .. } if done.is_closed() => {}
@@ -160,13 +198,21 @@ mod tests {
         assert!(!verify("Secret-1", Some("$argon2id$nonsense"), &mut memory));
     }
 
-    #[test]
-    fn full_queue_rejects_immediately() {
-        let (queue, jobs) = sync_channel(1);
-        let passwords = Passwords { queue };
-        let task = || Task::Verify { hash: None, done: oneshot::channel().0 };
-        assert_eq!(passwords.submit("one", task()), Ok(()));
-        assert_eq!(passwords.submit("two", task()), Err(Busy));
-        drop(jobs);
+    #[tokio::test]
+    async fn flood_from_one_address_does_not_delay_another() {
+        let passwords = Passwords::without_threads();
+        let from = |address: &str| {
+            Arc::new(origin::Origin { client: Some(address.parse().unwrap()), ..origin::Origin::default() })
+        };
+        let submit =
+            |password: &str| passwords.submit(password, Task::Verify { hash: None, done: oneshot::channel().0 });
+        origin::scope(from("192.0.2.1"), async {
+            (0..QUEUE_JOBS_MAX).for_each(|_| submit("guess"));
+            assert_eq!(passwords.verify("guess", None).await, Err(Busy));
+        })
+        .await;
+        origin::scope(from("192.0.2.2"), async { submit("right") }).await;
+        let served = [(); 3].map(|()| passwords.workers.0.next().unwrap().password);
+        assert_eq!(served, ["guess", "right", "guess"]);
     }
 }

@@ -94,6 +94,7 @@ struct Operation {
 }
 
 fn parse(form: Form, bytes: &[u8]) -> Result<Vec<Operation>, Fault> {
+    api::json_limit::check(bytes)?;
     let body: Value =
         serde_json::from_slice(bytes).map_err(|error| Fault::bad_request(format!("Malformed JSON: {error}")))?;
     let Value::Array(items) = body else {

@@ -152,6 +152,7 @@ impl Request {
     pub(crate) async fn json(&mut self, schema: &Schema) -> Result<Value, Fault> {
         let body = std::mem::take(self.body.get_mut());
         let bytes = read_body(&self.cx, &self.headers, body, JSON_BYTES_MAX).await?;
+        api::json_limit::check(&bytes)?;
         let value: Value =
             serde_json::from_slice(&bytes).map_err(|error| Fault::bad_request(format!("Malformed JSON: {error}")))?;
         self.check(&value, schema)?;
