@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use store::{DecodeError, Reader};
 use volumes::volume::{GIGABYTES, PER_VOLUME, SNAPSHOTS, VOLUMES, type_quota};
-use volumes::volume_type;
+use volumes::volume_type::{self, VolumeType};
 
 use crate::common::{Cloud, ScopedCaller, admin, flag, last};
 use crate::fields::Limit;
@@ -55,6 +55,15 @@ struct Resource {
     counted: String,
     /// Whether it has no counter of its own: its usage is the total minus that of the other types.
     is_rest: bool,
+    /// The volume type that it is limited to.
+    volume_type: Option<VolumeType>,
+}
+
+impl Resource {
+    /// Whether the caller may learn its name: private types are hidden from other projects.
+    fn is_visible_to(&self, caller: &ScopedCaller) -> bool {
+        self.volume_type.as_ref().is_none_or(|volume_type| volume_type.usable_by(caller))
+    }
 }
 
 /// Every resource.
@@ -64,13 +73,19 @@ fn resources(reader: &Reader<'_>) -> Result<Vec<Resource>, DecodeError> {
         .map(|(name, _)| *name)
         .chain([PER_VOLUME])
         .chain(UNSUPPORTED_DEFAULTS.map(|(name, _)| name));
-    let plain = plain.map(|name| Resource { name: name.to_owned(), counted: name.to_owned(), is_rest: false });
+    let plain = plain.map(|name| Resource {
+        name: name.to_owned(),
+        counted: name.to_owned(),
+        is_rest: false,
+        volume_type: None,
+    });
     let volume_types = volume_type::all(reader)?;
     let per_type = volume_types.iter().flat_map(|volume_type| {
         PER_TYPE.map(|name| Resource {
             name: format!("{name}_{}", volume_type.name),
             counted: type_quota(name, volume_type.id),
             is_rest: volume_type.is_built_in(),
+            volume_type: Some(volume_type.clone()),
         })
     });
     Ok(plain.chain(per_type).collect())
@@ -131,8 +146,9 @@ async fn show(
     }
     let usage = flag(&pairs, "usage")?;
     let shown = cloud.volumes.read(|reader| {
-        let (found, all) = (quota::effective_limits(reader, &project)?, resources(reader)?);
+        let (found, mut all) = (quota::effective_limits(reader, &project)?, resources(reader)?);
         let in_use = in_use(reader, &project, &all);
+        all.retain(|resource| resource.is_visible_to(&caller) || in_use[&resource.name] > 0);
         Ok::<_, Fault>(named(&project, &all, |resource| {
             let limit = limit(&found, &resource.counted);
             if usage {
@@ -148,11 +164,12 @@ async fn show(
 /// `GET /os-quota-sets/{project}/defaults`
 async fn defaults(
     State(cloud): Cloud,
-    _caller: ScopedCaller,
+    caller: ScopedCaller,
     Path(ProjectPath { project }): Path<ProjectPath>,
 ) -> Result<Json<Value>, Fault> {
     let shown = cloud.volumes.read(|reader| {
-        let ((found, _), all) = (quota::defaults(reader)?, resources(reader)?);
+        let ((found, _), mut all) = (quota::defaults(reader)?, resources(reader)?);
+        all.retain(|resource| resource.is_visible_to(&caller));
         Ok::<_, DecodeError>(named(&project, &all, |resource| json!(default(&found, &resource.counted))))
     });
     Ok(shown.await??)

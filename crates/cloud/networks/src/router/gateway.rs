@@ -8,7 +8,6 @@ use store::{Reader, Record, Revision};
 use super::{Gateway, Router, check_overlap};
 use crate::error::{NetError, RoutingError};
 use crate::keys::{self, PortTerm};
-use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
@@ -128,9 +127,10 @@ pub(crate) fn check_addresses(
 ) -> Result<(), NetError> {
     for wanted in addresses {
         if let Some(id) = &wanted.subnet
-            && plan.reader.get::<Subnet>(id)?.is_none()
+            && subnets.iter().all(|(subnet, _)| subnet.id != *id)
         {
-            return Err(NetError::missing(NetResourceKind::Subnet, id));
+            // Another project's subnet is reported like a missing one.
+            plan::visible::<Subnet>(plan.reader, plan.requester, id)?;
         }
         if let Some(address) = wanted.address
             && subnets.iter().any(|(subnet, _)| subnet.gateway == Some(address))

@@ -60,10 +60,11 @@ impl Volumes {
         key: &str,
     ) -> Result<Transfer, VolumeError> {
         self.decide(cx, |reader, txn| {
-            let (transfer, revision) = find(reader, id)?;
-            if transfer.key != hash(key) {
-                return Err(VolumeError::Invalid(format!("Invalid auth key: it does not match the transfer {id}.")));
-            }
+            // A wrong key does not reveal that the transfer exists.
+            let found = id.parse::<VolumeId>().ok().map(|volume| reader.get::<Transfer>(&volume)).transpose()?;
+            let found = found.flatten().filter(|(transfer, _)| transfer.key == hash(key));
+            let unknown = || VolumeError::Missing { resource: "Transfer", id: format!("{id:.64} with this auth key") };
+            let (transfer, revision) = found.ok_or_else(unknown)?;
             let project = caller.project().map_err(|error| VolumeError::Forbidden(error.to_string()))?.clone();
             permit(caller, &project)?;
             txn.remove(transfer.key(), revision);

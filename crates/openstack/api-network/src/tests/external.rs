@@ -430,3 +430,11 @@ async fn routers_get_ipv6_when_their_external_network_does() {
     site.ok(ADMIN, "POST subnets", v6).await;
     assert_eq!(addresses().await, (2, 2));
 }
+
+#[tokio::test]
+async fn other_projects_subnet_is_reported_as_missing() {
+    let site = site().await;
+    let RoutedPort { subnet, public, .. } = site.routed_port().await;
+    let floating = json!({ "floatingip": { "floating_network_id": public, "subnet_id": subnet } });
+    assert_eq!(site.refused(OTHER, "POST floatingips", floating).await, "404 SubnetNotFound");
+}

@@ -23,13 +23,14 @@ async fn transfer_is_accepted_with_its_auth_key() {
     assert_eq!((&listed[0]["name"], &listed[0]["auth_key"]), (&json!("for red"), &Value::Null));
 
     let accept = format!("POST os-volume-transfer/{transfer}/accept");
-    cloud.call(RED, &accept, json!({ "accept": { "auth_key": "a guess" } })).await.is(400);
+    let guessed = cloud.call(RED, &accept, json!({ "accept": { "auth_key": "a guess" } })).await.is(404);
     let small = json!({ "quota_set": { "gigabytes": 1 } });
     cloud.call(ADMIN, "PUT os-quota-sets/red", small).await.is(200);
     cloud.call(RED, &accept, json!({ "accept": { "auth_key": key } })).await.is(413);
     cloud.call(ADMIN, "DELETE os-quota-sets/red", Value::Null).await.is(200);
     cloud.call(RED, &accept, json!({ "accept": { "auth_key": key } })).await.is(202);
-    cloud.call(RED, &accept, json!({ "accept": { "auth_key": key } })).await.is(404);
+    let missing = cloud.call(RED, &accept, json!({ "accept": { "auth_key": key } })).await.is(404);
+    assert_eq!(guessed, missing, "a wrong key does not reveal the transfer");
     cloud.get(BLUE, &format!("volumes/{id}")).await.is(404);
     let taken = cloud.get(RED, &format!("volumes/{id}")).await.is(200)["volume"].clone();
     assert_eq!((&taken["status"], &taken["os-vol-tenant-attr:tenant_id"]), (&json!("available"), &json!("red")));

@@ -92,3 +92,17 @@ async fn quotas_apply_immediately() {
     cloud.call(BLUE, "POST volumes", json!({ "volume": { "size": 1 } })).await.is(413);
     assert_eq!(cloud.get(RED, "os-quota-sets/red/defaults").await.is(200)["quota_set"]["gigabytes"], 2);
 }
+
+#[tokio::test]
+async fn quotas_do_not_name_other_projects_private_types() {
+    let cloud = Cloud::new().await;
+    let private = json!({ "volume_type": { "name": "secret", "os-volume-type-access:is_public": false } });
+    cloud.call(ADMIN, "POST types", private).await.is(200);
+    cloud.call(ADMIN, "POST types/secret/action", json!({ "addProjectAccess": { "project": "blue" } })).await.is(202);
+    for (token, project, is_named) in [(RED, "red", false), (BLUE, "blue", true), (ADMIN, "red", true)] {
+        for rest in ["", "?usage=true", "/defaults"] {
+            let shown = cloud.get(token, &format!("os-quota-sets/{project}{rest}")).await.is(200);
+            assert_eq!(shown.to_string().contains("_secret"), is_named, "{token} {rest}");
+        }
+    }
+}
