@@ -1,5 +1,7 @@
 //! Consoles: a single-use URL for one server.
 
+use std::io::ErrorKind;
+
 use cell_tests::Cell;
 use serde_json::{Value, json};
 use tungstenite::Message;
@@ -28,6 +30,43 @@ fn read_until(socket: &mut Socket, text: &str) {
             Message::Text(_) | Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
         }
     }
+}
+
+#[test]
+fn console_access_ends_with_its_users_rights() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let id = admin.create("talks");
+    admin.reaches(&id, "ACTIVE");
+    let first = |list: &str, name: &str| {
+        admin.get(&format!("/identity/v3/{list}?name={name}")).is(200).text(&format!("/{list}/0/id"))
+    };
+    let user = json!({ "user": { "name": "anna", "password": "Secret-1" } });
+    let user = admin.post("/identity/v3/users", &user).is(201).text("/user/id");
+    let grant = |method: &str, role: &str| {
+        let (project, role) = (first("projects", "admin"), first("roles", role));
+        let path = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
+        admin.ask(method, &path, None).expect("an answer").is(204);
+    };
+    grant("PUT", "reader");
+    grant("PUT", "member");
+    let anna = cell.anonymous().login("anna", "Secret-1", "admin");
+    let address = || {
+        anna.server_action(&id, &json!({ "os-getSerialConsole": { "type": "serial" } })).is(200).text("/console/url")
+    };
+    let [open, demoted, deleted] = [address(), address(), address()];
+    let mut socket = connect(&cell, &open).expect("the URL is valid");
+    read_until(&mut socket, "fake login: ");
+
+    grant("DELETE", "member");
+    assert_eq!(connect(&cell, &demoted).err(), Some(403));
+    let ended = socket.read();
+    let is_timeout = |error: &std::io::Error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
+    assert!(ended.is_err() && !matches!(&ended, Err(Error::Io(error)) if is_timeout(error)), "{ended:?}");
+
+    grant("PUT", "member");
+    admin.delete(&format!("/identity/v3/users/{user}")).is(204);
+    assert_eq!(connect(&cell, &deleted).err(), Some(403));
 }
 
 #[test]

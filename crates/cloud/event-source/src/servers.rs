@@ -17,7 +17,7 @@ const PREFIX: &str = "compute.instance";
 const DELETE: &str = "delete";
 
 /// The server actions: Nova's name, its word in notifications, and a human-readable description.
-pub(crate) const ACTIONS: [(&str, &str, &str); 24] = [
+pub(crate) const ACTIONS: [(&str, &str, &str); 26] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
     ("start", "power_on", "start the server"),
@@ -42,6 +42,8 @@ pub(crate) const ACTIONS: [(&str, &str, &str); 24] = [
     ("live_migration_cancel", "live_migration_abort", "abort the server's live migration"),
     ("live_migration_force_complete", "live_migration_force_complete", "force the server's live migration to complete"),
     ("evacuate", "evacuate", "evacuate the server"),
+    ("lock", "lock", "lock the server"),
+    ("unlock", "unlock", "unlock the server"),
 ];
 
 /// Unrequested changes that are also recorded as actions: the event, and its cause.
@@ -140,7 +142,7 @@ fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
 /// The end of a deletion, derived from the record of the deleted server.
 pub(crate) fn deleted(op: &Op, now: Wall) -> Option<Draft> {
     let Op::Put(key, value) = op else { return None };
-    let DeletedServer(server) =
+    let DeletedServer(server, _) =
         key.as_bytes().starts_with(DeletedServer::TABLE.as_bytes()).then(|| DeletedServer::decode(value))?.ok()?;
     let kind = format!("{PREFIX}.{}.end", verb(DELETE));
     Some(Draft { kind, subject: server.id.to_string(), at: now, data: described(&server) })

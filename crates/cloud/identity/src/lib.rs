@@ -10,6 +10,7 @@
 //! - [`image_limits`]: image quotas, which identity stores.
 //! - [`login`]: authentication and token issuance.
 //! - [`verify`]: from a token to a [`auth::Caller`], all that the rest of the product sees.
+//! - [`mod@reference`]: ties a record to the rights of the token that created it.
 //! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
 //! - [`token`]: token encoding, pure. [`password`]: argon2id on dedicated threads.
 //! - [`signature`]: verifies requests signed with stored credentials, pure.
@@ -32,6 +33,7 @@ mod passcode_limiter;
 pub mod password;
 pub mod privilege;
 pub mod record;
+pub mod reference;
 pub mod relevance;
 mod remove;
 pub mod rights;

@@ -185,6 +185,20 @@ fn verify_as(
     if now >= claims.expires { Err("it has expired") } else { Ok(claims) }
 }
 
+/// The signed part of a token.
+pub(crate) fn without_signature(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    bytes.truncate(bytes.len().checked_sub(SIGNATURE_BYTES)?);
+    Some(bytes)
+}
+
+/// The key id and the claims in the result of [`without_signature`].
+pub(crate) fn unsigned_claims(signed: &[u8]) -> Option<([u8; 4], Claims)> {
+    let (&[version, key @ ..], message) = signed.split_first_chunk::<HEAD_BYTES>()?;
+    let claims = from_message(stored::Token::decode(message).ok()?)?;
+    (version == VERSION).then_some((key, claims))
+}
+
 fn to_message(claims: &Claims) -> stored::Token {
     let methods = claims.methods.iter().map(|method| match method {
         Method::Password => stored::Method::Password,

@@ -42,7 +42,7 @@ pub struct Servers {
 impl Servers {
     /// Requests are accepted against `view`; operations are assigned to `owners`.
     pub fn new(view: &Arc<View>, owners: &Owners) -> Servers {
-        Servers { view: Writer::new(view), owners: Arc::clone(owners), scheduler: None }
+        Servers { view: Writer::new(view), owners: owners.clone(), scheduler: None }
     }
 
     /// Sets the scheduler that proposes nodes when several servers are placed together.
@@ -65,7 +65,15 @@ impl Servers {
         kind: &'static str,
         input: &ServerOperation,
     ) -> Result<AssignedOperation, AcceptError> {
-        Ok(OperationRequest::new(kind, server.id, input).assign(cx, reader, &self.owners)?)
+        let mut request = OperationRequest::new(kind, server.id, input);
+        if kind == crate::operation::SNAPSHOT {
+            // The snapshot of a volume-backed server uploads its root volume.
+            let roots = reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &request.subject);
+            for (root, _) in roots.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|(it, _)| it.is_root) {
+                request = request.covering(root.volume.as_uuid());
+            }
+        }
+        Ok(request.assign(cx, reader, &self.owners)?)
     }
 
     /// Plans on the latest state and commits, retrying if that state has changed.
@@ -96,7 +104,8 @@ pub fn note_done(cx: &Cx, caller: &Caller, server: &Server, action: &str, txn: &
     txn.put(action.key(), action.encode());
 }
 
-fn requested_action(cx: &Cx, caller: &Caller, server: &Server, action: &str) -> Action {
+/// The record of an action that the caller has requested.
+pub(crate) fn requested_action(cx: &Cx, caller: &Caller, server: &Server, action: &str) -> Action {
     let project = caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default();
     Action { user: caller.user_id.to_string(), project, ..Action::begun(cx, server, action) }
 }

@@ -173,9 +173,9 @@ fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Opti
     Ok((txn.operations() > 0).then_some(txn))
 }
 
-/// Releases the next batch of the server's resources: as many ports and actions as fit in one transaction, and
-/// everything else with the last batch. The server stays visible until then, so it is never reported as deleted while
-/// it still uses a network.
+/// Releases the next batch of the server's resources: as many ports as fit in one transaction, and everything else with
+/// the last of them. The server stays visible until then, so it is never reported as deleted while it still uses a
+/// network. Its actions are deleted last, since its tombstone copies them.
 fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance, StepError> {
     let found = reader.get::<Server>(&id)?;
     let mut rest = Txn::new();
@@ -207,19 +207,13 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
     if let Some(project) = project {
         ports.txn.merge(networks::return_ports(&project, ports.removed));
     }
-    let mut actions = Txn::new();
-    let mut left = reader.range(InstanceAction::of(id)).map(|(key, _)| key.clone());
-    for key in left.by_ref().take(STEP_OPS_MAX) {
-        actions.delete(key);
-    }
-    let is_last = ports.left == 0 && left.next().is_none();
-    let parts = ports.txn.operations() + actions.operations();
-    if is_last && (parts == 0 || rest.operations() + parts <= STEP_OPS_MAX) {
-        rest.merge(ports.txn).merge(actions);
-        return Ok(Advance::Done(rest));
-    }
-    if ports.txn.ops.is_empty() {
-        return Ok(Advance::Again(actions));
+    if ports.txn.ops.is_empty() || (ports.left == 0 && rest.operations() + ports.txn.operations() <= STEP_OPS_MAX) {
+        rest.merge(ports.txn);
+        let mut actions = reader.range(InstanceAction::of(id));
+        for (key, _) in actions.by_ref().take(STEP_OPS_MAX.saturating_sub(rest.operations())) {
+            rest.delete(key.clone());
+        }
+        return Ok(if actions.next().is_none() { Advance::Done(rest) } else { Advance::Again(rest) });
     }
     if let Some((mut server, revision)) = found {
         // Its port quota follows its remaining NICs.
@@ -308,7 +302,15 @@ mod tests {
             }
             for number in 0..150 {
                 let mut txn = Txn::new();
-                txn.create(InstanceAction::key_for(id, &format!("req-{number}")), Vec::new());
+                let action = stored::Action {
+                    server: bytes(id.as_uuid()),
+                    request_id: format!("req-{number}"),
+                    start_us: number,
+                    trace: vec![0; 16].into(),
+                    ..stored::Action::default()
+                };
+                let action = InstanceAction::from_stored(action).unwrap();
+                txn.create(action.key(), action.encode());
                 view.store().commit(txn).await.unwrap();
             }
 
@@ -334,6 +336,8 @@ mod tests {
                     break;
                 }
             }
+            let (DeletedServer(_, actions), _) = view.peek(|reader| reader.get(&id)).unwrap().unwrap();
+            assert_eq!(actions[0].request_id, "req-149", "the tombstone has the newest actions");
             let mut after = everything().await;
             assert!(after.remove(&DeletedServer::key_of(&id).to_text().into_owned()).is_some(), "it has a tombstone");
             after.retain(|key, _| !key.starts_with("x/"));

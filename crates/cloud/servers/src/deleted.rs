@@ -1,20 +1,24 @@
-//! Tombstones of deleted servers, which the API shows for a while to accounting and mirroring clients.
+//! Tombstones of deleted servers, with their last actions. The API shows them for a while.
 //!
 //! The commit that deletes a server writes this record. It also prunes a few records that are expired or over their
 //! project's limit. It prunes more than it adds, so no background sweep is needed. Readers skip expired records that
 //! are still stored.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use auth::Caller;
+use bytes::Bytes;
 use images::DiskFormat;
 use proto::compute::state::v1 as stored;
-use store::{About, Index, Key, Reader, Record, Txn, WrittenBy};
+use store::{About, DecodeError, Index, Key, Reader, Record, Txn, WrittenBy};
 use world::Wall;
 
+use crate::action::{Action, ActionStep};
 use crate::flavor::Flavor;
 use crate::list;
-use crate::server::{Content, Hints, Server};
+use crate::server::{Content, Hints, Server, ServerId};
 
 /// How long a tombstone is retained: all of last month's are available until the end of this month.
 pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
@@ -22,17 +26,24 @@ pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
 const RETAINED_MAX: [usize; 2] = [10_000, 50_000];
 /// Records pruned for each one that is added.
 const PRUNED_PER_DELETE: usize = 2;
-/// Maximum size of a record. A larger one omits metadata, tags and extra specs.
+/// Maximum size of a record without its actions. A larger one omits metadata, tags and extra specs.
 const RECORD_BYTES_MAX: usize = 4 * 1024;
+/// Maximum size of a record's actions: about 25 without their steps.
+const ACTIONS_BYTES_MAX: usize = 4 * 1024;
+/// Maximum length of an action's error message in a record.
+const MESSAGE_CHARS_MAX: usize = 255;
+
+/// Nova's name of the action that deletes a server.
+const DELETE_ACTION: &str = "delete";
 
 /// Deleted servers by the time of their deletion, for each project and for all.
 const BY_DELETION_TIME: &str = "deleted server by end";
 /// Deleted servers of each project and all, by number.
 const COUNTED: &str = "deleted server";
 
-/// The tombstone of a deleted server. It counts against no quota.
+/// The tombstone of a deleted server, and its last actions, newest first. It counts against no quota.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DeletedServer(pub Server);
+pub struct DeletedServer(pub Server, pub Vec<Action>);
 
 impl Record for DeletedServer {
     const TABLE: &'static str = "srv/deleted/";
@@ -44,11 +55,14 @@ impl Record for DeletedServer {
     }
 
     fn to_stored(&self) -> stored::Server {
-        self.0.to_stored()
+        let action = |action: &Action| stored::Action { server: Bytes::new(), ..action.to_stored() };
+        stored::Server { actions: self.1.iter().map(action).collect(), ..self.0.to_stored() }
     }
 
-    fn from_stored(stored: stored::Server) -> Result<DeletedServer, String> {
-        Server::from_stored(stored).map(DeletedServer)
+    fn from_stored(mut stored: stored::Server) -> Result<DeletedServer, String> {
+        let action = |action| Action::from_stored(stored::Action { server: stored.id.clone(), ..action });
+        let actions = std::mem::take(&mut stored.actions).into_iter().map(action).collect::<Result<_, _>>()?;
+        Ok(DeletedServer(Server::from_stored(stored)?, actions))
     }
 }
 
@@ -57,21 +71,46 @@ pub(crate) fn indexes() -> [Index; 3] {
     [
         Index::new(list::DELETED_BY_AGE, DeletedServer::TABLE, list::deleted_terms),
         Index::new(BY_DELETION_TIME, DeletedServer::TABLE, |_, bytes| {
-            let Ok(DeletedServer(server)) = DeletedServer::decode(bytes) else { return Vec::new() };
+            let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
             let end = server.terminated.map_or(0, Wall::as_micros);
             vec![format!("{}/{end:016x}", server.project), format!("{}/{end:016x}", list::ALL)]
         }),
         Index::new(COUNTED, DeletedServer::TABLE, |_, bytes| {
-            let Ok(DeletedServer(server)) = DeletedServer::decode(bytes) else { return Vec::new() };
+            let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
             vec![server.project.to_string(), list::ALL.to_owned()]
         })
         .numbered(),
     ]
 }
 
+/// The unexpired tombstone of a server, if the caller may see it.
+pub fn visible_tombstone(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    id: ServerId,
+    now: Wall,
+) -> Result<Option<DeletedServer>, DecodeError> {
+    let found = reader.get::<DeletedServer>(&id)?.map(|(deleted, _)| deleted);
+    Ok(found
+        .filter(|DeletedServer(server, _)| caller.may_see(&server.project) && server.terminated >= Some(horizon(now))))
+}
+
 /// Adds a tombstone dated `now` to `txn`, which deletes `server`.
 pub(crate) fn record_deletion(reader: &Reader<'_>, server: &Server, now: Wall, txn: &mut Txn) {
-    let record = DeletedServer(tombstone(server, now));
+    record_requested_deletion(reader, server, None, now, txn);
+}
+
+/// The same, with the action of a `request` that is not stored, because this commit completes it.
+pub(crate) fn record_requested_deletion(
+    reader: &Reader<'_>,
+    server: &Server,
+    request: Option<Action>,
+    now: Wall,
+    txn: &mut Txn,
+) {
+    let stored = reader.range(Action::of(server.id)).filter_map(|(_, entry)| Action::decode_entry(entry).ok());
+    let actions = stored.map(|(action, _)| action).chain(request).collect();
+    let record = DeletedServer(tombstone(server, now), last_actions(actions, now));
     txn.put(record.key(), record.encode());
     // A process with a partial view leaves pruning to others.
     if reader.is_complete() {
@@ -79,6 +118,45 @@ pub(crate) fn record_deletion(reader: &Reader<'_>, server: &Server, now: Wall, t
             txn.delete(key);
         }
     }
+}
+
+/// The newest actions that fit into a tombstone, all finished. Steps are retained in the space that is left.
+fn last_actions(mut actions: Vec<Action>, now: Wall) -> Vec<Action> {
+    // The deletion is the last action, whatever the clocks of the API processes say.
+    actions.sort_by_key(|action| Reverse((action.action == DELETE_ACTION, action.start)));
+    let mut free = ACTIONS_BYTES_MAX;
+    let (mut retained, mut steps) = (Vec::new(), Vec::new());
+    for action in actions {
+        let mut action = concluded(action, now);
+        let own_steps = std::mem::take(&mut action.steps);
+        let Some(left) = free.checked_sub(action.encode().len()) else { break };
+        free = left;
+        retained.push(action);
+        steps.push(own_steps);
+    }
+    for (action, steps) in retained.iter_mut().zip(steps) {
+        let whole = Action { steps, ..action.clone() };
+        if let Some(left) = free.checked_sub(whole.encode().len() - action.encode().len()) {
+            (free, *action) = (left, whole);
+        }
+    }
+    retained
+}
+
+/// The final state of an action whose server is deleted at `now`.
+fn concluded(mut action: Action, now: Wall) -> Action {
+    if action.finish.is_none() {
+        action.finish = Some(now.max(action.start));
+        if action.action == DELETE_ACTION {
+            let took_us = now.as_micros().saturating_sub(action.start.as_micros());
+            let name = DELETE_ACTION.to_owned();
+            action.steps = vec![ActionStep { name, start: action.start, took_us, error: None, undo: false }];
+        } else {
+            action.message = Some("the server was deleted before this action ended".to_owned());
+        }
+    }
+    action.message = action.message.map(|message| message.chars().take(MESSAGE_CHARS_MAX).collect());
+    action
 }
 
 /// The earliest deletion time that is still reported.
@@ -161,7 +239,6 @@ mod tests {
     use super::*;
     use crate::fields::bytes;
     use crate::list::{Existence, ListScope, in_order};
-    use crate::server::ServerId;
 
     fn server(world: &world::World, project: &str, name: &str) -> Server {
         let mut server = stored::Server { project: project.into(), user: "u".into(), ..stored::Server::default() };
@@ -216,6 +293,46 @@ mod tests {
     }
 
     #[test]
+    fn tombstone_retains_the_newest_actions_within_bounds() {
+        world_sim::run(async {
+            let server = server(&world_sim::world(), "p", "a");
+            let action = |name: &str, second: u64, is_finished: bool| {
+                let start = Wall::from_micros(second * 1_000_000);
+                let step = ActionStep { name: "step".repeat(20), start, took_us: 1, error: None, undo: false };
+                Action {
+                    server: server.id,
+                    request_id: format!("req-{second:036}"),
+                    action: name.to_owned(),
+                    user: "u".repeat(32),
+                    project: "p".repeat(32),
+                    start,
+                    finish: is_finished.then_some(start),
+                    message: None,
+                    steps: vec![step; 3],
+                    trace: telemetry::TraceId(1),
+                }
+            };
+            let now = Wall::from_micros(2_000_000_000);
+            let few = last_actions(
+                vec![action("create", 1, true), action("stop", 3, false), action("delete", 2, false)],
+                now,
+            );
+            assert_eq!(few.iter().map(|it| it.action.as_str()).collect::<Vec<_>>(), ["delete", "stop", "create"]);
+            assert_eq!((few[0].finish, &few[0].message), (Some(now), &None));
+            assert!(few[1].message.is_some(), "the interrupted action has failed");
+            assert_eq!(few[2], action("create", 1, true));
+
+            let reboots = (1..1000).map(|second| action("reboot", second, true));
+            let many = last_actions(reboots.chain([action("delete", 1000, false)]).collect(), now);
+            assert!((20..30).contains(&many.len()), "{}", many.len());
+            assert_eq!((many[0].action.as_str(), many[1].start.as_secs()), ("delete", 999));
+            let record = DeletedServer(server.clone(), many);
+            assert!(record.encode().len() <= server.encode().len() + ACTIONS_BYTES_MAX);
+            assert_eq!(DeletedServer::decode(&record.encode()), Ok(record));
+        });
+    }
+
+    #[test]
     fn deletion_does_not_scan_retained_records() {
         world_sim::run(async {
             let world = world_sim::world();
@@ -223,7 +340,7 @@ mod tests {
             let now = world.wall();
             let mut txn = Txn::new();
             for _ in 0..40 {
-                let record = DeletedServer(Server { terminated: Some(now), ..server(&world, "p", "a") });
+                let record = DeletedServer(Server { terminated: Some(now), ..server(&world, "p", "a") }, Vec::new());
                 txn.create(record.key(), record.encode());
             }
             view.store().commit(txn).await.unwrap();

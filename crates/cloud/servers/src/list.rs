@@ -36,7 +36,7 @@ pub(crate) fn status_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
 
 /// The terms of [`DELETED_BY_AGE`]: the same, plus the deletion time after a NUL, which no name contains.
 pub(crate) fn deleted_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(DeletedServer(server)) = DeletedServer::decode(bytes) else { return Vec::new() };
+    let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
     let end = server.terminated.map_or(0, Wall::as_micros);
     [server.project.as_str(), ALL].map(|scope| format!("{}\0{end:x}", term(scope, &server))).into()
 }
@@ -89,7 +89,7 @@ pub fn find_with_deleted(reader: &Reader<'_>, id: &ServerId) -> Result<Option<Se
     if let Some((server, _)) = reader.get::<Server>(id)? {
         return Ok(Some(server));
     }
-    Ok(reader.get::<DeletedServer>(id)?.map(|(DeletedServer(server), _)| server))
+    Ok(reader.get::<DeletedServer>(id)?.map(|(DeletedServer(server, _), _)| server))
 }
 
 /// The servers of a list in order, starting after `after` if given. Only entries that pass `filter` are decoded,

@@ -2,6 +2,7 @@
 //!
 //! The cell stores only a digest, so reading the store or a backup of it grants no console access.
 
+use bytes::Bytes;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1 as stored;
 use store::{About, Record, WrittenBy};
@@ -40,6 +41,8 @@ pub struct ConsoleTicket {
     pub console_type: ConsoleType,
     /// When it expires.
     pub expires: Wall,
+    /// The token that requested it, without its signature. Empty in a ticket of the previous release.
+    pub requester: Bytes,
 }
 
 /// The stored digest of a secret.
@@ -62,6 +65,7 @@ impl Record for ConsoleTicket {
             server: bytes(self.server.as_uuid()),
             serial: self.console_type == ConsoleType::Serial,
             expires_us: self.expires.as_micros(),
+            requester: self.requester.clone(),
         }
     }
 
@@ -71,6 +75,7 @@ impl Record for ConsoleTicket {
             server: ServerId::from_uuid(uuid(&stored.server)?),
             console_type: if stored.serial { ConsoleType::Serial } else { ConsoleType::Screen },
             expires: Wall::from_micros(stored.expires_us),
+            requester: stored.requester,
         })
     }
 }

@@ -2,13 +2,19 @@
 //!
 //! `GET /console?token=…` is a page with the guest's screen (noVNC) or a terminal on its serial port (xterm.js). A
 //! WebSocket to the same URL connects to the guest through a coordinator, since API processes may not call nodes, and
-//! consumes the ticket. Other clients, such as dashboards, use only the WebSocket. The compute API authorizes tickets.
+//! consumes the ticket. Other clients, such as dashboards, use only the WebSocket. The compute API issues tickets, and
+//! [`rights`] ties each to its user.
 
+mod rights;
+
+use std::pin::pin;
 use std::sync::Arc;
 
+use auth::AuthError;
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{FromRequestParts, Query, Request, State};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::select;
 use http::StatusCode;
 use serde::Deserialize;
 use servers::ConsoleType;
@@ -56,14 +62,29 @@ pub(crate) async fn open(
         Ok(visitor) => visitor,
         Err(refusal) => return refusal.into_response(),
     };
-    match console.servers.use_console_ticket(&query.token, console.world.wall()).await {
-        Ok(Some(ticket)) => {
-            let socket = socket.protocols([PROTOCOL]);
-            socket.on_upgrade(move |socket| async move { relay::relay(&console, ticket, visitor, socket).await })
-        }
-        Ok(None) => used_up(),
-        Err(error) => unavailable(&error),
+    let ticket = match console.servers.use_console_ticket(&query.token, console.world.wall()).await {
+        Ok(Some(ticket)) => ticket,
+        Ok(None) => return used_up(),
+        Err(error) => return unavailable(&error),
+    };
+    let requester = rights::requester(&console, &ticket).await;
+    crate::audit::guest_session(&ticket, requester.as_ref().ok().and_then(Option::as_deref));
+    match requester {
+        Ok(_) => {}
+        Err(AuthError::Invalid(_)) => return revoked(),
+        Err(error @ AuthError::Unavailable(_)) => return unavailable(&error),
     }
+    socket.protocols([PROTOCOL]).on_upgrade(move |socket| async move {
+        let (lost, relay) = (rights::lost(&console, &ticket), relay::relay(&console, ticket.clone(), visitor, socket));
+        let (lost, relay) = (pin!(lost), pin!(relay));
+        let _each_ends_both = select(lost, relay).await;
+    })
+}
+
+fn revoked() -> Response {
+    let text =
+        "The user that requested this URL has lost access to the server, or has logged out. Request a new URL.\n";
+    (StatusCode::FORBIDDEN, text).into_response()
 }
 
 fn used_up() -> Response {
@@ -71,6 +92,6 @@ fn used_up() -> Response {
     (StatusCode::FORBIDDEN, text).into_response()
 }
 
-fn unavailable(error: &servers::AcceptError) -> Response {
+fn unavailable(error: &impl std::fmt::Display) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response()
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use auth::Caller;
+use bytes::Bytes;
 use store::Record;
 use telemetry::Cx;
 use world::Wall;
@@ -18,11 +19,13 @@ const TICKET_LIFETIME: Duration = Duration::from_secs(600);
 const SWEEP_MAX: usize = 16;
 
 impl Servers {
-    /// Issues a ticket for a server's console. Returns its secret, which only the caller receives.
+    /// Issues a ticket for a server's console. Returns its secret, which only the caller receives. `requester`
+    /// is the reference to the caller's token.
     pub async fn console_ticket(
         &self,
         cx: &Cx,
         caller: &Caller,
+        requester: Bytes,
         id: &str,
         console_type: ConsoleType,
     ) -> Result<String, AcceptError> {
@@ -43,6 +46,7 @@ impl Servers {
                 server: server.id,
                 console_type,
                 expires: now + TICKET_LIFETIME,
+                requester: requester.clone(),
             };
             txn.create(ticket.key(), ticket.encode());
             Ok(())

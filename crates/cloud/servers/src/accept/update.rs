@@ -8,10 +8,10 @@ use store::port::LIMITS;
 use store::{Reader, Record};
 use telemetry::Cx;
 
-use super::Servers;
 use super::access::{check_lock, permit, visible};
 use super::error::AcceptError;
 use super::limits::check_metadata;
+use super::{Servers, note_done};
 use crate::server::Server;
 
 /// Maximum size of a server's record as set by its owner. It leaves space for later additions (ports, node, fault).
@@ -27,7 +27,19 @@ impl Servers {
         id: &str,
         change: impl Fn(&mut Server) -> Result<(), AcceptError>,
     ) -> Result<Server, AcceptError> {
-        self.rewrite(cx, caller, id, |_, server| change(server)).await
+        self.rewrite(cx, caller, id, None, |_, server| change(server)).await
+    }
+
+    /// The same for a change that is listed among the server's actions, under the name `action`.
+    pub async fn update_as_action(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        action: &str,
+        change: impl Fn(&mut Server) -> Result<(), AcceptError>,
+    ) -> Result<Server, AcceptError> {
+        self.rewrite(cx, caller, id, Some(action), |_, server| change(server)).await
     }
 
     async fn rewrite(
@@ -35,6 +47,7 @@ impl Servers {
         cx: &Cx,
         caller: &Caller,
         id: &str,
+        action: Option<&str>,
         change: impl Fn(&Reader<'_>, &mut Server) -> Result<(), AcceptError>,
     ) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
@@ -49,6 +62,9 @@ impl Servers {
                 txn.merge(networks::rename_ports(reader, server.id.guest(), names, server.updated)?);
             }
             txn.replace(server.key(), revision, server.encode());
+            if let Some(action) = action {
+                note_done(cx, caller, &server, action, txn);
+            }
             Ok(server)
         })
         .await
@@ -62,7 +78,7 @@ impl Servers {
         id: &str,
         change: impl Fn(&mut BTreeMap<String, String>),
     ) -> Result<Server, AcceptError> {
-        self.rewrite(cx, caller, id, |reader, server| {
+        self.rewrite(cx, caller, id, None, |reader, server| {
             check_lock(caller, server)?;
             let before = server.metadata.len();
             change(&mut server.metadata);

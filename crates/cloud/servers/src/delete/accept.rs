@@ -12,8 +12,8 @@ use volumes::{Attachment, attachment};
 use crate::accept::access::changeable;
 use crate::accept::charge::{refund, refund_ports};
 use crate::accept::error::AcceptError;
-use crate::accept::{Servers, note_action};
-use crate::deleted::record_deletion;
+use crate::accept::{Servers, note_action, requested_action};
+use crate::deleted::record_requested_deletion;
 use crate::operation::{BOOT, DELETE};
 use crate::server::{Server, Task, VmState};
 
@@ -44,7 +44,8 @@ impl Servers {
                     if failed_boot {
                         // The boot operation waits for a node's confirmation; the tenant need not.
                         txn.remove(server.key(), revision);
-                        record_deletion(reader, &server, cx.world().wall(), txn);
+                        let request = requested_action(cx, caller, &server, "delete");
+                        record_requested_deletion(reader, &server, Some(request), cx.world().wall(), txn);
                         refund(&server, txn);
                         refund_ports(&server, txn);
                         return Ok(());

@@ -90,6 +90,7 @@ impl Record for Server {
             auto_disk_config: self.auto_disk_config,
             counted_in_group: self.counted_in_group,
             ports: self.ports.iter().map(|port| bytes(port.as_uuid())).collect(),
+            actions: Vec::new(),
         }
     }
 

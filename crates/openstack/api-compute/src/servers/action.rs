@@ -18,7 +18,7 @@ use api::{Caller, Fault, IdempotentId, Json, Path, RequestCx};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::LOCATION;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use images::ImageId;
 use serde_json::{Value, json};
 use servers::{AcceptError, Server, ServerAction, ServerChange, VmState};
@@ -191,6 +191,7 @@ pub(crate) async fn run_action(
     caller: Caller,
     IdempotentId(key): IdempotentId,
     Path(id): Path<String>,
+    headers: HeaderMap,
     Json(body): Json<Value>,
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
@@ -213,7 +214,7 @@ pub(crate) async fn run_action(
         Action { create_image: Some(request), .. } => at.create_image(request, key.map(ImageId::from_uuid)).await,
         Action { console: Some(request), .. } => at.console(request).await,
         Action { vnc_console: Some(of), .. } | Action { serial_console: Some(of), .. } => {
-            at.open_console(of.kind).await
+            at.open_console(&headers, of.kind).await
         }
         Action { lock: Some(value), .. } => at.lock(value).await,
         Action { unlock: Some(()), .. } => at.unlock().await,
@@ -309,8 +310,8 @@ impl ActionContext<'_> {
         Ok(StatusCode::ACCEPTED.into_response())
     }
 
-    async fn open_console(&self, kind: consoles::RemoteConsoleType) -> Result<Response, Fault> {
-        let url = consoles::address(self.cloud, self.cx, self.caller, self.id, kind).await?;
+    async fn open_console(&self, headers: &HeaderMap, kind: consoles::RemoteConsoleType) -> Result<Response, Fault> {
+        let url = consoles::address(self.cloud, self.cx, self.caller, headers, self.id, kind).await?;
         Ok(Json(json!({ "console": { "type": kind.word(), "url": url } })).into_response())
     }
 
@@ -331,6 +332,17 @@ impl ActionContext<'_> {
         Ok(StatusCode::ACCEPTED.into_response())
     }
 
+    async fn update_lock(
+        &self,
+        name: &'static str,
+        change: impl Fn(&mut Server) -> Result<(), AcceptError>,
+    ) -> Result<Response, Fault> {
+        let (call, mut span) = self.cloud.open(self.cx, name, Some(self.id));
+        let updated = self.cloud.servers.update_as_action(&call, self.caller, self.id, name, change).await;
+        span.note(updated).map_err(fault::accept)?;
+        Ok(StatusCode::ACCEPTED.into_response())
+    }
+
     fn unlocked(&self, server: &Server) -> Result<(), AcceptError> {
         if server.locked.is_some() && !self.caller.is_admin() { Err(AcceptError::Locked(server.id)) } else { Ok(()) }
     }
@@ -347,7 +359,7 @@ impl ActionContext<'_> {
             server.locked = Some(reason.clone());
             Ok(())
         };
-        self.update("lock", lock).await
+        self.update_lock("lock", lock).await
     }
 
     async fn unlock(&self) -> Result<Response, Fault> {
@@ -360,7 +372,7 @@ impl ActionContext<'_> {
             (server.locked, server.locked_by_admin) = (None, false);
             Ok(())
         };
-        self.update("unlock", unlock).await
+        self.update_lock("unlock", unlock).await
     }
 
     /// Sets the server's state to active or error. A running operation continues.

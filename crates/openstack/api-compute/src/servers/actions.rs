@@ -1,10 +1,10 @@
-//! Instance actions and their results. A deleted server's actions are shown as long as they are retained.
+//! Instance actions and their results. A deleted server's actions are those of its tombstone.
 
 use api::time::iso_micro;
 use api::{Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use serde_json::{Value, json};
-use servers::{Action, ActionStep, Server, ServerId};
+use servers::{Action, ActionStep, DeletedServer, Server, ServerId};
 use store::{Reader, Record};
 use world::Wall;
 
@@ -14,48 +14,29 @@ use crate::fault;
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// The server's actions that the caller may see, newest first, and the server if it still exists.
+/// A server that the caller may see, and its actions, newest first. Since 2.21 it may be a deleted one.
 fn visible_actions(
     reader: &Reader<'_>,
     caller: &Caller,
-    version: Microversion,
-    text: &str,
-) -> Result<(Option<Server>, Vec<Action>), Fault> {
-    let visible = servers::visible(reader, caller, text);
-    let id: Option<ServerId> = text.parse().ok();
-    let server = match (visible, id) {
-        (Ok((server, _)), _) => Some(server),
-        // Since 2.21 the owner can list the actions of a deleted server.
-        (Err(servers::AcceptError::NotFound { .. }), Some(id))
-            if version.at_least(2, 21) && reader.get::<Server>(&id)?.is_none() =>
-        {
-            None
+    cx: &RequestCx,
+    id: &str,
+) -> Result<(Server, Vec<Action>), Fault> {
+    let (server, mut actions) = match servers::visible(reader, caller, id) {
+        Ok((server, _)) => {
+            let stored = reader.range(Action::of(server.id)).map(|(_, entry)| Action::decode_entry(entry));
+            let actions = stored.map(|found| found.map(|(action, _)| action)).collect::<Result<Vec<_>, _>>()?;
+            (server, actions)
         }
-        (Err(error), _) => return Err(fault::accept(error)),
+        Err(error) => {
+            let id: Option<ServerId> = id.parse().ok().filter(|_| cx.microversion.at_least(2, 21));
+            let now = cx.platform.world.wall();
+            let deleted = id.map(|id| servers::visible_tombstone(reader, caller, id, now)).transpose()?;
+            let DeletedServer(server, actions) = deleted.flatten().ok_or_else(|| fault::accept(error))?;
+            (server, actions)
+        }
     };
-    let missing = || Fault::not_found(format!("Instance {text} could not be found."));
-    let id = id.ok_or_else(missing)?;
-    let actions = reader.range(Action::of(id)).map(|(_, entry)| Action::decode_entry(entry).map(|(action, _)| action));
-    let mut actions = actions.collect::<Result<Vec<_>, _>>()?;
-    if server.is_none() {
-        actions.retain(|action| caller.is_admin() || caller.is_in_text(&action.project));
-        if actions.is_empty() {
-            return Err(missing());
-        }
-    }
     actions.sort_by(|one, other| other.start.cmp(&one.start).then(other.request_id.cmp(&one.request_id)));
     Ok((server, actions))
-}
-
-/// Compares project ids as strings.
-trait InProject {
-    fn is_in_text(&self, project: &str) -> bool;
-}
-
-impl InProject for Caller {
-    fn is_in_text(&self, project: &str) -> bool {
-        self.project.as_ref().is_some_and(|scope| scope.id.as_str() == project)
-    }
 }
 
 fn summary(action: &Action, version: Microversion) -> Value {
@@ -96,7 +77,7 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
     common::check_known_params::<ListParameters>(&pairs, version, 58)?;
-    let (_, mut actions) = cloud.view.read(|reader| visible_actions(reader, &caller, version, &id)).await??;
+    let (_, mut actions) = cloud.view.read(|reader| visible_actions(reader, &caller, &cx, &id)).await??;
     if !version.at_least(2, 58) {
         let all: Vec<_> = actions.iter().map(|action| summary(action, version)).collect();
         return Ok(Json(json!({ "instanceActions": all })));
@@ -132,19 +113,19 @@ pub(crate) async fn show(
     Path((id, request)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
-    let (server, actions) = cloud.view.read(|reader| visible_actions(reader, &caller, version, &id)).await??;
+    let (server, actions) = cloud.view.read(|reader| visible_actions(reader, &caller, &cx, &id)).await??;
     let action = actions.iter().find(|action| action.request_id == request);
     let action = action
         .ok_or_else(|| Fault::not_found(format!("Action for request_id {request} on instance {id} not found")))?;
     let mut out = summary(action, version);
     if caller.is_admin() || version.at_least(2, 51) {
-        let events = action.steps.iter().map(|step| event(step, server.as_ref(), &caller, version));
+        let events = action.steps.iter().map(|step| event(step, &server, &caller, version));
         out["events"] = events.collect();
     }
     Ok(Json(json!({ "instanceAction": out })))
 }
 
-fn event(step: &ActionStep, server: Option<&Server>, caller: &Caller, version: Microversion) -> Value {
+fn event(step: &ActionStep, server: &Server, caller: &Caller, version: Microversion) -> Value {
     let finish = Wall::from_micros(step.start.as_micros().saturating_add(step.took_us));
     let name = if step.undo { format!("undo: {}", step.name) } else { step.name.clone() };
     let mut out = json!({
@@ -157,9 +138,8 @@ fn event(step: &ActionStep, server: Option<&Server>, caller: &Caller, version: M
         out["traceback"] = json!(step.error);
     }
     if version.at_least(2, 62) {
-        let node = server.and_then(|server| server.node.as_deref());
-        let project = server.map(|server| server.project.as_str()).unwrap_or_default();
-        out["hostId"] = Value::from(host_id(project, node));
+        let node = server.node.as_deref();
+        out["hostId"] = Value::from(host_id(server.project.as_str(), node));
         if caller.is_admin() {
             out["host"] = json!(node);
         }

@@ -2,6 +2,7 @@
 
 use api::{Body, Caller, Fault, Json, One, Path, RequestCx};
 use axum::extract::State;
+use http::HeaderMap;
 use serde_json::{Value, json};
 use servers::ConsoleType;
 
@@ -77,6 +78,7 @@ pub(super) async fn address(
     cloud: &Compute,
     cx: &RequestCx,
     caller: &Caller,
+    headers: &HeaderMap,
     id: &str,
     kind: RemoteConsoleType,
 ) -> Result<String, Fault> {
@@ -87,7 +89,8 @@ pub(super) async fn address(
         RemoteConsoleType::Novnc => ConsoleType::Screen,
         RemoteConsoleType::Serial => ConsoleType::Serial,
     };
-    let ticket = cloud.servers.console_ticket(&call, caller, id, console_type).await;
+    let requester = api::extract::token_in(headers).and_then(identity::reference::to).unwrap_or_default();
+    let ticket = cloud.servers.console_ticket(&call, caller, requester, id, console_type).await;
     let address = format!("{}/console?token={}", cx.platform.public_url, span.note(ticket).map_err(fault::accept)?);
     Ok(match kind {
         RemoteConsoleType::Novnc => address,
@@ -101,6 +104,7 @@ pub(crate) async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
+    headers: HeaderMap,
     Path(id): Path<String>,
     Body(ConsoleRequest { protocol, kind }): Body<One<ConsoleRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -112,7 +116,7 @@ pub(crate) async fn create(
     if !fits {
         return Err(Fault::bad_request(format!("The console type {} requires a different protocol.", kind.word())));
     }
-    Ok(console_response(kind, &address(&cloud, &cx, &caller, &id, kind).await?))
+    Ok(console_response(kind, &address(&cloud, &cx, &caller, &headers, &id, kind).await?))
 }
 
 fn console_response(kind: RemoteConsoleType, url: &str) -> Json<Value> {
