@@ -463,12 +463,13 @@ impl Cell {
         }
     }
 
-    /// The invariants that were violated during the run: balanced accounts at every commit, and no action under a stale
-    /// epoch.
+    /// The invariants that were violated during the run: balanced accounts at every commit, no action under a stale
+    /// epoch, and one audit log entry for each change.
     pub fn violations(&self) -> Vec<String> {
         let machines = self.machines.lock();
         let nodes = machines.iter().filter_map(|machine| machine.epochs.lock().first.clone());
-        self.store.unbalanced().into_iter().chain(self.store.stale()).chain(nodes).collect()
+        let commits = [self.store.unbalanced(), self.store.stale(), self.store.audit_trail().violation()];
+        commits.into_iter().flatten().chain(nodes).collect()
     }
 
     /// Clears all faults and resumes all paused processes.
@@ -538,7 +539,7 @@ impl Cell {
             return Answer::Down;
         };
         let process = control.process;
-        let request = request(control);
+        let request = origin::scope(self.store.audit_trail().next_origin(), request(control));
         let (reply, answer) = tokio::sync::oneshot::channel();
         self.exec.spawn(process, Box::pin(async move { drop(reply.send(request.await)) }));
         let Ok(value) = answer.await else {
