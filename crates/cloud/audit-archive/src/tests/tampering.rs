@@ -166,7 +166,10 @@ fn forged_expiry_stays_a_finding_after_later_blocks() {
         cluster.kill(0);
         cluster.hosts[0].disk.replace(Files::new());
         cluster.boot_all().await;
-        cluster.write_days(2, 5).await;
+        for _ in 0..2 {
+            cluster.write(5).await;
+            pass(20).await;
+        }
         assert_eq!(cluster.archive(0).verify().await[0].findings, ["the log has a gap: it lacks block 0.6"]);
     });
 }
