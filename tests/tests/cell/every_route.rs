@@ -3,6 +3,7 @@
 //! New routes are covered automatically: they must require a token, and must reject malformed input in their service's
 //! error format. Public routes are listed, so that none becomes public by accident.
 
+mod audited;
 mod fixture;
 mod refusals;
 
