@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod booted;
+pub mod ca_rotation;
 mod command_lines;
 pub mod external;
 pub mod failures;

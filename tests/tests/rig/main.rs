@@ -1,4 +1,4 @@
-//! Failure of each component in a cell of three control hosts and two nodes, each a network namespace.
+//! Rotation of both CAs, then failure of each component, in a cell of three control hosts and two nodes, each a network namespace.
 //!
 //! All scenarios share one rig, because creating it takes longer than any of them. `cargo xtask cell storm` runs them
 //! for longer.
@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use cell_tests::chaos::any_seed;
-use cell_tests::rig::{FaultSchedule, Rig, Shape, access, failures, store_migration};
+use cell_tests::rig::{FaultSchedule, Rig, Shape, access, ca_rotation, failures, store_migration};
 
 #[test]
 fn multi_host_cell_survives_loss_of_any_component() {
@@ -15,6 +15,7 @@ fn multi_host_cell_survives_loss_of_any_component() {
     let shape = Shape { control: 3, nodes: 2, real: false, small_disks: true };
     let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
     access::assert_access_denied(&rig);
+    ca_rotation::rotate_both(&mut rig);
     let seconds = Duration::from_secs;
     let schedule = FaultSchedule { killing: seconds(12), between: seconds(2), outage: seconds(6), seed: any_seed() };
     println!("{schedule:?}");
