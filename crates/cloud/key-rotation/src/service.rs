@@ -42,7 +42,7 @@ struct Service(Context);
 impl Service {
     async fn record(&self, key: &str, holder: &str) -> Result<(), RotationError> {
         require_format(self.0.view.read(|reader| store_format::mark::level(reader).0).await?)?;
-        Ok(self.0.audit.record(vec![audit_log::resource(key, holder, holder)]).await?)
+        Ok(self.0.audit.record(vec![audit_log::resource(key, holder, "")]).await?)
     }
 }
 

@@ -59,7 +59,10 @@ impl Holders {
     }
 
     fn offline_text(&self, consequence: &str) -> String {
-        self.offline.iter().map(|process| [process, " is not connected, and ", consequence, "\n"].concat()).collect()
+        self.offline
+            .iter()
+            .map(|process| [process, " is not connected; unless it was removed, it ", consequence, "\n"].concat())
+            .collect()
     }
 }
 
