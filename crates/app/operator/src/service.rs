@@ -8,6 +8,7 @@ use proto::operator::v1::operator_service_server::{OperatorService, OperatorServ
 use tonic::{Request, Response, Status};
 
 use crate::context::{Operator, unavailable};
+use crate::token_keys::TokenKeys;
 use crate::{audit, backup, config, content, events, nodes, operations, status, trace};
 
 impl Operator {
@@ -67,6 +68,7 @@ impl OperatorService for Operator {
         let wire::RetryWorkRequest { id: name_or_id, own } = request.into_inner();
         let operation =
             self.0.view.read(|reader| operations::find(reader, &name_or_id)).await.map_err(unavailable)??;
+        origin::acts_on(&operation.subject);
         if let Some(mut owner) = operations::other_owner(&self.0, &operation.owner).filter(|_| !own) {
             let response = owner.retry_work(wire::RetryWorkRequest { id: operation.id.to_string(), own: true }).await?;
             return Ok(Response::new(response.into_inner()));
@@ -81,14 +83,8 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::RotateTokenKeysRequest>,
     ) -> Result<Response<wire::RotateTokenKeysResponse>, Status> {
-        let void = request.into_inner().void_tokens;
-        let rotated = identity::keys::rotate(self.0.ring.world(), &self.0.view, void).await;
-        let rotated = rotated.map_err(|error| {
-            if let identity::Error::Invalid(reason) = error {
-                return Status::failed_precondition(reason);
-            }
-            unavailable(error)
-        })?;
+        let keys = TokenKeys::new(&self.0.own, &self.0.view, &self.0.ring, &self.0.peers, &self.0.settings);
+        let rotated = keys.rotate(request.into_inner().void_tokens).await?;
         tracing::info!(retained = rotated.retained, removed = rotated.removed, "token keys were rotated");
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         Ok(Response::new(wire::RotateTokenKeysResponse {
@@ -164,6 +160,7 @@ impl OperatorService for Operator {
     type BackupStream = backup::Chunks;
 
     async fn backup(&self, _: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
+        origin::acts_on("backup of the store");
         backup::stream(&self.0).await.map(Response::new)
     }
 

@@ -174,7 +174,7 @@ impl Epoch {
 
 impl Record for Epoch {
     const TABLE: &'static str = "identity-epoch/";
-    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Both);
+    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api);
     type Stored = stored::Epoch;
 
     fn id(&self) -> String {

@@ -1,6 +1,7 @@
 //! Permissions on a cell's keys: etcd's own users, identified by the names in their certificates.
 //!
-//! Every user has an etcd role of the same name. Users are never removed, and only [`revoke_writes`] removes permissions.
+//! Every user has an etcd role of the same name. Users are never removed, and only [`revoke_writes`] and
+//! [`revoke_excess`] remove permissions.
 
 use futures_util::FutureExt;
 use store::KeyRange;
@@ -68,7 +69,14 @@ pub async fn create(world: &World, settings: Settings, all: &[Rights]) -> Result
 
 /// Revokes all rights of `user` to write the cell's keys, as [`ROOT`]. The user can still read. Idempotent.
 pub async fn revoke_writes(world: &World, settings: Settings, user: &str) -> Result<(), UsersError> {
+    revoke_excess(world, settings, &Rights { user: user.to_owned(), writes: Vec::new() }).await
+}
+
+/// Revokes every right to write the cell's keys that is not exactly one of `rights`, as [`ROOT`]. Call [`create`] first, so that
+/// the user never lacks a right that it needs. Idempotent.
+pub async fn revoke_excess(world: &World, settings: Settings, rights: &Rights) -> Result<(), UsersError> {
     let (cluster, keys) = open::cluster(world, settings)?;
+    let user = rights.user.as_str();
     let list = |call: Call| -> BoxFuture<'static, Result<Vec<Permission>, Status>> {
         let (mut client, role) = (AuthClient::new(call.connection.clone()), user.to_owned());
         async move { Ok(client.role_get(call.with(pb::AuthRoleGetRequest { role })?).await?.into_inner().perm) }.boxed()
@@ -80,6 +88,8 @@ pub async fn revoke_writes(world: &World, settings: Settings, user: &str) -> Res
     };
     let (prefix, _) = keys.cell();
     writes.retain(|permission| permission.perm_type() != Type::Read && permission.key.starts_with(&prefix));
+    let needed = permissions(&keys, rights);
+    writes.retain(|permission| !needed.contains(permission));
     // Every commit writes the head, so the first revocation already fences the user.
     writes.sort_by_key(|permission| permission.key != keys.head());
     for Permission { key, range_end, .. } in writes {

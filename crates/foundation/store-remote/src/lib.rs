@@ -4,7 +4,7 @@
 //! through here, over the same guarded, mutually authenticated calls as everything else, and cannot tell the difference:
 //! the conformance suite runs over it.
 //!
-//! - [`service`]: a store as a gRPC service.
+//! - [`service`]: a store as a gRPC service. [`restricted_service`] also checks each written key against the caller's role.
 //! - [`RemoteStore`]: that service as a store.
 //! - `convert`: the one place where wire types and the port's types meet.
 //! - `fence`: rejects late commits.
@@ -21,4 +21,4 @@ mod service;
 mod tests;
 
 pub use client::RemoteStore;
-pub use service::{Service, service};
+pub use service::{Service, WriteRule, restricted_service, service};

@@ -5,11 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
+use pki::Role;
 use proto::release::Format;
 use proto::store::v1 as wire;
 use proto::store::v1::store_service_server::{StoreService, StoreServiceServer};
 use store::port::Snapshot;
-use store::{Batch, Entry, Key, ReadError, Revision, Store, Watch, WatchError};
+use store::{Batch, Entry, Key, Op, ReadError, Revision, Store, Watch, WatchError};
 use tonic::{Request, Response, Status};
 use world::World;
 
@@ -24,15 +25,24 @@ const OVERHEAD_BYTES: usize = 64;
 
 type Chunks<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
+/// Whether a process of a role may change a key.
+pub type WriteRule = Box<dyn Fn(Role, &Key) -> bool + Send + Sync>;
+
 /// The service.
 pub struct Service {
     store: Arc<dyn Store>,
     gate: Gate,
+    may_write: WriteRule,
 }
 
 /// `store`, which was just opened, as a service to mount on a server.
 pub fn service(world: &World, store: Arc<dyn Store>) -> StoreServiceServer<Service> {
-    StoreServiceServer::new(Service { store, gate: Gate::new(world) })
+    restricted_service(world, store, Box::new(|_, _| true))
+}
+
+/// The same, but it refuses a commit that changes a key against `may_write`.
+pub fn restricted_service(world: &World, store: Arc<dyn Store>, may_write: WriteRule) -> StoreServiceServer<Service> {
+    StoreServiceServer::new(Service { store, gate: Gate::new(world), may_write })
 }
 
 #[tonic::async_trait]
@@ -80,10 +90,13 @@ impl StoreService for Service {
     }
 
     async fn commit(&self, request: Request<wire::CommitRequest>) -> Result<Response<wire::CommitResponse>, Status> {
-        let peer_format = rpc::format_of(&request);
+        let (peer, peer_format) = (rpc::peer_of(&request)?, rpc::format_of(&request));
         let request = request.into_inner();
         let sequence = convert::sequence_from_wire(request.position.as_ref());
         let mut txn = convert::txn_from_wire(request).map_err(invalid_request)?;
+        if let Some(key) = txn.ops.iter().map(Op::key).find(|key| !(self.may_write)(peer.role, key)) {
+            return Err(Status::permission_denied(format!("{peer} may not write {key}")));
+        }
         if peer_format < Format::CURRENT {
             // The previous release does not make the format level a precondition of its commits.
             let guard = store_format::mark::precondition(&*self.store, peer_format).await;

@@ -7,14 +7,14 @@
 use anyhow::{Context, bail};
 use pki::Role;
 use proto::release::Format;
-use records::written_only_by;
-use store::{Generation, KeyRange, WrittenBy};
+use store::{Generation, KeyRange, Store};
 use store_etcd::Settings;
 use store_etcd::users::{self, Rights};
 use store_format::Mark;
 use world::World;
 
 use super::etcd_store::{self, root, settings};
+use super::write_rights;
 use crate::home::{EtcdUser, Home, StoredAt};
 
 /// The roles that use the store.
@@ -26,33 +26,9 @@ pub fn is_used_by(role: Role) -> bool {
 }
 
 /// The rights of the users of one format level.
-///
-/// Each table says which processes write it; so an API process cannot change journals, members or configuration, and a coordinator
-/// cannot change users and their roles.
 fn rights(format: Format) -> Vec<Rights> {
-    let writes = |role| match role {
-        Role::Control => vec![KeyRange::all()],
-        Role::Api => all_but(&written_only_by(WrittenBy::Cell)),
-        Role::Coordinator => all_but(&written_only_by(WrittenBy::Api)),
-        Role::Scheduler | Role::Store | Role::Liveness | Role::Names | Role::Agent | Role::Operator => Vec::new(),
-    };
-    ROLES.map(|role| Rights { user: EtcdUser { role, format }.to_string(), writes: writes(role) }).into()
-}
-
-/// The ranges of all keys that have none of these prefixes. The prefixes must be sorted and must not overlap.
-fn all_but(prefixes: &[&str]) -> Vec<KeyRange> {
-    let mut rest = Vec::new();
-    let mut start = KeyRange::all().start;
-    for prefix in prefixes {
-        let without = KeyRange::prefix(prefix.as_bytes());
-        rest.push(KeyRange { start, end: Some(without.start) });
-        match without.end {
-            Some(end) => start = end,
-            None => return rest,
-        }
-    }
-    rest.push(KeyRange { start, end: None });
-    rest
+    let of = |role| Rights { user: EtcdUser { role, format }.to_string(), writes: write_rights::ranges(role, format) };
+    ROLES.map(of).into()
 }
 
 /// Creates the users, and makes etcd check their rights. The previous release may write unless the cell has a newer format.
@@ -62,13 +38,35 @@ pub async fn establish(world: &World, home: &Home, store: Option<&StoredAt>) -> 
     };
     let as_root = settings(home, members, || root(world, home), Generation::FIRST)?;
     let failed = "the etcd users are not set up yet";
+    let is_new_cell = store.is_none() && home.noted_generation()?.is_none();
     let store = etcd_store::opened(world, as_root.clone())?;
-    let format = Mark::of(&store).await.context(failed)?.map_or(Format::PREVIOUS, |(mark, _)| mark.format);
+    let format = match Mark::of(&store).await.context(failed)? {
+        Some((mark, _)) => mark.format,
+        None if is_new_cell && store.range(&KeyRange::all(), 1).await.context(failed)?.entries.is_empty() => {
+            Format::CURRENT
+        }
+        // The store may receive a copy or a backup of a cell in which the previous release runs.
+        None => Format::PREVIOUS,
+    };
     let mut previous = rights(Format::PREVIOUS);
     if format > Format::PREVIOUS {
         previous.iter_mut().for_each(|rights| rights.writes.clear());
     }
-    users::establish(world, as_root, &[rights(Format::CURRENT), previous].concat()).await.context(failed)
+    users::establish(world, as_root.clone(), &[&rights(Format::CURRENT)[..], &previous].concat())
+        .await
+        .context(failed)?;
+    for rights in previous.iter().filter(|rights| rights.writes.is_empty()) {
+        users::revoke_writes(world, as_root.clone(), &rights.user).await.context(failed)?;
+    }
+    narrow(world, &as_root).await.context(failed)
+}
+
+/// Revokes the rights that this release's users were granted earlier and no longer need. The previous release's users keep theirs.
+async fn narrow(world: &World, as_root: &Settings) -> Result<(), users::UsersError> {
+    for rights in rights(Format::CURRENT) {
+        users::revoke_excess(world, as_root.clone(), &rights).await?;
+    }
+    Ok(())
 }
 
 /// Whether etcd stops the previous release.
@@ -88,6 +86,7 @@ pub async fn fence_previous_release(world: &World, home: &Home) -> anyhow::Resul
         return Ok(Fencing::NotEnforced);
     }
     users::create(world, as_root.clone(), &rights(Format::CURRENT)).await?;
+    narrow(world, &as_root).await?;
     for rights in rights(Format::PREVIOUS) {
         users::revoke_writes(world, as_root.clone(), &rights.user).await?;
     }
@@ -105,30 +104,4 @@ pub async fn restore_previous_release(world: &World, home: &Home) -> anyhow::Res
 
 fn root_settings(world: &World, home: &Home, members: &[String]) -> anyhow::Result<Settings> {
     settings(home, members, || root(world, home), Generation::FIRST)
-}
-
-#[cfg(test)]
-mod tests {
-    use store::Key;
-
-    use super::*;
-
-    #[test]
-    fn etcd_rights_exclude_only_listed_tables() {
-        let writes = |rights: &[KeyRange], key: &str| rights.iter().any(|range| range.contains(&Key::from(key)));
-        let (api, coordinator) =
-            (all_but(&written_only_by(WrittenBy::Cell)), all_but(&written_only_by(WrittenBy::Api)));
-        for own in written_only_by(WrittenBy::Cell) {
-            assert!(!writes(&api, own) && !writes(&api, &format!("{own}x")) && writes(&coordinator, own), "{own}");
-        }
-        for own in written_only_by(WrittenBy::Api) {
-            assert!(
-                !writes(&coordinator, own) && !writes(&coordinator, &format!("{own}~")) && writes(&api, own),
-                "{own}"
-            );
-        }
-        for shared in ["a", "srv/server/1", "w/work/1", "w/busy/1", "p/claim/1", "port/1", "zzz", "token-key/1"] {
-            assert!(writes(&api, shared) && writes(&coordinator, shared), "{shared}");
-        }
-    }
 }

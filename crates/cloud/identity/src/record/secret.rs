@@ -126,7 +126,7 @@ impl TokenKey {
 
 impl Record for TokenKey {
     const TABLE: &'static str = "token-key/";
-    const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Both);
+    const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Api);
     type Stored = stored::TokenKey;
 
     fn id(&self) -> String {
@@ -170,7 +170,7 @@ impl TokenKeySet {
 
 impl Record for TokenKeySet {
     const TABLE: &'static str = "token-key-set/";
-    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Both);
+    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api);
     type Stored = stored::TokenKeySet;
 
     fn id(&self) -> String {

@@ -103,3 +103,28 @@ async fn revocation_fences_old_writers_but_not_new_ones() {
     new.commit(create("d")).await.unwrap();
     assert_eq!(old.range(&KeyRange::all(), 9).await.unwrap().entries.len(), 3, "the old user still reads");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn narrower_rights_replace_earlier_ones() {
+    let (etcd, world) = (start(1), world());
+    let of = |user: &str| {
+        let issued = etcd.certificate_named(&world, user);
+        let tls = Tls::new(etcd.authority_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
+        Settings { tls: Some(tls), ..settings(&etcd, "narrowed") }
+    };
+    let rights = |writes: KeyRange| [Rights { user: "coordinator".into(), writes: vec![writes] }];
+    let store = open(&world, of("coordinator")).unwrap();
+    let may_create = async |key: &str| {
+        let mut txn = Txn::new();
+        txn.create(Key::from(key), "x");
+        store.commit(txn).await.is_ok()
+    };
+    users::establish(&world, of(ROOT), &rights(KeyRange::all())).await.unwrap();
+    let narrow = rights(KeyRange::prefix(b"srv/"));
+    users::create(&world, of(ROOT), &narrow).await.unwrap();
+    assert!(may_create("user/1").await, "a grant removes no right");
+    for round in ["srv/1", "srv/2"] {
+        users::revoke_excess(&world, of(ROOT), &narrow[0]).await.unwrap();
+        assert_eq!((may_create(round).await, may_create("user/2").await), (true, false));
+    }
+}
