@@ -84,7 +84,7 @@ impl KeyPair {
     }
 
     /// Imports a user's public key or certificate; `None` if the text is invalid.
-    pub(crate) fn import(user: &UserId, name: &str, kind: KeyType, text: &str, now: Wall) -> Option<KeyPair> {
+    pub fn import(user: &UserId, name: &str, kind: KeyType, text: &str, now: Wall) -> Option<KeyPair> {
         let fingerprint = match kind {
             KeyType::Ssh => openssh::fingerprint(&openssh::blob(text)?),
             KeyType::X509 => fingerprint_of_certificate(text)?,

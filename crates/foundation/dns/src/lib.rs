@@ -26,6 +26,8 @@ mod wire;
 mod zone;
 
 pub use server::{ListenError, Listener};
+pub use wire::{Transport, respond};
+pub use zone::Zone;
 
 #[cfg(test)]
 mod tests;

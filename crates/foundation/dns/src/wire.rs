@@ -16,7 +16,7 @@ const HEADER_BYTES: usize = 12;
 
 /// The transport of a query and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transport {
+pub enum Transport {
     /// One datagram each.
     Udp,
     /// A stream of them.
@@ -25,7 +25,7 @@ pub(crate) enum Transport {
 
 /// The response to `request`. Input without a DNS header gets none, and neither does a response: two servers that
 /// answered each other's errors would loop forever.
-pub(crate) fn respond(zone: &Zone, ttl: Duration, request: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub fn respond(zone: &Zone, ttl: Duration, request: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let header = request.get(..HEADER_BYTES)?;
     if header[2] & 0x80 != 0 {
         return None;

@@ -29,7 +29,7 @@ const EXPIRE_SECS: i32 = 86_400;
 const OPENSTACK: &str = "openstack";
 
 /// A cell's zone at one version of a directory.
-pub(crate) struct Zone {
+pub struct Zone {
     apex: Name,
     version: Version,
     /// Keyed by labels from the apex down, joined with dots, so that a name and its descendants sort together.
@@ -73,7 +73,7 @@ struct Backend {
 
 impl Zone {
     /// Builds the zone `apex` of a cell from `listings`.
-    pub(crate) fn new(apex: &Name, version: Version, listings: &[Arc<Listing>]) -> Zone {
+    pub fn new(apex: &Name, version: Version, listings: &[Arc<Listing>]) -> Zone {
         let mut zone = Zone { apex: apex.clone(), version, names: BTreeMap::new() };
         let live = || listings.iter().filter(|one| !one.status.is_final() && is_label(&one.identity.name));
         for listing in live() {

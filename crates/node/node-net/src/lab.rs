@@ -8,6 +8,7 @@
 //! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
 //! - [`samples`]: sample network descriptions
+//! - [`services`]: DHCP, DNS and metadata for one port, without sockets and without root
 //!
 //! Requires root and the Debian packages iproute2 and nftables, and panics without them. All names start with the lab's
 //! tag: labs with different tags can run concurrently, and a new lab cleans up after a killed one with the same tag.
@@ -18,6 +19,7 @@ pub(crate) mod guest;
 pub mod hosts;
 pub mod physical;
 pub mod samples;
+pub mod services;
 pub mod topology;
 
 use std::path::PathBuf;

@@ -11,7 +11,7 @@
 #![expect(clippy::disallowed_methods, reason = "this shell talks to real sockets on a runtime of its own thread")]
 
 mod dns;
-mod http;
+pub(crate) mod http;
 mod sockets;
 
 use std::collections::BTreeMap;
@@ -100,18 +100,18 @@ impl CurrentAnswers {
         *current = Arc::new(Answers { zones: Arc::new(zones), ..(**current).clone() });
     }
 
-    fn get(&self) -> Arc<Answers> {
+    pub(crate) fn get(&self) -> Arc<Answers> {
         self.answers.read().clone()
     }
 
     /// The local answer to a DNS query with this mark. `None` if it should be forwarded.
-    fn name(&self, mark: u32, question: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn name(&self, mark: u32, question: &[u8]) -> Option<Vec<u8>> {
         let project = &self.port(mark)?.project;
         self.get().zones.get(project)?.answer(question)
     }
 
     /// The port that a packet with this mark came from.
-    fn port(&self, mark: u32) -> Option<Arc<PortAnswers>> {
+    pub(crate) fn port(&self, mark: u32) -> Option<Arc<PortAnswers>> {
         self.get().ports.get(&rules::index_of(mark)?).cloned()
     }
 }

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -75,7 +76,8 @@ fn release(per_tap: &mut BTreeMap<u32, usize>, mark: u32) {
     }
 }
 
-async fn serve(stream: TcpStream, mark: u32, current: Arc<CurrentAnswers>) -> u32 {
+/// Serves one connection of the port with this mark, and returns the mark.
+pub(crate) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, mark: u32, current: Arc<CurrentAnswers>) -> u32 {
     let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
         let current = Arc::clone(&current);
         async move { Ok::<_, Infallible>(respond(&current, mark, request).await) }
