@@ -51,9 +51,8 @@ fn console_access_ends_with_its_users_rights() {
     grant("PUT", "reader");
     grant("PUT", "member");
     let anna = cell.anonymous().login("anna", "Secret-1", "admin");
-    let address = || {
-        anna.server_action(&id, &json!({ "os-getSerialConsole": { "type": "serial" } })).is(200).text("/console/url")
-    };
+    let action = json!({ "os-getSerialConsole": { "type": "serial" } });
+    let address = || anna.post(&format!("/compute/v2.1/servers/{id}/action"), &action).is(200).text("/console/url");
     let [open, demoted, deleted] = [address(), address(), address()];
     let mut socket = connect(&cell, &open).expect("the URL is valid");
     read_until(&mut socket, "fake login: ");
