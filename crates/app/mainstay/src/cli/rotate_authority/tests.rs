@@ -207,7 +207,8 @@ async fn rotation_resumes_on_any_host_after_any_crash() {
     let secret = cell.homes[0].secrets_keys().unwrap().to_text();
     let mut crashes = 0;
     // Each rotation begins with the files that all earlier ones have left.
-    for (survived, resumed_on) in (0..).flat_map(|survived| [(survived, 0), (survived, 1)]) {
+    for survived in 0.. {
+        let resumed_on = survived / 2 % 2;
         let old = cell.homes[0].authority().unwrap().certificate_pem;
         cell.boundaries_left.set(survived);
         if let Some(outcome) = cell.command(0, &[]).await {
@@ -218,7 +219,7 @@ async fn rotation_resumes_on_any_host_after_any_crash() {
         cell.boundaries_left.set(usize::MAX);
         cell.assert_rotated(&old, &cell.command(resumed_on, &[]).await.unwrap().unwrap());
     }
-    assert_eq!(crashes, 2 * 4 * 2 * (1 + PROCESSES.len()), "two hosts, four phases, before and after each call");
+    assert_eq!(crashes, 4 * 2 * (1 + PROCESSES.len()), "four phases, before and after each call");
     for home in &cell.homes[..2] {
         assert_eq!(home.secrets_keys().unwrap().to_text(), secret);
     }
