@@ -25,15 +25,21 @@ pub struct Hosts {
 impl Hosts {
     /// Creates a cell with one running control host, `first`.
     pub fn init() -> Hosts {
+        let mut hosts = Hosts::create(&[]);
+        hosts.first();
+        hosts
+    }
+
+    /// Creates the home of `first` with extra arguments for `mainstay init`. Nothing runs yet.
+    pub fn create(args: &[&str]) -> Hosts {
         let dir = tempfile::Builder::new().prefix("mainstay-hosts-").tempdir().expect("a directory for hosts");
         let at = format!("127.0.0.1:{}", free_port());
         let members = format!("127.0.0.1:{}", free_port());
-        let mut hosts = Hosts { running: BTreeMap::new(), dir, at, members, apis: BTreeMap::new() };
+        let hosts = Hosts { running: BTreeMap::new(), dir, at, members, apis: BTreeMap::new() };
         let home = hosts.home("first").display().to_string();
-        let (created, text) =
-            hosts.run_binary(&["init", "--home", &home, "--name", "one.cloud.example", "--driver", "fake"]);
+        let init = ["init", "--home", &home, "--name", "one.cloud.example", "--driver", "fake"];
+        let (created, text) = hosts.run_binary(&[&init, args].concat());
         assert!(created, "{text}");
-        hosts.first();
         hosts
     }
 
@@ -46,6 +52,11 @@ impl Hosts {
     pub fn first_with(&mut self, args: &[&str]) {
         let (at, members) = (self.at.clone(), self.members.clone());
         self.serve("first", &[&["--join-listen", &at, "--rpc-listen", &members], args].concat());
+    }
+
+    /// The RPC address of the first control host.
+    pub fn rpc_address(&self) -> &str {
+        &self.members
     }
 
     /// The home of a host.
@@ -109,7 +120,8 @@ impl Hosts {
         self.start(host, &["agent", "--driver", "fake", "--node", name]);
     }
 
-    fn start(&mut self, host: &str, args: &[&str]) {
+    /// Starts the binary with these arguments on `host`.
+    pub fn start(&mut self, host: &str, args: &[&str]) {
         let home = self.home(host).display().to_string();
         let args: Vec<String> = [args, &["--home", &home]].concat().into_iter().map(str::to_owned).collect();
         let mut process = Process::start(&args, &self.dir.path().join(format!("{host}.log")));
