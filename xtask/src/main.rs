@@ -7,6 +7,7 @@ mod bench;
 mod cell;
 mod chaos;
 mod cloud_image;
+mod fuzz;
 mod go;
 mod host_image;
 mod on_debian;
@@ -102,6 +103,8 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
+    /// Fuzz the parsers of untrusted input: `cargo xtask fuzz dhcp --minutes 10`.
+    Fuzz(fuzz::Options),
     /// Run a multi-host cell on this machine, one network namespace per host: `cargo xtask cell up --control 3 --nodes
     /// 4`.
     #[command(disable_help_flag = true)]
@@ -183,6 +186,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Sweep { args } => sim::by_hand("sweep", &args),
         Verb::Bench { args } => bench::bench(&args),
         Verb::Chaos { args } => chaos::chaos(&args),
+        Verb::Fuzz(options) => fuzz::fuzz(&options),
         Verb::Cell { args } => cell::cell(&args),
         Verb::Upgrade(options) => upgrade::upgrade(&options),
         Verb::Released { binary, release } => released::released(&binary, &release),

@@ -1,9 +1,12 @@
 //! Whole cells from outside: real processes of the binary, the fake driver, the public API over HTTPS.
 
 mod audit;
+mod audit_archive;
+mod authority;
 mod backups;
 mod boots_and_deletes;
 mod capabilities;
+mod compromise;
 mod configuration;
 mod consoles;
 mod data_safety;
@@ -14,6 +17,7 @@ mod idempotency;
 mod image_imports;
 mod images_apart;
 mod joining;
+mod keys;
 mod malformed;
 mod migrations;
 mod no_capacity;
@@ -25,7 +29,10 @@ mod released;
 mod reservations;
 mod restore;
 mod server_groups;
+mod signatures;
 mod take_over;
+mod tls;
 mod unreadable;
 mod upgrade;
+mod usage;
 mod volumes;

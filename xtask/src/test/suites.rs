@@ -10,7 +10,7 @@ use anyhow::bail;
 use steps::Stages;
 
 use super::passed::PassedSuites;
-use super::{built, client, count, doctests};
+use super::{acme, built, client, count, doctests};
 use crate::{cloud_image, go, host_image, on_debian, package, packages, paths, qemu, run, servers, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
@@ -46,6 +46,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),
     ("consoles", "a browser that types into a server", client::consoles::suite),
     ("pages", "the web console in a browser: daily tasks, three screen sizes, many servers", client::pages::suite),
+    ("acme", "the API with a certificate that an ACME client gets and renews", acme::suite),
     ("patience", "whole cells and the product's own timeouts, in real time", || tests(&["patience"])),
     ("guests", "real guests under node faults and power loss", || tests(&["machines", "real_guest"])),
     ("distributions", "Debian cloud images, from their first boot to a login", distributions),

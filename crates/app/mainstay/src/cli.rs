@@ -5,6 +5,7 @@
 mod agent;
 mod args;
 mod ask;
+mod audit_log;
 mod backup;
 mod client;
 mod colours;
@@ -14,6 +15,7 @@ mod down;
 mod events;
 mod init;
 mod join;
+mod keys;
 mod maintenance;
 mod manual;
 mod names;
@@ -21,6 +23,7 @@ mod quorum;
 mod reference;
 mod request;
 mod restore;
+mod rotate_authority;
 mod sched_replay;
 mod serve;
 mod service;
@@ -31,6 +34,7 @@ mod table;
 mod this_program;
 mod up;
 mod upgrade;
+mod usage;
 
 use clap::Parser;
 
@@ -60,8 +64,12 @@ pub fn run() -> anyhow::Result<bool> {
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Usage(args) => usage::run(&args),
         Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.command.into()),
-        Command::Audit(audit) => return ask::audit(&audit),
+        Command::Audit(audit) => match &audit.command {
+            Some(command) => return audit_log::run(&audit, command),
+            None => return ask::audit(&audit),
+        },
         Command::Why(why) => ask::run(&why.ask, Request::Placements(PlacementsRequest::Why(why.server))),
         Command::WhyNot(options) => {
             let request = PlacementsRequest::WhyNot { server: options.server, node: options.node };
@@ -75,7 +83,7 @@ pub fn run() -> anyhow::Result<bool> {
             SchedCommand::Record { file } => sched_replay::record(&sched.ask, &file),
             SchedCommand::Replay(options) => sched_replay::replay(&options),
         },
-        Command::Keys(keys) => ask::run(&keys.ask, keys.command.into()),
+        Command::Keys(args) => keys::run(&args),
         Command::Config(config) => ask::run(&config.ask, config.command.into()),
         Command::Names(names) => names::run(&names),
         Command::Quorum(quorum) => quorum::run(&quorum.command),

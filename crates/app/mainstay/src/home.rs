@@ -5,7 +5,7 @@
 //! unlock.key        decrypts the keys in pki/, unless it is stored elsewhere (0600)
 //! bootstrap.json    liveness addresses of a cell with several hosts: {"liveness": ["address:port"]}
 //! pki/              the CA and its encrypted key; the key and certificate of each process and of the operator (0600);
-//!                   the encrypted token signing key of each API process
+//!                   the encrypted token signing key of each API process; the encrypted keyring for stored secrets
 //! admin-password    the initial password of the user admin (0600)
 //! clouds.yaml       client configuration, like openrc (0600)
 //! store/cell.db     the embedded store
@@ -20,9 +20,11 @@
 //! key on a control host.
 
 mod cell;
-mod credentials_key;
+mod certificates;
 mod etcd_user;
 mod joined;
+mod rotation;
+mod secrets_keys;
 mod stored_at;
 mod token_key;
 pub mod unlock;
@@ -32,10 +34,9 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use pki::{Authority, Identity, IssuedCertificate, Role};
+use pki::{Authority, Identity, Role};
 use serde::{Deserialize, Serialize};
 use store::Generation;
 use world::World;
@@ -238,12 +239,6 @@ impl Home {
         Ok(home)
     }
 
-    /// The cell's CA, if this home has its key.
-    pub fn authority(&self) -> anyhow::Result<Authority> {
-        let (certificate, key) = (self.read_pki("authority.crt")?, self.read_encrypted(unlock::AUTHORITY)?);
-        Ok(Authority::load(&self.cell.name, &certificate, &key)?)
-    }
-
     pub fn read_pki(&self, name: &str) -> anyhow::Result<String> {
         let file = self.dir.join("pki").join(name);
         fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))
@@ -254,122 +249,12 @@ impl Home {
         Identity { cell: self.cell.name.clone(), role, name: name.to_owned() }
     }
 
-    /// The key and certificate of a process, issued at its first start and again once renewal is overdue by `grace`.
-    pub fn issued(&self, world: &World, role: Role, name: &str, grace: Duration) -> anyhow::Result<IssuedCertificate> {
-        // The CA key is read only to issue a certificate: a process that already has one never sees it.
-        let identity = self.identity(role, name);
-        let issue = || match self.is_member(role, name) {
-            true => self.certify_member(world, role, name),
-            false => Ok(self.issuer(role, name)?.issue(world, &identity)?),
-        };
-        self.load_or_issue(world, &format!("{role}-{name}"), grace, |existing| existing.names(&identity), issue)
-    }
-
-    /// The TLS credentials of a process: its certificate and the CA to verify peers with.
-    pub fn credentials(&self, world: &World, role: Role, name: &str) -> anyhow::Result<rpc::tls::Credentials> {
-        let own = self.issued(world, role, name, Duration::ZERO)?;
-        Ok(rpc::tls::Credentials::new(&own, &self.read_pki("authority.crt")?)?)
-    }
-
-    /// The CA for etcd members and users. It is created on first use, in the home that holds the cell's CA key.
-    pub fn quorum_authority(&self, world: &World) -> anyhow::Result<Authority> {
-        let name = quorum_name(&self.cell.name);
-        if !self.path("pki/quorum.crt").exists() {
-            if !self.holds_authority() || self.cell.joined.is_some() {
-                bail!(
-                    "this home cannot issue etcd certificates: only the home of a control host of a cell on \
-                     etcd can"
-                );
-            }
-            let quorum = Authority::create(world, &name)?;
-            // The certificate is written last: until it exists, the CA is recreated.
-            self.write_encrypted(world, unlock::QUORUM, &quorum.key_pem)?;
-            write_private(&self.path("pki/quorum.crt"), quorum.certificate_pem.as_bytes())?;
-        }
-        let (certificate, key) = (self.read_pki("quorum.crt")?, self.read_encrypted(unlock::QUORUM)?);
-        Ok(Authority::load(&name, &certificate, &key)?)
-    }
-
-    /// The certificate of the etcd CA.
-    pub fn quorum_certificate(&self) -> anyhow::Result<String> {
-        self.read_pki("quorum.crt")
-    }
-
-    /// Key and certificate of an etcd user.
-    pub fn quorum_client(&self, world: &World, user: EtcdUser) -> anyhow::Result<IssuedCertificate> {
-        let name = format!("quorum-{user}");
-        if let Some(provided) = self.received_quorum_client(user)? {
-            return Ok(provided);
-        }
-        let issue = || Ok(self.quorum_authority(world)?.issue_named(world, &user.to_string(), &[])?);
-        self.load_or_issue(world, &name, Duration::ZERO, |_| Ok(true), issue)
-    }
-
-    /// The key and certificate of the public API for `hosts`, reissued when these change or renewal is due.
-    pub fn public_certificate(&self, world: &World, hosts: &[String]) -> anyhow::Result<IssuedCertificate> {
-        let name = format!("api-{}", hex::encode(hosts.join(",").as_bytes()));
-        // Truncate to fit a file name; the certificate itself shows whether it covers the hosts.
-        let name: String = name.chars().take(100).collect();
-        let issue = || Ok(self.authority()?.issue_public(world, hosts)?);
-        self.load_or_issue(world, &name, Duration::ZERO, |existing| existing.names_hosts(hosts), issue)
-    }
-
-    /// The key and certificate of the join endpoint, for hosts that have no certificate yet. It has a name that only
-    /// the CA issues, and includes the CA certificate, which clients pin by its hash.
-    pub fn join_certificate(&self, world: &World) -> anyhow::Result<IssuedCertificate> {
-        let hosts = [self.join_name()];
-        let issue = || Ok(self.authority()?.issue_public(world, &hosts)?);
-        let mut issued = self.load_or_issue(world, "join", Duration::ZERO, |_| Ok(true), issue)?;
-        issued.certificate_pem.push_str(&self.read_pki("authority.crt")?);
-        Ok(issued)
-    }
-
-    /// The TLS server name of the join endpoint.
-    pub fn join_name(&self) -> String {
-        join_name(&self.cell.name)
-    }
-
-    fn load_or_issue(
-        &self,
-        world: &World,
-        name: &str,
-        grace: Duration,
-        complete: impl FnOnce(&IssuedCertificate) -> Result<bool, pki::PkiError>,
-        issue: impl FnOnce() -> anyhow::Result<IssuedCertificate>,
-    ) -> anyhow::Result<IssuedCertificate> {
-        let file = |extension: &str| self.dir.join("pki").join(format!("{name}.{extension}"));
-        if let (Ok(certificate_pem), Ok(key_pem)) = (fs::read_to_string(file("crt")), fs::read_to_string(file("key"))) {
-            let existing = IssuedCertificate { certificate_pem, key_pem };
-            // A certificate from an earlier release may be incomplete. A process that leaves renewal to others also
-            // leaves this to them.
-            let is_complete =
-                !grace.is_zero() || (existing.names_its_authority() && complete(&existing).unwrap_or(false));
-            let now = world.wall();
-            match existing.validity() {
-                // A certificate that is not valid yet was issued with a clock that was ahead; peers would reject it.
-                Ok(validity) if is_complete && validity.start <= now && now < validity.renew + grace => {
-                    return Ok(existing);
-                }
-                // Without the CA key, keep using a certificate that has not expired.
-                Ok(validity) if now < validity.end && self.authority().is_err() => return Ok(existing),
-                Ok(_) => {}
-                // A crash between the two writes below leaves a mismatched key and certificate.
-                Err(error) => tracing::info!(name, %error, "reissuing a certificate"),
-            }
-        }
-        let issued = issue()?;
-        write_private(&file("key"), issued.key_pem.as_bytes())?;
-        write_private(&file("crt"), issued.certificate_pem.as_bytes())?;
-        Ok(issued)
-    }
-
-    /// Writes `clouds.yaml` and `openrc` for clients of the API at `public_url`.
+    /// Writes `clouds.yaml` and `openrc` for clients of the API at `public_url`, which trust the file `cacert`.
     ///
     /// In a cell that has no floating IPs, `private` tells openstacksdk to reach servers by their own addresses: otherwise it
     /// looks for an external network at each wait for a server, and fails over routers that have no gateway.
-    pub fn write_client_files(&self, public_url: &str, has_floating_ips: bool) -> anyhow::Result<()> {
+    pub fn write_client_files(&self, public_url: &str, cacert: &Path, has_floating_ips: bool) -> anyhow::Result<()> {
         let password = self.admin_password()?;
-        let cacert = self.dir.join("pki/authority.crt");
         let cacert = cacert.display();
         let private = if has_floating_ips { "" } else { "    private: true\n" };
         let yaml = format!(
@@ -394,11 +279,6 @@ pub fn which(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(USER_DIR));
     let usual = || [PathBuf::from(INSTALLED)].into_iter().chain(of_user).find(|dir| dir.exists());
     named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME")
-}
-
-/// The name of a cell's etcd CA.
-fn quorum_name(cell: &str) -> String {
-    format!("quorum of {cell}")
 }
 
 /// The TLS server name of a cell's join endpoint.
@@ -560,6 +440,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
 
     use world::os::OsHost;
 
@@ -607,7 +488,7 @@ mod tests {
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
         let clouds = |has_floating_ips| {
-            home.write_client_files("https://cloud:8774", has_floating_ips).unwrap();
+            home.write_client_files("https://cloud:8774", Path::new("ca.crt"), has_floating_ips).unwrap();
             fs::read_to_string(home.path("clouds.yaml")).unwrap()
         };
         let (without, with) = (clouds(false), clouds(true));

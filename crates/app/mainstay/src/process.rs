@@ -4,6 +4,7 @@
 //! use only those that they need, and options and logs depend on none.
 
 pub mod agents;
+pub mod certificates;
 pub mod control;
 pub mod etcd_store;
 pub mod etcd_users;
@@ -15,12 +16,15 @@ pub mod tiny_image;
 
 mod format;
 mod join;
+mod keys;
 mod metrics;
 mod offers_file;
 mod otlp;
 mod request_metrics;
 mod shared_machine;
+mod signatures;
 mod store_check;
+mod write_rights;
 
 /// The commit that this program was built from.
 pub const COMMIT: &str = env!("MAINSTAY_BUILD_COMMIT");

@@ -23,6 +23,7 @@ mod reach;
 pub mod reservations;
 mod service;
 mod status;
+pub mod token_keys;
 mod trace;
 mod volumes;
 

@@ -15,6 +15,8 @@ pub use format::required_format;
 
 /// The tables of each crate.
 const CRATES: &[&[Table]] = &[
+    audit_archive::TABLES,
+    audit_log::TABLES,
     config::TABLES,
     coordinator::TABLES,
     identity::TABLES,
@@ -26,9 +28,11 @@ const CRATES: &[&[Table]] = &[
     nodes::TABLES,
     idempotency::TABLES,
     placement::TABLES,
+    secrets::TABLES,
     servers::TABLES,
     store_format::TABLES,
     upgrade::TABLES,
+    usage::TABLES,
     volumes::TABLES,
 ];
 
@@ -83,6 +87,13 @@ mod tests {
             let same = all.iter().filter(|other| other.starts_with(one)).count();
             assert_eq!(table_of(format!("{one}id").as_bytes()).map(|table| table.prefix), Some(*one));
             assert_eq!(same, 1, "{one} is a prefix of {same} tables");
+        }
+    }
+
+    #[test]
+    fn audit_log_describes_only_existing_tables() {
+        for prefix in audit_log::described_prefixes() {
+            assert!(tables().any(|table| table.prefix == prefix), "{prefix}");
         }
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::key::{
-    Key, Spec, boolean, bucket, choice, duration, integer, local, networks, origins, physnets, pools, ratio, weights,
-    words,
+    Key, Spec, boolean, bucket, choice, duration, integer, local, networks, origins, physnets, pools, ratio, syslog,
+    weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
-use crate::value::{Bucket, Physnets, Pools, Ratio, Unit, Weights, Words};
+use crate::value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Weights, Words};
 
 /// For keys that concern every process.
 const ANYWHERE: &[Level] = &[Cell, Zone, Role, Node];
@@ -46,6 +46,19 @@ table! {
     API_CONNECTIONS_MAX: u64 = "api.connections_max", integer("connections", 16, 1_000_000, 2048), schema 1, ZONES;
     /// Origins whose web pages may use the public API from a browser. Empty: none.
     API_ORIGINS: Arc<str> = "api.origins", origins(64), schema 1, ZONES;
+    /// The header in which trusted proxies name the client. The other header is ignored.
+    API_PROXY_HEADER: &'static str = "api.proxy_header",
+        choice(&["x-forwarded-for", "forwarded"], "x-forwarded-for"), schema 1, ZONES;
+    /// Addresses and networks of the HTTP proxies whose api.proxy_header is believed. Empty: a client's address is that
+    /// of its connection. An entry with a port applies only to API processes that listen on that port.
+    API_TRUSTED_PROXIES: Networks = "api.trusted_proxies", networks(64), schema 1, ZONES;
+    /// An S3 bucket that receives the audit log as JSON lines. Empty: none. Coordinators read the credentials from their
+    /// environment.
+    AUDIT_BUCKET: Option<Bucket> = "audit.bucket", bucket(), schema 1, CELL;
+    /// How long audit log entries are retained. Usage reports reach back no further.
+    AUDIT_RETENTION_DAYS: u64 = "audit.retention_days", integer("days", 1, 36_500, 400), schema 1, CELL;
+    /// A syslog receiver for the audit log. Empty: none.
+    AUDIT_SYSLOG: Option<Syslog> = "audit.syslog", syslog(), schema 1, CELL;
     /// The overcommit ratio for a node's memory.
     MEMORY_RATIO: Ratio = "compute.memory_ratio", ratio(100, 16_000, 1000), schema 1, NODES;
     /// Memory of a node that is reserved for the host.

@@ -1,13 +1,16 @@
 //! The command line.
 
+mod audit_log;
 mod configuration;
 mod infrastructure;
 mod joining;
+mod keys;
 mod maintenance;
 mod placements;
 mod reach;
 mod reservations;
 mod upgrade;
+mod usage;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,18 +21,21 @@ use proto::join::v1 as join;
 
 use super::request::{MembersRequest, Request};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
-use crate::process::options::{CpuOptions, EventOptions, MachineShare, TelemetryOptions};
+use crate::process::options::{CpuOptions, EventOptions, MachineShare, PublicOptions, TelemetryOptions};
 
+pub use audit_log::{AuditCommand, AuditLogArgs, AuditLogCommand};
 pub use configuration::Config;
 pub use infrastructure::{
     Backup, BackupCommand, Bus, BusCommand, Quorum, QuorumCommand, Restore, StoreArgs, StoreCommand,
 };
 pub use joining::{Init, JoinArgs, Token};
+pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
 pub use maintenance::{DrainArgs, Maintenance};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
 pub use reservations::Reservations;
 pub use upgrade::{Upgrade, UpgradeCommand};
+pub use usage::UsageArgs;
 
 /// A private cloud in one binary.
 #[derive(Debug, Parser)]
@@ -85,10 +91,12 @@ pub enum Command {
     WhatIf(WhatIf),
     /// Show and try scheduling policies.
     Sched(SchedArgs),
-    /// Rotate the keys that sign tokens.
+    /// List and rotate the cell's keys.
     Keys(Keys),
-    /// Check quotas, capacity and nodes against the records. Exits with 0 if they agree.
+    /// Check quotas, capacity and nodes against the records; exits with 0 if they agree. `audit log` shows the audit log.
     Audit(Audit),
+    /// Show a month's usage of servers, volumes, images and floating IPs by project.
+    Usage(UsageArgs),
     /// Show and change the configuration of the running cell.
     Config(Config),
     /// List the cell's processes and their status.
@@ -134,6 +142,8 @@ pub struct Dev {
     /// The address of the public API.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
+    #[command(flatten)]
+    pub public: PublicOptions,
     /// How guests are run. Set at the first start and stored.
     #[arg(long)]
     pub driver: Option<DriverKind>,
@@ -182,10 +192,8 @@ pub struct Serve {
     /// The address of the public API.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
-    /// The URL at which clients reach the public API, https://HOST:PORT, for example that of a load balancer. The certificate
-    /// includes its host.
-    #[arg(long, value_parser = public_url)]
-    pub public_url: Option<String>,
+    #[command(flatten)]
+    pub public: PublicOptions,
     #[command(flatten)]
     pub discovery: BootstrapArgs,
     /// The availability zone of this process. Calls prefer processes in their own zone.
@@ -207,13 +215,6 @@ fn own_address(text: &str) -> Result<SocketAddr, String> {
         return Err("other processes cannot connect to this address: give the address of this host".into());
     }
     Ok(address)
-}
-
-/// Parses a URL without a path.
-fn public_url(text: &str) -> Result<String, String> {
-    let url = text.trim_end_matches('/');
-    let rest = url.strip_prefix("https://").filter(|rest| !rest.is_empty() && !rest.contains('/'));
-    rest.map(|_| url.to_owned()).ok_or_else(|| format!("{text:?} is not of the form https://HOST:PORT"))
 }
 
 /// How to find the cell.
@@ -266,6 +267,8 @@ pub struct Up {
     /// The cell's home directory [default: ~/.mainstay].
     #[arg(long, env = "MAINSTAY_HOME")]
     pub home: Option<PathBuf>,
+    #[command(flatten)]
+    pub public: PublicOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -446,38 +449,14 @@ pub enum EventsCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Keys {
-    #[command(flatten)]
-    pub ask: ClientArgs,
-    #[command(subcommand)]
-    pub command: KeysCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum KeysCommand {
-    /// Give each API process a new key, used from its next login on. Earlier tokens stay valid until they expire.
-    Rotate {
-        /// Also revoke all earlier tokens, in case a key was stolen.
-        #[arg(long, alias = "void-tokens")]
-        revoke_tokens: bool,
-    },
-}
-
-impl From<KeysCommand> for Request {
-    fn from(request: KeysCommand) -> Request {
-        match request {
-            KeysCommand::Rotate { revoke_tokens } => Request::RotateKeys { revoke_tokens },
-        }
-    }
-}
-
-#[derive(Debug, clap::Args)]
 pub struct Audit {
     #[command(flatten)]
     pub ask: ClientArgs,
     /// The same as `--output json`.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub json: bool,
+    #[command(subcommand)]
+    pub command: Option<AuditCommand>,
     /// First read every replica of every image and backup, check its checksum, and repair a bad replica from a good one.
     #[arg(long)]
     pub verify_data: bool,

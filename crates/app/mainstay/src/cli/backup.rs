@@ -169,7 +169,8 @@ impl BackupSummary {
     pub fn exclusions(&self, home: Option<&Home>) -> String {
         let is_present = |hash: &&String| home.is_some_and(|home| home.path("images/blobs").join(hash).exists());
         let missing: Vec<&String> = self.blobs.iter().filter(|hash| !is_present(hash)).collect();
-        let mut text = "not included: the keys of the cell (pki/) and admin-password".to_owned();
+        let mut text =
+            "not included: the keys of the cell (pki/), the audit log (audit/) and admin-password".to_owned();
         if missing.is_empty() {
             text.push('\n');
             return text;

@@ -1,12 +1,17 @@
 //! Starts control roles in this process: for `mainstay serve`, and the control half of `mainstay dev`.
 
+mod audit_archive;
+mod audit_calls;
 mod base;
+mod certificate;
 mod client_files;
+mod key_services;
 mod public;
 mod publish;
 mod seed;
 mod storage;
 mod unreadable;
+mod usage_log;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,11 +29,11 @@ use migration::{Fencer, Migrations};
 use networks::Networks;
 use nodes::router_nodes::CellMembers;
 use nodes::{NodeSessions, NodesContext};
+use operator::token_keys::TokenKeys;
 use operator::{FencePrograms, Operator};
 use pki::Role;
 use rpc::{Target, Views};
 use scheduler::Scheduler;
-use secrets::Vault;
 use servers::console::{self, ConsoleContext};
 use servers::reports::GuestRecords;
 use servers::{Servers, workflow};
@@ -39,7 +44,7 @@ use world::World;
 use super::join::JoinServer;
 use super::logs::Logs;
 use super::membership::{self, Membership};
-use super::options::{EventOptions, TelemetryOptions};
+use super::options::{EventOptions, PublicOptions, TelemetryOptions};
 use super::{RELEASE, metrics, otlp, store_check};
 use crate::home::Home;
 
@@ -58,8 +63,7 @@ pub struct Plan {
     /// Liveness instances, in addition to this process's own, if any.
     pub bootstrap: Vec<Target>,
     pub zone: String,
-    /// The URL at which clients reach the public API, if it differs from the listen address.
-    pub public_url: Option<String>,
+    pub public: PublicOptions,
     /// The addresses of the DNS server for the cell's names.
     pub dns_listen: Vec<SocketAddr>,
     /// The address at which hosts join.
@@ -109,6 +113,7 @@ pub struct RunningControl {
     /// The public API, if it is served here.
     pub api: Option<String>,
     view: Option<Arc<View>>,
+    audit: Option<audit_log::AuditLog>,
     engine: Option<store::engine::Engine>,
     stop: Arc<tokio::sync::Notify>,
     api_ended: Option<tokio::sync::oneshot::Receiver<()>>,
@@ -143,6 +148,9 @@ impl RunningControl {
         if let Some(ended) = self.api_ended {
             let _closed = ended.await;
         }
+        if let Some(audit) = self.audit {
+            audit.flush().await;
+        }
         let _timed_out = world.timeout(DRAIN_WAIT_MAX, server.drained()).await;
         membership.leave().await;
         if let Some(engine) = self.engine {
@@ -159,6 +167,8 @@ struct Process {
     base: Base,
     view: Arc<View>,
     networks: Networks,
+    signatures: signing::Signatures,
+    audit: audit_log::AuditLog,
 }
 
 impl Process {
@@ -179,12 +189,13 @@ impl Process {
         let Base { membership, plan, .. } = &self.base;
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
-        Arc::new(move || {
+        dispatch::Owners::new(move || {
             let known = directory.owners(Role::Coordinator);
             // Its own listing may not be in the directory yet.
             let own = own.iter().filter(|own| !known.contains(own)).cloned().collect::<Vec<_>>();
             known.into_iter().chain(own).collect()
         })
+        .signed_by(&self.signatures.signer)
     }
 }
 
@@ -199,9 +210,10 @@ pub async fn start(world: &World, plan: Plan) -> anyhow::Result<RunningControl> 
             "hosts can only join at a process with the role api, coordinator, scheduler or store: leave out --join-listen here"
         );
     }
-    base.server.started(base.routes.clone().prepare());
+    let unlock = super::keys::process_service(world, &base.plan.home, &base.settings, None);
+    base.server.started(base.routes.clone().add_service(unlock).prepare());
     base.announce(None)?;
-    Ok(RunningControl { base, api: None, view: None, engine: None, stop: Arc::default(), api_ended: None })
+    Ok(RunningControl { base, api: None, view: None, audit: None, engine: None, stop: Arc::default(), api_ended: None })
 }
 
 /// The roles that use the store.
@@ -215,8 +227,12 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if engine.is_some() || (etcd.is_some() && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
         store_check::mark_if_new(world, &*store).await?;
     }
-    let guarded = store_format::Guard::new(Arc::clone(&store), records::required_format);
+    let own = base.membership.own.to_string();
+    let recorder = audit_log::Recorder::new(world, Arc::clone(&store), &own, records::table_of, usage::changes);
+    let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
     let view = View::opening(world, Arc::new(guarded), records::indexes());
+    let audit = recorder.attach(&view);
+    audit_calls::report(&base.server, &audit);
     let bus = publish::start(&base, &view)?;
     metrics::count_view(&base.metrics, &view);
     let shown = Arc::clone(&view);
@@ -227,10 +243,12 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     });
     let settings = Arc::clone(&base.settings);
     let networks = Networks::new(world, Arc::clone(&view)).with_mtu(move || nodes::underlay::mtu(&settings));
-    let process = Process { base, view, networks };
+    let signatures = super::signatures::start(world, &base.credentials, &base.metrics, &base.health)?;
+    let process = Process { signatures, audit, base, view, networks };
     let Process { base: Base { world, ring, membership, plan, health, server, .. }, view, .. } = &process;
     // The configuration is only a few records, which load immediately.
     process.base.settings.take(view.read(config::source::document).await.context("cannot read the configuration")?);
+    let keyring = key_services::follow_keyring(&process).await;
     let stop = Arc::new(tokio::sync::Notify::new());
     // The public API is served from here on. Everything else waits for the view, because it acts on the absence of
     // records.
@@ -245,25 +263,29 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         publish_config(world, view, process.base.instance.as_ref(), membership);
     }
 
-    let mut routes = process.base.routes.clone();
+    let mut routes = key_services::add_services(&process, keyring, process.base.routes.clone());
     if engine.is_some() {
-        routes = routes.add_service(store_remote::service(world, Arc::clone(&store)));
+        let rights = super::write_rights::for_embedded_store(&process.base.settings);
+        routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights));
     }
     if plan.has(Role::Scheduler) {
         let scheduler = start_scheduler(&process);
         routes = routes.add_service(scheduler::service(&scheduler)).add_service(scheduler::reasons(&scheduler));
     }
-    let sessions = NodeSessions::new();
+    let sessions = NodeSessions::signed_by(&process.signatures.signer);
     if plan.has(Role::Coordinator) {
         routes = add_node_services(&process, &sessions, routes);
     }
+    let token_keys = TokenKeys::new(&membership.own, view, ring, &membership.peers, &process.base.settings);
     if let Some(public) = &public {
+        routes = routes.add_service(operator::token_keys::service(token_keys.clone()));
         routes = routes.add_service(servers::blobs::service(&public.images, view));
         routes = routes.add_service(images::exchange::service(&public.images));
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.url));
     }
-    let join_server = JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target);
+    let join_server =
+        JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target, token_keys.clone());
     routes = routes.add_service(join_server.service());
     let operator = Operator::new(operator::Context {
         cell: plan.home.cell.name.clone(),
@@ -288,6 +310,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
         routes = routes.add_service(upgrade::service(world, view, directory));
+        let archive = audit_archive::start(&process.base, view, &process.signatures);
+        routes = routes.add_service(::audit_archive::service(&archive));
+        routes = routes.add_service(usage::report::service(world, view, usage_log::ArchivedLog(Arc::clone(&archive))));
     }
 
     server.started(routes.prepare());
@@ -303,6 +328,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         });
         operator.set_coordinator(coordinator);
         upgrade::follow(world, view, &membership.directory);
+        usage::inventory::start(world, view, &membership.own.to_string());
     }
     let (api, api_ended) = match public {
         Some(public) => {
@@ -317,8 +343,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     // A new cell exists in its store only from this point.
     store_check::note(&process.base.plan.home, &*store).await?;
     process.base.announce(api.as_deref())?;
-    let Process { base, view, .. } = process;
-    Ok(RunningControl { base, api, view: Some(view), engine, stop, api_ended })
+    let Process { base, view, audit, .. } = process;
+    Ok(RunningControl { base, api, view: Some(view), audit: Some(audit), engine, stop, api_ended })
 }
 
 /// Opens this process's image service, connected to its peers in the cell.
@@ -414,26 +440,30 @@ fn fence_programs(process: &Process) -> FencePrograms {
 }
 
 fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow::Result<Arc<Coordinator>> {
-    let home = process.base.plan.home.clone();
     let context = workflow::Context {
         sessions: Arc::clone(sessions),
         scheduler: Target::any(Role::Scheduler),
         picks: process.networks.picks().clone(),
-        vault: Vault::new(move || home.credentials_key()),
+        vault: process.base.plan.home.vault(),
     };
     let operations_max = |settings: &Settings| count(settings.get(&keys::OPERATIONS_MAX));
-    let options = Options { owner: process.base.plan.name.clone(), concurrent: operations_max(&process.base.settings) };
+    let options = Options {
+        owner: process.base.plan.name.clone(),
+        concurrent: operations_max(&process.base.settings),
+        signatures: process.signatures.clone(),
+    };
     let fencer: Arc<dyn Fencer> = Arc::new(fence_programs(process));
     let mut workflows = workflow::all(&context);
     workflows.extend(migration::workflows(&context, &fencer));
     let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
     let Membership { peers, directory, .. } = membership;
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
+    super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     let operations = coordinator.concurrency_limit().clone();
     settings.follow(world, move |settings| operations.resize(operations_max(settings)));
     let others = CellMembers {
         own: process.base.plan.name.clone(),
-        coordinators: process.owners(),
+        coordinators: process.owners().source(),
         directory: Arc::clone(directory),
     };
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
