@@ -25,7 +25,9 @@ pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sweep::{Script, trial};
+    use crate::exec::points::{Boundary, Failure};
+    use crate::sweep::trial::{self, FaultKind, Injection};
+    use crate::sweep::{Data, Script};
 
     fn gaps_after(script: Script) -> Vec<String> {
         let plain = trial::run(script, 1, &[]);
@@ -39,5 +41,15 @@ mod tests {
     fn undo_scripts_reach_their_undo() {
         let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with("volume.move"));
         assert!(has_gap(gaps(&[])) && !has_gap(gaps_after(Script::MigrateToFullDisk)));
+    }
+
+    #[test]
+    fn clone_is_undone_if_its_source_is_deleted_first() {
+        let script = Script::Data(Data::DeleteDuringClone);
+        let points = trial::run(script, 1, &[]).points;
+        let at = points.iter().position(|it| it.boundary == Boundary::CallSent && it.detail == "Perform").unwrap();
+        let lost = trial::run(script, 1, &[Injection { at, fault: FaultKind::Fail(Failure::NotDone, 1) }]);
+        assert!(lost.undone.contains(&("volume.copy".to_owned(), 0)), "{:?}", lost.undone);
+        assert_eq!((lost.violations, lost.stuck), (Vec::new(), Vec::new()));
     }
 }

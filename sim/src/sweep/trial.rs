@@ -18,7 +18,9 @@ use crate::run::text_of;
 /// One node on each of two machines; each control role has a process of its own, so that every hop is a boundary.
 const fn size(script: Script, coordinators: usize) -> Size {
     let control = Shape::Apart { apis: 1, coordinators, instances: 1 };
-    Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded: true }
+    // The first version of the restore workflow runs only before `upgrade finish`, where signatures are optional.
+    let upgraded = !matches!(script, Script::Restore);
+    Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded }
 }
 
 /// Number of coordinators that the faults of `plan` require.

@@ -29,16 +29,19 @@ pub enum Data {
     LostDisk,
     /// A server is deleted whose delete-on-termination volume has a snapshot.
     DeleteWithSnapshot,
+    /// That volume is being cloned instead. If the deletion overtakes the copy, the copy is undone.
+    DeleteDuringClone,
 }
 
 impl Data {
-    pub(super) const ALL: [Data; 6] = [
+    pub(super) const ALL: [Data; 7] = [
         Data::RestoreVerified,
         Data::RestoreCorrupt,
         Data::RestoreLost,
         Data::Drain,
         Data::LostDisk,
         Data::DeleteWithSnapshot,
+        Data::DeleteDuringClone,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -49,6 +52,7 @@ impl Data {
             Data::Drain => "drain-volumes",
             Data::LostDisk => "lost-disk",
             Data::DeleteWithSnapshot => "delete-with-snapshot",
+            Data::DeleteDuringClone => "delete-during-clone",
         }
     }
 
@@ -61,6 +65,7 @@ impl Data {
             }
             Data::Drain | Data::LostDisk => &[VolumeAction::Attach, VolumeAction::Snapshot, VolumeAction::Detach],
             Data::DeleteWithSnapshot => &[VolumeAction::AttachDeleteOnTermination, VolumeAction::Snapshot],
+            Data::DeleteDuringClone => &[VolumeAction::AttachDeleteOnTermination],
         };
         for request in requests {
             let _checked_at_the_end = trial::wait_idle(cell).await;
@@ -76,7 +81,7 @@ impl Data {
         match self {
             Data::RestoreCorrupt | Data::RestoreLost => destroy_backup(cell, self == Data::RestoreLost).await,
             Data::Drain => delete(cell, oracle).await,
-            Data::RestoreVerified | Data::LostDisk | Data::DeleteWithSnapshot => {}
+            Data::RestoreVerified | Data::LostDisk | Data::DeleteWithSnapshot | Data::DeleteDuringClone => {}
         }
     }
 
@@ -94,6 +99,10 @@ impl Data {
             }
             Data::LostDisk => content::lose_disk(cell, &host),
             Data::DeleteWithSnapshot => delete(cell, oracle).await,
+            Data::DeleteDuringClone => {
+                disks::ask(cell, oracle, VolumeAction::Clone).await;
+                delete(cell, oracle).await;
+            }
         }
     }
 
@@ -108,6 +117,7 @@ impl Data {
             Data::Drain => all.iter().all(|it| it.host().is_some_and(is_enabled)),
             Data::LostDisk => all.iter().all(|it| it.fault.is_some()),
             Data::DeleteWithSnapshot => volume.node.is_some(),
+            Data::DeleteDuringClone => all.len() == 1 && disks::has_expected_result(cell, VolumeAction::Clone),
         });
         let has_content = volume.is_some_and(|volume| cell.machine.acknowledged(volume.id) > 0);
         (!is_done || !has_content).then(|| format!("the volumes are not as expected: {all:?}"))
