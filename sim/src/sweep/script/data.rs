@@ -111,6 +111,10 @@ impl Data {
         let volume = all.iter().find(|it| it.resource_kind() == ResourceKind::Volumes);
         let is_enabled =
             |host: &str| records::<placement::Node>(cell).iter().any(|it| it.name == host && it.disabled.is_none());
+        // The clone and the deletion are separate operations, so either may come first, even without a fault.
+        if self == Data::DeleteDuringClone && matches!(&all[..], [copy] if copy.is_failed_copy && copy.node.is_none()) {
+            return None;
+        }
         let is_done = volume.is_some_and(|volume| match self {
             Data::RestoreVerified => disks::has_expected_result(cell, VolumeAction::Restore),
             Data::RestoreCorrupt | Data::RestoreLost => volume.node.is_some() && volume.fault.is_some(),
