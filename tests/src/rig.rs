@@ -12,6 +12,7 @@ pub mod booted;
 pub mod ca_rotation;
 mod command_lines;
 pub mod external;
+pub mod failover;
 pub mod failures;
 mod host;
 mod load;
@@ -193,7 +194,11 @@ impl Rig {
         command.args(&enter[1..]).arg(binary::path()).args(words);
         let output = command.output().map_err(|error| error.to_string())?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        if output.status.success() {
+            return Ok(text(&output.stdout));
+        }
+        // `audit` prints its findings on stdout.
+        Err(text(if output.stderr.is_empty() { &output.stdout } else { &output.stderr }))
     }
 
     /// The stdout of a command, regardless of its exit status.

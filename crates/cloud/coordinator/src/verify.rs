@@ -51,7 +51,8 @@ fn was_valid(
     created: Revision,
     now: Wall,
 ) -> bool {
-    if created < revision {
+    // Commits may share a revision. An operation that shares one with the start of a period was signed before it.
+    if created <= revision {
         let its_period = period.earlier.iter().rfind(|began| **began < created);
         return its_period.is_none_or(|began| began.as_u64() == signer.period);
     }
@@ -95,16 +96,31 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn expiry_counts_only_before_the_period_began() {
-        let signer = SignerInfo {
+    fn signer_of_period(period: u64) -> SignerInfo {
+        SignerInfo {
             identity: "spiffe://c/api/one".parse().unwrap(),
             certificate_key: pki::KeyHash([0; 32]),
             authority: [0; 32],
             expires: Wall::from_micros(100),
-            period: 5,
+            period,
             public_key: [0; 32],
+        }
+    }
+
+    #[test]
+    fn operation_batched_with_a_rotation_has_the_old_period() {
+        let period = SigningPeriod { earlier: vec![Revision::from_u64(5)], ..SigningPeriod::default() };
+        let is_valid = |key, created| {
+            let current = (&period, Revision::from_u64(9));
+            was_valid(current, &signer_of_period(key), Revision::from_u64(created), Wall::default())
         };
+        assert_eq!([8, 9, 10].map(|created| is_valid(5, created)), [true, true, false]);
+        assert_eq!([8, 9, 10].map(|created| is_valid(9, created)), [false, false, true]);
+    }
+
+    #[test]
+    fn expiry_counts_only_before_the_period_began() {
+        let signer = signer_of_period(5);
         let is_valid = |began, now| {
             let period = SigningPeriod { began: Wall::from_micros(began), ..SigningPeriod::default() };
             was_valid((&period, Revision::from_u64(5)), &signer, Revision::from_u64(6), Wall::from_micros(now))
