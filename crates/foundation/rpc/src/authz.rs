@@ -102,6 +102,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.store.v1.StoreService/Range", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     endless("/mainstay.store.v1.StoreService/Watch", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Snapshot", &[Role::Api, Role::Coordinator, Role::Scheduler]),
+    rule("/mainstay.store.v1.StoreService/GetDiskSpace", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Commit", &[Role::Api, Role::Coordinator]),
     endless("/mainstay.liveness.v1.LivenessService/Attend", ALL_PROCESSES), // compatibility
     rule("/mainstay.liveness.v1.LivenessService/Tell", ALL_PROCESSES),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::{HeaderMap, Request, Response};
 use pki::Role;
@@ -11,8 +12,11 @@ use tonic::body::Body;
 use tower_service::Service;
 use world::BoxFuture;
 
-use crate::error::Error;
+use crate::error::{Error, retry_after};
 use crate::{format, headers, origins};
+
+/// The longest retry-after hint that is obeyed: the peer may be a compromised node.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 
 /// The destination of a call: a process by role and name, and its endpoint (empty: within this process or simulation).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -86,6 +90,9 @@ impl Peers for ObservedPeers {
 }
 
 /// The transport of generated clients.
+///
+/// The refusal of an overloaded server is returned only after its retry-after hint, with jitter, or after half of the
+/// remaining time. So every retry loop obeys the hint.
 #[derive(Clone)]
 pub struct Channel {
     wire: Arc<dyn Wire>,
@@ -129,6 +136,11 @@ impl Service<Request<Body>> for Channel {
                     if let (Ok(response), Some(observer)) = (&result, observer) {
                         observer(response.headers());
                     }
+                    let hint = result.as_ref().ok().and_then(|response| retry_after(response.headers()));
+                    if let Some(hint) = hint {
+                        let pause = throttle::jitter(cx.world(), hint.min(RETRY_AFTER_MAX) * 2);
+                        cx.world().sleep(pause.min(cx.left() / 2)).await;
+                    }
                     result.and_then(|response| format::missing_method(response.headers()).map_or(Ok(response), Err))
                 }
                 Err(_) => Err(Error::unknown("no answer before the deadline").into()),
@@ -169,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn headers_from_agents_are_not_observed() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
-        let cx = Cx::root(&Ring::new(&world, "control/main"), None, world.now() + std::time::Duration::from_secs(5));
+        let cx = Cx::root(&Ring::new(&world, "control/main"), None, world.now() + Duration::from_secs(5));
         for (role, expected) in [(Role::Store, 1), (Role::Control, 1), (Role::Agent, 0)] {
             let seen = Arc::new(Mutex::new(0));
             let count = Arc::clone(&seen);

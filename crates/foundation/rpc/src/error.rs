@@ -1,6 +1,7 @@
 //! RPC errors, classified by whether the caller may retry.
 
 use std::fmt;
+use std::time::Duration;
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -9,6 +10,8 @@ use tonic::{Code, Status};
 const VERDICT: &str = "mainstay-verdict";
 /// The header of a *not now* that concerns only this process: others of the same role may accept the call.
 const ELSEWHERE: &str = "mainstay-elsewhere";
+/// The header of a *not now* that is caused by load: the milliseconds after which a retry is likely to be admitted.
+const RETRY_AFTER: &str = "mainstay-retry-after-ms";
 
 /// The meaning of a failed call for the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +88,20 @@ pub(crate) fn elsewhere(why: &'static str, reason: impl fmt::Display) -> Status 
 /// over to another process of the same role at once.
 pub fn may_fail_over(headers: &http::HeaderMap) -> bool {
     headers.contains_key(ELSEWHERE)
+}
+
+/// *Not now*, because the process is overloaded.
+pub(crate) fn overloaded(reason: &str, retry_after: Duration) -> Status {
+    let mut status = Status::from(Error::not_now(reason));
+    let millis = u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX);
+    status.metadata_mut().insert(RETRY_AFTER, MetadataValue::from(millis));
+    status
+}
+
+/// The retry-after hint in the headers of a response, or the metadata of a [`Status`]. Its presence shows that the process
+/// is running, and has refused the call because of load.
+pub fn retry_after(headers: &http::HeaderMap) -> Option<Duration> {
+    headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
 }
 
 impl From<Error> for Status {

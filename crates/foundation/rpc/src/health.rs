@@ -22,6 +22,7 @@ struct Inner {
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
     problems: Mutex<Vec<ProblemSource>>,
+    limited: OnceLock<Box<dyn Fn() -> Vec<wire::LimitedClient> + Send + Sync>>,
 }
 
 /// Returns the current problems of one part of the process.
@@ -50,6 +51,7 @@ impl Health {
             views: OnceLock::new(),
             metrics: OnceLock::new(),
             problems: Mutex::default(),
+            limited: OnceLock::new(),
         }))
     }
 
@@ -73,6 +75,11 @@ impl Health {
         self.0.problems.lock().push(Box::new(problems));
     }
 
+    /// Registers `limited`, which returns the clients that the process has recently refused or delayed.
+    pub fn limited(&self, limited: impl Fn() -> Vec<wire::LimitedClient> + Send + Sync + 'static) {
+        let _first_wins = self.0.limited.set(Box::new(limited));
+    }
+
     /// The current health check response.
     pub fn answer(&self) -> wire::CheckResponse {
         let inner = &self.0;
@@ -91,6 +98,7 @@ impl Health {
             view_entries: views.entries,
             metrics: inner.metrics.get().cloned().unwrap_or_default(),
             problems: inner.problems.lock().iter().flat_map(|problems| problems()).collect(),
+            limited: inner.limited.get().map(|limited| limited()).unwrap_or_default(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! RPC between processes: tonic, plus the middleware that every service needs.
 //!
 //! - [`Server`] wraps services so that every call has a peer identity, passes the authorization table, runs within a
-//!   deadline and a concurrency limit, continues its caller's trace and leaves a span and a metric.
+//!   deadline, continues its caller's trace and leaves a span and a metric.
+//! - [`Admission`] limits the calls in progress: by priority, fairly by peer, and by measured latency.
 //! - [`Channel`] is the transport of generated clients. It carries a [`telemetry::Cx`]: deadline, trace and request id are sent
-//!   along, and the caller waits no longer than the deadline.
+//!   along, and the caller waits no longer than the deadline. It obeys the [`retry_after`] hint of an overloaded server.
 //! - [`Health`] reports the health of a process, also while it is starting.
 //! - [`Peers`] provides channels by [`Target`]. There are three kinds: over TCP with mutual TLS ([`tls`]), inside one
 //!   process (the same stack without a socket), and the simulator's.
@@ -16,6 +17,7 @@
 //! The boundary between the real and the simulated world is the `tower::Service` of requests: everything in this crate
 //! but [`tls`] and [`Plain`] runs unchanged in the simulator.
 
+mod admission;
 pub mod authz;
 mod body;
 mod channel;
@@ -32,9 +34,10 @@ mod server;
 mod shutdown;
 pub mod tls;
 
+pub use admission::Admission;
 pub use body::hold_until_end;
 pub use channel::{Channel, HeaderObserver, ObservedPeers, Peers, Target, Wire};
-pub use error::{Error, Verdict, may_fail_over};
+pub use error::{Error, Verdict, may_fail_over, retry_after};
 pub use format::format_of;
 pub use health::{Health, Views};
 pub use link::{Link, link_of};

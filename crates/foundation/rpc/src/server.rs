@@ -17,8 +17,8 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower_service::Service;
 use world::BoxFuture;
-use world::permits::Permits;
 
+use crate::admission::{Admission, Rejection};
 use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::{Error, Verdict, elsewhere};
@@ -45,7 +45,7 @@ pub(crate) struct PeerAddress(pub(crate) std::net::IpAddr);
 /// Limits of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Calls in progress; more are refused at once with *not now*.
+    /// The ceiling of running and queued calls; more are refused at once with *not now*.
     pub calls: usize,
 }
 
@@ -63,7 +63,7 @@ pub struct Server {
     /// All services, once it has started.
     routes: Arc<OnceLock<Routes>>,
     ring: Arc<Ring>,
-    permits: Permits,
+    admission: Admission,
     metrics: Arc<ServerMetrics>,
     shutdown: Shutdown,
     stamp: Arc<OnceLock<Stamp>>,
@@ -112,13 +112,12 @@ impl Server {
 
     /// The server of a process that is starting: it serves `first`, and refuses everything else for now.
     pub fn starting(ring: &Arc<Ring>, metrics: &Metrics, limits: Limits, first: Routes) -> Server {
-        let permits = Permits::new(limits.calls);
         let metrics = Arc::new(ServerMetrics::new(metrics));
         Server {
             first,
             routes: Arc::default(),
             ring: Arc::clone(ring),
-            permits,
+            admission: Admission::new(ring.world(), limits.calls),
             metrics,
             shutdown: Shutdown::new(),
             stamp: Arc::default(),
@@ -165,9 +164,9 @@ impl Server {
         &self.shutdown
     }
 
-    /// The limit of calls in progress, which may be changed at any time.
-    pub fn calls(&self) -> &Permits {
-        &self.permits
+    /// The calls in progress and their ceiling, which may be changed at any time.
+    pub fn calls(&self) -> &Admission {
+        &self.admission
     }
 
     /// Marks the process as started: it serves `routes`, which include the services that were available before.
@@ -192,6 +191,7 @@ impl Server {
 
     async fn dispatch(&self, mut request: Request<Body>) -> Response<Body> {
         let method = request.uri().path().to_owned();
+        let name = authz_name(&method);
         let context = headers::read(request.headers());
         let world = self.ring.world();
         let deadline = world.now() + context.timeout.unwrap_or(DEFAULT_DEADLINE);
@@ -209,7 +209,7 @@ impl Server {
         let caller = caller_of(&request);
         if let Err(refusal) = permitted(&request, &method) {
             self.metrics.refused.count(&["not allowed"]);
-            self.audit(&caller.origin(authz_name(&method), &cx), AuditedCall::Denied);
+            self.audit(&caller.origin(name, &cx), AuditedCall::Denied);
             return refusal.into_http();
         }
         let (role, peer_format) =
@@ -223,19 +223,22 @@ impl Server {
             self.metrics.refused.count(&["leaving"]);
             return elsewhere("leaving", "this process is shutting down").into_http();
         }
-        let Some(permit) = self.permits.try_acquire() else {
-            self.metrics.refused.count(&["too many calls"]);
-            return Status::from(Error::not_now("this process has reached its limit of calls in progress")).into_http();
-        };
         let Some(mut routes) = self.routes_for(&method) else {
             self.metrics.refused.count(&["starting"]);
             return elsewhere("starting", "this process is starting").into_http();
         };
+        let permit = match self.admission.admit(caller.identity.as_ref(), name, deadline, request.body_mut()).await {
+            Ok(permit) => permit,
+            Err(Rejection { reason, status }) => {
+                self.metrics.refused.count(&[reason]);
+                return status.into_http();
+            }
+        };
         let open = self.metrics.open.hold();
-        let (inside, mut span) = cx.span(authz_name(&method));
+        let (inside, mut span) = cx.span(name);
         request.extensions_mut().insert(inside);
         let start = world.now();
-        let origin = caller.scope_of(&request, authz_name(&method), &cx).map(Arc::new);
+        let origin = caller.scope_of(&request, name, &cx).map(Arc::new);
         let call = match &origin {
             Some(origin) => Either::Left(origin::scope(Arc::clone(origin), routes.call(request))),
             None => Either::Right(routes.call(request)),
@@ -249,14 +252,16 @@ impl Server {
         if let Some(status) = &failed {
             span.failed(&status.message());
             if [Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
-                self.audit(&caller.origin(authz_name(&method), &cx), AuditedCall::Denied);
+                self.audit(&caller.origin(name, &cx), AuditedCall::Denied);
             }
         } else if let Some(origin) = origin.filter(|origin| origin.subject.get().is_some()) {
             self.audit(&origin, AuditedCall::Succeeded);
         }
         let verdict = failed.as_ref().map_or("ok", |status| Verdict::from(status).as_str());
-        self.metrics.calls.record(&[authz_name(&method), verdict], world.now().since(start));
-        drop((permit, open));
+        let end = world.now();
+        self.metrics.calls.record(&[name, verdict], end.since(start));
+        permit.complete(start, end);
+        drop(open);
         match in_flight {
             Some(in_flight) => response.map(|body| hold_until_end(body, in_flight)),
             None => {

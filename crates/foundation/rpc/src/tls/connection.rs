@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use pki::KeyHash;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::Status;
@@ -23,11 +23,11 @@ use world::{BoxFuture, Wall, World};
 use super::socket::tune_outgoing;
 use super::trust::{Direction, TrustedCas, VerifiedPeer};
 use super::{EXPIRY_GRACE, STREAMS_MAX, clock};
-use crate::authz;
 use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::elsewhere;
 use crate::revoked::RevokedKeys;
+use crate::{admission, authz};
 
 /// The time limit for connecting, including the handshake.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -39,6 +39,8 @@ const KEEPALIVE_WAIT: Duration = Duration::from_secs(10);
 /// Calls in progress on one connection; somewhat fewer than the server accepts, because cancelled calls count for a
 /// while.
 const CALLS_MAX: usize = STREAMS_MAX - 24;
+/// The part of those that only health checks and liveness may use, so that a busy process does not appear to hang.
+const RESERVED_CALLS: usize = 16;
 /// A request returned by a closing connection is retried on a new one. This many in a row indicate a bug in the peer.
 const CONNECTIONS_MAX: usize = 3;
 
@@ -74,8 +76,36 @@ struct OpenConnection {
     sender: SendRequest<Body>,
     /// Each call holds one slot until it ends. HTTP/2 would also queue excess calls, but if the connection closed
     /// meanwhile, it would be unknown whether they were sent.
-    slots: Arc<Semaphore>,
+    slots: Slots,
     peer: Arc<VerifiedPeer>,
+}
+
+/// The capacity of a connection for calls.
+#[derive(Clone)]
+struct Slots {
+    shared: Arc<Semaphore>,
+    reserved: Arc<Semaphore>,
+}
+
+impl Slots {
+    fn new() -> Slots {
+        let shared = Arc::new(Semaphore::new(CALLS_MAX - RESERVED_CALLS));
+        Slots { shared, reserved: Arc::new(Semaphore::new(RESERVED_CALLS)) }
+    }
+
+    async fn acquire(&self, is_critical: bool) -> Result<OwnedSemaphorePermit, AcquireError> {
+        let shared = pin!(Arc::clone(&self.shared).acquire_owned());
+        if !is_critical {
+            return shared.await;
+        }
+        let reserved = pin!(Arc::clone(&self.reserved).acquire_owned());
+        select(shared, reserved).await.factor_first().0
+    }
+
+    /// Fails all waiting and future acquisitions.
+    fn close(&self) {
+        self.shared.close();
+    }
 }
 
 impl OpenConnection {
@@ -114,10 +144,11 @@ impl Wire for Connection {
         Box::pin(async move {
             inner.address(&mut request)?;
             let is_endless = authz::is_endless(request.uri().path());
+            let is_critical = admission::is_critical(request.uri().path());
             for _ in 0..CONNECTIONS_MAX {
                 let OpenConnection { mut sender, slots, peer } = inner.connection().await?;
                 // The semaphore is closed as soon as the connection is found to be closed.
-                let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { continue };
+                let Ok(slot) = slots.acquire(is_critical).await else { continue };
                 let mut failed = match sender.try_send_request(request).await {
                     Ok(response) => {
                         let response = response.map(|body| hold_until_end(Body::new(body), slot));
@@ -216,7 +247,7 @@ impl Inner {
                 Either::Right((Either::Right(_), _)) => retire(&owner),
             }
         });
-        Ok(OpenConnection { sender, slots: Arc::new(Semaphore::new(CALLS_MAX)), peer })
+        Ok(OpenConnection { sender, slots: Slots::new(), peer })
     }
 }
 
@@ -264,4 +295,23 @@ fn chain(error: &dyn std::error::Error) -> String {
         source = inner.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn full_connection_still_carries_liveness_calls() {
+        let slots = Slots::new();
+        let fill = |is_critical| std::iter::from_fn(|| slots.acquire(is_critical).now_or_never()).collect::<Vec<_>>();
+        let ordinary = fill(false);
+        let critical = fill(true);
+        assert_eq!((ordinary.len() + critical.len(), critical.len()), (CALLS_MAX, RESERVED_CALLS));
+        drop(critical);
+        slots.close();
+        assert!(slots.acquire(true).now_or_never().unwrap().is_err());
+    }
 }
