@@ -125,8 +125,8 @@ impl AdaptiveLimit {
         }
         let baseline = match self.baseline {
             Some(baseline) if peak > min => baseline.min(mean),
-            // Half of the difference, so that one outlier does not set the baseline.
-            Some(baseline) => (baseline + mean) / 2.0,
+            // It rises by half of the difference, so that one slow window does not set it.
+            Some(baseline) => mean.min((baseline + mean) / 2.0),
             None => mean,
         };
         self.baseline = Some(baseline);
