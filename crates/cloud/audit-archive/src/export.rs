@@ -15,7 +15,7 @@ use object_store::ObjectStoreExt;
 use prost::Message;
 use proto::audit::state::v1::{Entry, ExportCursor};
 use serde_json::{Value, json};
-use store::{About, DecideError, Record, WrittenBy};
+use store::{About, DecideError, Record, RecordLimit, WrittenBy};
 
 use crate::archive::Archive;
 use crate::block_set::{self, label};
@@ -53,7 +53,7 @@ pub(crate) struct Cursor(ExportCursor);
 
 impl Record for Cursor {
     const TABLE: &'static str = "audit/export/";
-    const ABOUT: About<Cursor> = About::new("audit log export", WrittenBy::Cell);
+    const ABOUT: About<Cursor> = About::new("audit log export", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = ExportCursor;
 
     fn id(&self) -> String {
@@ -72,7 +72,7 @@ impl Record for Cursor {
 pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
     let (settings, directory, world) = (&archive.context.settings, &archive.context.directory, archive.world());
     let topic = Topic::Export(sink.name());
-    let mut pause = RETRY_FIRST;
+    let mut retry = throttle::Retry::new(RETRY_FIRST, RETRY_LAST);
     loop {
         let (configuration, listings) = (settings.revision(), directory.changes());
         let (destination, key, wake) = match sink {
@@ -98,7 +98,7 @@ pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
         let reconfigured = pin!(settings.changed(configuration));
         match result {
             Ok(true) => {
-                pause = RETRY_FIRST;
+                retry.reset();
                 if sink == Sink::S3 && export.backlog() <= 1 {
                     select(reconfigured, world.sleep(S3_PAUSE)).await;
                 }
@@ -108,8 +108,7 @@ pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
                 select(reconfigured, select(woken, relisted)).await;
             }
             Err(_) => {
-                select(reconfigured, world.sleep(pause)).await;
-                pause = (pause * 2).min(RETRY_LAST);
+                select(reconfigured, world.sleep(retry.pause(world))).await;
             }
         }
     }

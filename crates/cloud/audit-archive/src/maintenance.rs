@@ -16,7 +16,7 @@ const RETRY_LAST: Duration = Duration::from_secs(30);
 const MISSING_WAIT: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn run(archive: Arc<Archive>) {
-    let mut pause = RETRY_FIRST;
+    let mut retry = throttle::Retry::new(RETRY_FIRST, RETRY_LAST);
     let mut directory_changes = None;
     loop {
         let is_healthy = match archive.peek_head() {
@@ -32,14 +32,13 @@ pub(crate) async fn run(archive: Arc<Archive>) {
         };
         let woken = archive.wake_maintenance.notified();
         if is_healthy {
-            pause = RETRY_FIRST;
+            retry.reset();
             woken.await;
             continue;
         }
         // The retries of two failing replicas wake each other, so this part of the pause cannot be cut short.
         archive.world().sleep(RETRY_FIRST).await;
-        let _woken_or_due = archive.world().timeout(pause, woken).await;
-        pause = (pause * 2).min(RETRY_LAST);
+        let _woken_or_due = archive.world().timeout(retry.pause(archive.world()), woken).await;
     }
 }
 

@@ -131,7 +131,7 @@ impl AuditLog {
         while let Some(batch) = self.next_batch() {
             while let Err(error) = self.write(&batch).await {
                 tracing::debug!(%error, "audit log entries for logins and refusals wait for the store");
-                self.0.author.world.sleep(RETRY_PAUSE).await;
+                self.0.author.world.sleep(throttle::jitter(&self.0.author.world, RETRY_PAUSE)).await;
             }
         }
     }

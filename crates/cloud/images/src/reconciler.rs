@@ -30,7 +30,7 @@ use crate::rules::Viewer;
 use crate::service::Images;
 use crate::state::{BlobPin, PULLS_MAX};
 
-/// How long to wait before a failed task is repeated.
+/// The longest wait before a failed task is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Changes within this time are handled in one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -97,7 +97,7 @@ async fn records_changed(world: &World, view: &View, seen: Fingerprint) {
 impl Images {
     /// Runs one pass. Returns when the next is due, if a timer is pending.
     async fn reconcile(self: &Arc<Self>, missed: &mut BTreeMap<String, Mono>) -> Option<Mono> {
-        let again = Some(self.world.now() + RETRY_DELAY);
+        let again = Some(self.world.now() + throttle::jitter(&self.world, RETRY_DELAY));
         let index = match self.replica_index().await {
             Ok(index) => index,
             Err(error) => {
@@ -291,7 +291,7 @@ impl Images {
         match done {
             Ok(()) => drop(busy.retry_at.remove(&request.hash)),
             Err(error) => {
-                busy.retry_at.insert(request.hash, self.world.now() + RETRY_DELAY);
+                busy.retry_at.insert(request.hash, self.world.now() + throttle::jitter(&self.world, RETRY_DELAY));
                 drop(busy);
                 report(request.hash, &task, &error);
             }

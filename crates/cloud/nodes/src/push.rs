@@ -8,7 +8,7 @@
 //! between rounds grows with their cost. A large group thus uses a bounded share of this process, in small bursts,
 //! however fast it grows.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ use rpc::{Peers, Target};
 use signing::command::Basis;
 use store::{KeyRange, Reader, Revision, View};
 use telemetry::{Cx, Ring};
+use throttle::FairQueue;
+use throttle::RetryBudget;
 use world::Mono;
 
 use crate::description::{self, MetadataOf};
@@ -75,6 +77,7 @@ pub fn start(
         sessions: Arc::clone(sessions),
         settings: Arc::clone(settings),
         metadata,
+        retries: RetryBudget::default(),
     };
     ring.world().spawn("network push", async move { pusher.run().await });
 }
@@ -87,6 +90,7 @@ struct Pusher {
     sessions: Arc<NodeSessions>,
     settings: Arc<Settings>,
     metadata: MetadataOf,
+    retries: RetryBudget,
 }
 
 /// The state of the reconciler.
@@ -111,13 +115,15 @@ struct PushState {
     settled: Mono,
     /// Routers whose node assignment must be updated.
     routers_due: RouterSchedule,
-    /// Pending membership pushes in FIFO order, each (group, node) at most once.
-    queue: VecDeque<(GroupId, NodeName)>,
+    /// Pending membership pushes, each (group, node) at most once. Groups alternate, so a large one delays no other.
+    queue: FairQueue<GroupId, NodeName>,
     queued: BTreeSet<(GroupId, NodeName)>,
     /// The earliest time of the next membership round.
     members_due: Mono,
     /// Ports whose guest the node did not know: the next retry time, and the attempts so far.
     unknown_ports: BTreeMap<(NodeName, PortId), (Mono, u32)>,
+    /// Nodes whose push failed, and the earliest time that the retry budget allows for the next one.
+    delayed: BTreeMap<NodeName, Mono>,
 }
 
 /// The push to one node in one round.
@@ -157,7 +163,7 @@ impl Pusher {
             if let Err(reason) = self.watch().await {
                 tracing::info!(reason, "resyncing networks from scratch");
             }
-            self.ring.world().sleep(RETRY_PAUSE).await;
+            self.ring.world().sleep(throttle::jitter(self.ring.world(), RETRY_PAUSE)).await;
         }
     }
 
@@ -182,10 +188,11 @@ impl Pusher {
             schedule: PushSchedule::default(),
             settled: self.ring.world().now() + SETTLES_WITHIN,
             routers_due: RouterSchedule::new(),
-            queue: VecDeque::new(),
+            queue: FairQueue::default(),
             queued: BTreeSet::new(),
             members_due: self.ring.world().now(),
             unknown_ports: BTreeMap::new(),
+            delayed: BTreeMap::new(),
         };
         self.reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
         self.reconciler.note(&mut at.routers_due, at.tracker.routers());
@@ -269,6 +276,7 @@ impl Pusher {
                 Ok(unknown) => note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now),
                 Err(error) => {
                     tracing::info!(%node, %error, "failed to push network state to a node, will retry");
+                    at.delayed.insert(Arc::clone(&node), now + self.retries.pause(self.ring.world(), Duration::ZERO));
                     at.add(
                         now,
                         node_push.unless_at,
@@ -288,7 +296,12 @@ impl Pusher {
         let CellMembers { own, coordinators, .. } = &self.reconciler.others;
         let coordinators = coordinators();
         let mut due: BTreeMap<NodeName, NodePush> = BTreeMap::new();
+        at.delayed.retain(|_, until| now < *until);
         for (node, parts) in std::mem::take(&mut at.pending.nodes) {
+            if at.delayed.contains_key(&node) {
+                at.pending.nodes.insert(node, parts);
+                continue;
+            }
             match at.schedule.take(&node, now, push_schedule::rank(&node, own, &coordinators)) {
                 Some(unless_at) => drop(due.insert(node, NodePush { parts, unless_at, is_all: true })),
                 None => drop(at.pending.nodes.insert(node, parts)),
@@ -320,7 +333,7 @@ impl Pusher {
         for group in std::mem::take(&mut at.pending.members) {
             for node in at.tracker.nodes_referencing(group).filter(|node| at.connected.contains_key(&***node)) {
                 if at.queued.insert((group, Arc::clone(node))) {
-                    at.queue.push_back((group, Arc::clone(node)));
+                    at.queue.push(group, 1, Arc::clone(node));
                 }
             }
         }
@@ -329,7 +342,7 @@ impl Pusher {
         }
         let mut bytes = 0;
         while bytes < MEMBERS_BYTES
-            && let Some(next) = at.queue.pop_front()
+            && let Some(next) = at.queue.pop()
         {
             at.queued.remove(&next);
             let (group, node) = next;

@@ -59,13 +59,13 @@ impl Nats {
 }
 
 async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str, queue: &Queue<Arc<Event>>) {
-    let mut pause = PAUSE.0;
+    let mut retry = throttle::Retry::new(PAUSE.0, PAUSE.1);
     for server in servers.iter().cycle() {
         let connected = world.timeout(GREETING_WAIT_MAX, connect(tls, server)).await;
         let ended = match connected.unwrap_or_else(|late| Err(late.into())) {
             Ok(mut connection) => {
                 tracing::info!(server, "sending events to NATS");
-                pause = PAUSE.0;
+                retry.reset();
                 match serve(world, &mut connection, prefix, queue).await {
                     Ok(never) => match never {},
                     Err(error) => error,
@@ -74,8 +74,7 @@ async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str
             Err(error) => error,
         };
         tracing::warn!(server, error = %ended, "cannot send events to NATS; retrying");
-        world.sleep(pause).await;
-        pause = (pause * 2).min(PAUSE.1);
+        retry.wait(world).await;
     }
 }
 

@@ -479,7 +479,7 @@ impl Session {
                 (None, None) => more.await,
                 (Some(false), _) | (_, Some(false)) => {
                     // Anything new may succeed at once, above all after another instance has admitted this process.
-                    drop(select(std::pin::pin!(more), self.world.sleep(pause)).await);
+                    drop(select(std::pin::pin!(more), self.world.sleep(throttle::jitter(&self.world, pause))).await);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
                 (Some(true) | None, Some(true) | None) => pause = PAUSE_FIRST,

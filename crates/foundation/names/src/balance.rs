@@ -3,7 +3,8 @@
 //! A process is chosen for each call when it is sent, from the current directory. So a new process is used by the next
 //! call, and a leaving one gets no more. A call that certainly did not start is sent to another process: if the
 //! connection failed, or the process replied that it is starting or leaving. A call that may have started is never sent
-//! twice: only the caller knows whether a retry is safe.
+//! twice: only the caller knows whether a retry is safe. A call that an overloaded process has refused is sent to another one
+//! only within a retry budget, so that overload does not multiply itself.
 
 mod body;
 mod choice;
@@ -16,8 +17,9 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use pki::{Identity, Role};
-use rpc::{Channel, Error, Peers, Target, Wire, hold_until_end, may_fail_over};
+use rpc::{Channel, Error, Peers, Target, Wire, hold_until_end, may_fail_over, retry_after};
 use telemetry::Cx;
+use throttle::{Backoff, BudgetSettings, RetryBudget};
 use tonic::Status;
 use tonic::body::Body;
 use world::{BoxFuture, Mono};
@@ -34,6 +36,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// doubles up to the maximum.
 const ASK_AGAIN: Duration = Duration::from_millis(25);
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(400);
+/// The budget of all calls of this process for those retries, and for failover from an overloaded process.
+const RETRIES: BudgetSettings = BudgetSettings { slow: ASK_AGAIN_MAX, ..BudgetSettings::DEFAULT };
 /// A process that has not accepted the connection after this long is skipped if there are others.
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
 
@@ -57,13 +61,14 @@ struct BalancerState {
     directory: Arc<Directory>,
     local: LocalProcess,
     tracker: Arc<CallTracker>,
+    retries: RetryBudget,
 }
 
 impl BalancedPeers {
     /// Chooses from `directory`, and connects through `inner`.
     pub fn new(inner: Arc<dyn Peers>, directory: &Arc<Directory>, local: LocalProcess) -> Arc<BalancedPeers> {
-        let directory = Arc::clone(directory);
-        Arc::new(BalancedPeers(Arc::new(BalancerState { inner, directory, local, tracker: Arc::default() })))
+        let (directory, retries) = (Arc::clone(directory), RetryBudget::new(RETRIES));
+        Arc::new(BalancedPeers(Arc::new(BalancerState { inner, directory, local, tracker: Arc::default(), retries })))
     }
 }
 
@@ -103,7 +108,7 @@ struct Refusals {
     /// The last refusal.
     last: String,
     /// When to ask again, once all have refused.
-    again: Duration,
+    again: Backoff,
 }
 
 impl Refusals {
@@ -121,7 +126,8 @@ impl BalancedWire {
         let give_up = world.now() + WAIT_MAX.min(left - left / 16);
         let (head, body) = request.into_parts();
         let mut body = RetryableBody::of(body).await;
-        let mut refusals = Refusals { of: BTreeSet::new(), last: String::new(), again: ASK_AGAIN };
+        let again = Backoff::new(ASK_AGAIN, ASK_AGAIN_MAX);
+        let mut refusals = Refusals { of: BTreeSet::new(), last: String::new(), again };
         loop {
             let seen = self.shared.directory.changes();
             let Some(call) = self.take(&refusals.of) else {
@@ -145,6 +151,14 @@ impl BalancedWire {
                     refusals.add(&call, "it accepts no calls");
                     continue;
                 }
+            } else if sent.as_ref().is_ok_and(|response| retry_after(response.headers()).is_some()) {
+                call.avoid(world.now());
+                refusals.add(&call, "it is overloaded");
+                if body.can_send() && self.take(&refusals.of).is_some() && self.shared.retries.try_retry(world.now()) {
+                    continue;
+                }
+            } else if sent.is_ok() {
+                self.shared.retries.succeeded();
             }
             return sent.map(|response| response.map(|body| hold_until_end(body, call)));
         }
@@ -212,8 +226,7 @@ impl BalancedWire {
         }
         let mut until = give_up;
         if !refusals.of.is_empty() {
-            until = until.min(world.now() + refusals.again);
-            refusals.again = ASK_AGAIN_MAX.min(refusals.again * 2);
+            until = until.min(world.now() + self.shared.retries.pause(world, refusals.again.step()));
             refusals.of.clear();
         }
         let _either_way = world.timeout_at(until, self.shared.directory.changed(seen)).await;

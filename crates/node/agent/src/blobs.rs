@@ -16,12 +16,15 @@ use proto::image::v1::blobs_service_client::BlobsServiceClient;
 use proto::image::v1::{FetchRequest, UploadRequest};
 use rpc::{Channel, Peers, Target, Verdict};
 use telemetry::{Cx, Ring};
+use throttle::{BudgetSettings, RetryBudget};
 use tokio::sync::oneshot;
 
 use crate::files::{Chunks, Files};
 
 /// The timeout of a transfer, after which it is retried.
 const TRANSFER_MAX: Duration = Duration::from_secs(3600);
+/// The budget for repeating a failed transfer with another image service.
+const RETRIES: BudgetSettings = BudgetSettings { burst: 20, per_second: 2, ..BudgetSettings::DEFAULT };
 
 /// Transfers image content for one node.
 pub struct Blobs {
@@ -30,6 +33,7 @@ pub struct Blobs {
     targets: Vec<Target>,
     directory: Arc<Directory>,
     files: Arc<dyn Files>,
+    retries: RetryBudget,
 }
 
 /// [`Blobs`] within a trace.
@@ -49,7 +53,8 @@ impl Blobs {
         files: &Arc<dyn Files>,
     ) -> Blobs {
         let (ring, peers, files) = (Arc::clone(ring), Arc::clone(peers), Arc::clone(files));
-        Blobs { ring, peers, targets: targets.to_vec(), directory: Arc::clone(directory), files }
+        let retries = RetryBudget::new(RETRIES);
+        Blobs { ring, peers, targets: targets.to_vec(), directory: Arc::clone(directory), files, retries }
     }
 
     /// The sources of content: the preferred targets, then each image service that accepts calls. One service may reach
@@ -73,6 +78,13 @@ impl Blobs {
         }
     }
 
+    /// Delays every attempt but the first while the retry budget is empty.
+    async fn pace(&self, attempt: usize) {
+        if attempt > 0 {
+            self.retries.wait(self.ring.world(), Duration::ZERO).await;
+        }
+    }
+
     fn client(&self, target: &Target, cx: &Cx) -> BlobsServiceClient<Channel> {
         BlobsServiceClient::new(self.peers.channel(target, cx))
     }
@@ -81,7 +93,8 @@ impl Blobs {
     pub(crate) async fn upload(&self, cx: Option<&Cx>, image: ImageId, path: &Path) -> Result<(), DriverError> {
         let (cx, mut span) = self.long(cx).span("agent.upload");
         let mut last = DriverError::Failed("no image service is known to this node".into());
-        for target in &self.targets {
+        for (attempt, target) in self.targets.iter().enumerate() {
+            self.pace(attempt).await;
             match span.note(self.upload_to(target, &cx, image, path).await) {
                 Ok(()) => return Ok(()),
                 Err(error @ DriverError::Refused(_)) => return Err(error),
@@ -148,7 +161,8 @@ impl ImageSource for TracedBlobs<'_> {
     async fn fetch(&self, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
         let (cx, mut span) = self.cx.span("agent.fetch");
         let mut last = DriverError::Failed("no image service is known to this node".into());
-        for target in self.blobs.sources() {
+        for (attempt, target) in self.blobs.sources().enumerate() {
+            self.blobs.pace(attempt).await;
             match span.note(self.fetch_from(&target, &cx, image, into).await) {
                 Ok(()) => return Ok(()),
                 // The next source may fail in the same way, but it may have the image.

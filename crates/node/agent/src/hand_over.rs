@@ -23,7 +23,7 @@ impl Node {
     pub(crate) async fn notify_destination(self: Arc<Self>, guest: GuestId, outgoing: Box<OutgoingMigration>) {
         let target = Target { role: Role::Agent, name: outgoing.node, endpoint: outgoing.endpoint };
         let request = TakeGuestRequest { guest: Bytes::copy_from_slice(guest.as_uuid().as_bytes()), key: outgoing.key };
-        let mut backoff = BACKOFF_MIN;
+        let mut retry = throttle::Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         while self.has_left(guest, outgoing.placement_epoch) {
             let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX).about(&guest);
             let mut client = AgentServiceClient::new(self.config.peers.channel(&target, &cx));
@@ -36,8 +36,7 @@ impl Node {
                     tracing::warn!(%guest, %target, %error, "the destination of a guest was not notified yet")
                 }
             }
-            self.world.sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            retry.wait(&self.world).await;
         }
     }
 }

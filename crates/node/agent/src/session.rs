@@ -18,39 +18,18 @@ use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
 use proto::coordinator::v1::{KeepPasswordRequest, OfferRequest, ReportRequest, SessionRequest};
 use rpc::{Target, Verdict};
 use telemetry::Cx;
+use throttle::Retry;
 use tokio::sync::oneshot;
-use world::World;
 
 use crate::node::Node;
 use crate::wire;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The pause before a session is opened again with a later incarnation.
+const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
 /// The timeout of a call to a coordinator.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// Exponential backoff with a cap; each sleep is between half and all of the current delay.
-struct Backoff {
-    next: Duration,
-}
-
-impl Backoff {
-    fn new() -> Backoff {
-        Backoff { next: BACKOFF_MIN }
-    }
-
-    /// A backoff whose next delay is negligible.
-    fn immediate() -> Backoff {
-        Backoff { next: Duration::from_millis(2) }
-    }
-
-    async fn wait(&mut self, world: &World) {
-        let half = self.next / 2;
-        let more = world.random_below(u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1));
-        self.next = (self.next * 2).min(BACKOFF_MAX);
-        world.sleep(half + Duration::from_micros(more)).await;
-    }
-}
 
 impl Node {
     /// Starts sessions with all current and future coordinators, and starts reporting.
@@ -94,7 +73,7 @@ impl Node {
 
     /// Keeps a session with the coordinator `name`, at its current endpoint, until it is no longer listed.
     async fn stay_connected(self: &Arc<Self>, name: &str) {
-        let mut backoff = Backoff::new();
+        let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         while let Some(target) = self.coordinators().into_iter().find(|target| target.name == *name) {
             match self.run_session(&target, &mut backoff).await {
                 Ok(()) => tracing::info!(node = self.name(), %target, "the coordinator has closed the session"),
@@ -108,7 +87,7 @@ impl Node {
     }
 
     /// Runs one session until its stream ends.
-    async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Backoff) -> Result<(), tonic::Status> {
+    async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Retry) -> Result<(), tonic::Status> {
         let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
         let mut stream = client.attend(self.connect_request()).await?.into_inner();
@@ -118,10 +97,10 @@ impl Node {
                 // The session was not accepted: the node requested its last incarnation, or an earlier process of this
                 // node had a later one than this process knew.
                 self.raise_incarnation(known);
-                *backoff = Backoff::immediate();
+                backoff.reset_to(BACKOFF_IMMEDIATE);
                 continue;
             }
-            *backoff = Backoff::new();
+            backoff.reset();
             self.feed(Input::PlacedElsewhere(
                 welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
             ));
@@ -175,7 +154,7 @@ impl Node {
     /// Sends the cell each change of the node's capacity or traits. A new session includes them anyway.
     async fn publish_offers(self: Arc<Self>) {
         let (mut sent, mut attempt, mut named) = (0, 0, 0);
-        let mut backoff = Backoff::new();
+        let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             self.offer.changed(sent).await;
             let coordinators = self.coordinators();
@@ -188,7 +167,10 @@ impl Node {
             let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
             let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
             match client.offer(OfferRequest { node: Some(node) }).await.map_err(rpc::Error::from) {
-                Ok(_) => (sent, backoff) = (number, Backoff::new()),
+                Ok(_) => {
+                    sent = number;
+                    backoff.reset();
+                }
                 Err(error) => {
                     tracing::debug!(node = self.name(), %target, %error, "the node's offer was not accepted");
                     attempt += 1;
@@ -205,7 +187,7 @@ impl Node {
     }
 
     async fn report(self: Arc<Self>) {
-        let mut backoff = Backoff::new();
+        let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         let (mut attempt, mut named) = (0, 0);
         loop {
             let reports = self.outbox.next();
@@ -219,7 +201,7 @@ impl Node {
                 continue;
             };
             match self.report_once(target, &reports).await {
-                Ok(()) => backoff = Backoff::new(),
+                Ok(()) => backoff.reset(),
                 Err(error) if error.verdict == Verdict::No => {
                     tracing::warn!(node = self.name(), %target, %error, "a report was refused, and is not sent again");
                 }

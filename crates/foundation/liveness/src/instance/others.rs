@@ -89,8 +89,7 @@ impl Instance {
             if let Some(name) = &name {
                 self.with(|core, now| core.lose_instance(now, name));
             }
-            let half = u64::try_from(pause.as_micros() / 2).unwrap_or(u64::MAX).max(1);
-            self.world.sleep(pause / 2 + Duration::from_micros(self.world.random_below(half))).await;
+            self.world.sleep(throttle::jitter(&self.world, pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }

@@ -246,6 +246,25 @@ async fn least_busy_is_chosen_and_refusing_is_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn overloaded_process_is_skipped_for_another() {
+    let caller = Caller::new();
+    let (full, free) = (Process::start(&caller.authority, "a", 1), Process::start(&caller.authority, "b", 1));
+    full.server.calls().resize(0);
+    caller.put(&full.listing);
+    // The higher load makes it the second choice.
+    caller.put(&Listing { load: 1000, ..free.listing.clone() });
+    let other = Target { name: "b".into(), ..Target::any(Role::Scheduler) };
+    caller.call(&other, Duration::from_secs(30)).await.unwrap();
+    for _ in 0..10 {
+        assert_eq!(caller.any().await.unwrap(), *free.served.endpoint);
+    }
+    free.server.calls().resize(0);
+    assert_eq!(caller.any().await.unwrap_err().verdict, Verdict::NotNow);
+    full.end();
+    free.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn call_waits_and_its_error_lists_candidates() {
     let caller = Caller::new();
     let short = Duration::from_millis(100);

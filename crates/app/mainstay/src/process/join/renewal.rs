@@ -98,7 +98,7 @@ impl Renewer {
                 }
                 Err(error) => {
                     tracing::error!(member, error = format!("{error:#}"), "a certificate is due and cannot be renewed");
-                    RETRY_INTERVAL
+                    throttle::jitter(&self.world, RETRY_INTERVAL)
                 }
             };
             self.world.sleep(pause).await;

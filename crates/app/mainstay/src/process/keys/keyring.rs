@@ -76,11 +76,10 @@ impl KeyringFollower {
 
     /// Completes when the keyring is up to date.
     async fn catch_up(&self) {
-        let mut pause = PAUSE_FIRST;
+        let mut retry = throttle::Retry::new(PAUSE_FIRST, PAUSE_LAST);
         while let Err(error) = self.sync().await {
             tracing::debug!(error = format!("{error:#}"), "the secrets keyring is not up to date; retrying");
-            self.ring.world().sleep(pause).await;
-            pause = PAUSE_LAST.min(pause * 2);
+            retry.wait(self.ring.world()).await;
         }
     }
 
