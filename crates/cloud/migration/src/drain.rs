@@ -72,7 +72,11 @@ impl PowerOff {
         let Some(target) = self.0.sessions.target(node) else { return false };
         let call = cx.cx.with_timeout(PROBE_TIMEOUT);
         let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
-        client.list_guests(ListGuestsRequest::default()).await.is_ok()
+        match client.list_guests(ListGuestsRequest::default()).await {
+            Ok(_) => true,
+            // An agent that refuses the call because of load is running.
+            Err(status) => rpc::retry_after(status.metadata().as_ref()).is_some(),
+        }
     }
 }
 
@@ -85,6 +89,7 @@ impl Step<NodeOperationState> for PowerOff {
         let input = input(cx)?;
         cx.view.read(|reader| unchanged(reader, &input)).await??;
         let is_fenced = cx.view.read(|reader| Fence::of(reader, &input.node)).await??.is_some();
+        cx.end_turn();
         if !input.by.is_empty() && self.answers(cx, &input.node).await {
             return Err(StepError::refused(format!("{} is not off: its agent answers", input.node)));
         }
@@ -216,6 +221,7 @@ impl Step<NodeOperationState> for MigrateAll {
                 *state = next;
                 return Ok(advance);
             }
+            cx.end_turn();
             cx.view.advanced(seen).await;
         }
     }
