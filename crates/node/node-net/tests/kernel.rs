@@ -6,7 +6,6 @@
 use std::io::Read as _;
 use std::net::{IpAddr, TcpListener};
 use std::process::Command;
-use std::thread;
 
 use node_net::lab::hosts::{Hosts, PORT, parts, reaches};
 use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
@@ -17,13 +16,10 @@ use node_net::lab::{Guest, samples};
 fn seen_as(guest: &Guest, world: &Guest) -> IpAddr {
     let listener = world.run(|| TcpListener::bind((WORLD, 0))).unwrap();
     let port = listener.local_addr().unwrap().port();
-    let caller = thread::scope(|scope| {
-        let accepted = scope.spawn(|| listener.accept().unwrap().1);
-        let mut call = guest.connect(WORLD, port).unwrap();
-        let caller = accepted.join().unwrap();
-        assert_eq!(call.read(&mut [0]).unwrap(), 0, "the listener has hung up");
-        caller
-    });
+    // An ARP resolution that began while the upstream router was unreachable can still fail the first attempt.
+    let mut call = guest.connect(WORLD, port).or_else(|_| guest.connect(WORLD, port)).unwrap();
+    let caller = listener.accept().unwrap().1;
+    assert_eq!(call.read(&mut [0]).unwrap(), 0, "the listener has hung up");
     caller.ip()
 }
 
