@@ -5,7 +5,7 @@
 //!
 //! Pages are read as described in [`api::list`], from the [`Source`] that each resource names.
 
-use api::list::{List, Order, PageEntries, PageRequest};
+use api::list::{FilterBudget, List, Order, PageEntries, PageRequest};
 use api::paging::{Page, ResultPage, next_url, no_marker, url};
 use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
@@ -72,11 +72,15 @@ impl<'a, T: Resource> Query<'a, T> {
             Some(Filter { field: declared(name)?, comparison, expected: expected.as_str() })
         };
         let sort_key = get(pairs, "sort_key").filter(|key| *key == "id" || declared(key).is_some());
-        Ok(Query {
-            pairs,
-            filters: pairs.iter().filter_map(filter).collect(),
-            page_request: page_request(pairs, sort_key)?,
-        })
+        let (mut budget, mut filters) = (FilterBudget::default(), Vec::new());
+        for pair in pairs {
+            if let Some(filter) = filter(pair)
+                && budget.admit(&pair.0, &pair.1)?
+            {
+                filters.push(filter);
+            }
+        }
+        Ok(Query { pairs, filters, page_request: page_request(pairs, sort_key)? })
     }
 
     /// The value of a parameter.
@@ -260,13 +264,28 @@ fn value_matches(value: &Value, comparison: &str, expected: &str) -> bool {
 }
 
 fn compare(value: &str, comparison: &str, expected: &str) -> bool {
-    if let Some(insensitive) = comparison.strip_prefix('i') {
-        return compare(&value.to_lowercase(), insensitive, &expected.to_lowercase());
+    match comparison.strip_prefix('i') {
+        Some(comparison) => compare_exactly(&value.to_lowercase(), comparison, &expected.to_lowercase()),
+        None => compare_exactly(value, comparison, expected),
     }
+}
+
+fn compare_exactly(value: &str, comparison: &str, expected: &str) -> bool {
     match comparison {
         "contains" => value.contains(expected),
         "startswith" => value.starts_with(expected),
         "endswith" => value.ends_with(expected),
         _ => value == expected,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_comparison_name_does_not_recurse() {
+        assert!(compare("Admin", "icontains", "DM") && !compare("Admin", "contains", "DM"));
+        assert!(compare("Admin", &"i".repeat(1 << 20), "admin"));
     }
 }

@@ -8,6 +8,7 @@
 //! [`fill`].
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -16,6 +17,25 @@ use crate::paging::{ResultPage, fill, try_filter};
 
 /// The attribute by which entries are stored in order.
 const ID: &str = "id";
+
+/// The maximum number of different conditions that each entry of a list is tested for. Alternative values of one
+/// attribute, as in `id=A&id=B`, are one condition.
+pub const FILTERS_MAX: usize = 200;
+
+/// Admits the filter parameters of one query, so that the work per entry is bounded.
+#[derive(Default)]
+pub struct FilterBudget(BTreeSet<(String, String)>);
+
+impl FilterBudget {
+    /// Whether this filter must be applied: a repeated one has no effect. Fails beyond [`FILTERS_MAX`].
+    pub fn admit(&mut self, name: &str, value: &str) -> Result<bool, Fault> {
+        let is_new = self.0.insert((name.to_owned(), value.to_owned()));
+        if self.0.len() > FILTERS_MAX {
+            return Err(Fault::bad_request(format!("The query has more than {FILTERS_MAX} filters. Send fewer.")));
+        }
+        Ok(is_new)
+    }
+}
 
 /// The entries of a resource that one caller requests.
 pub trait List {
@@ -42,6 +62,9 @@ pub struct Order(Vec<(String, bool)>);
 impl Order {
     /// Sorts by these attributes, and breaks ties by id, optionally descending.
     pub fn new(mut by: Vec<(String, bool)>, ids_descend: bool) -> Order {
+        // A repeated attribute cannot change the order, and would be read again for each entry.
+        let mut seen = BTreeSet::new();
+        by.retain(|(attribute, _)| seen.insert(attribute.clone()));
         match by.iter().position(|(attribute, _)| attribute == ID) {
             Some(id) => by.truncate(id + 1),
             None => by.push((ID.to_owned(), ids_descend)),
@@ -50,7 +73,7 @@ impl Order {
     }
 
     /// If this is the storage order, whether it descends.
-    fn storage_order(&self) -> Option<bool> {
+    pub fn storage_order(&self) -> Option<bool> {
         self.0.first().filter(|(attribute, _)| attribute == ID).map(|(_, descends)| *descends)
     }
 
@@ -206,6 +229,16 @@ mod tests {
         check(&[("id", true), ("digit", false)], Some("50"), false, Some([48, 46, 44]), 8);
         check(&[], Some("51"), false, None, 0);
         check(&[], Some("x"), false, None, 0);
+    }
+
+    #[test]
+    fn repeated_sort_keys_and_filters_count_once() {
+        let by = |descends| ("name".to_owned(), descends);
+        let order = Order::new([vec![by(true)], vec![by(false); 1100]].concat(), false);
+        assert_eq!(order.0, [by(true), (ID.to_owned(), false)]);
+        let mut budget = FilterBudget::default();
+        assert_eq!((0..1100).filter(|_| budget.admit("tag", "a").unwrap()).count(), 1);
+        assert_eq!((0..1100).take_while(|number| budget.admit("size", &number.to_string()).is_ok()).count(), 199);
     }
 
     #[test]
