@@ -28,7 +28,7 @@ impl Console {
         format!("{}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{end}", self.cookie_name())
     }
 
-    fn token_in(&self, headers: &HeaderMap) -> Option<String> {
+    pub(crate) fn token_in(&self, headers: &HeaderMap) -> Option<String> {
         let name = self.cookie_name();
         let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
         let mut pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
@@ -80,6 +80,7 @@ impl Visitor {
     pub(crate) async fn with(console: &Console, token: Option<String>) -> Result<Visitor, ConsoleError> {
         let token = token.ok_or_else(ConsoleError::logged_out)?;
         let caller = console.identity.authenticate(&token).await?;
+        api::serve::identify(&caller);
         let operator = console.identity.operator_of(&caller).await.map_err(ConsoleError::unavailable)?;
         if let Some(origin) = origin::current() {
             origin.actor.get_or_init(|| crate::audit::actor_of(&caller, operator.as_deref()));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
@@ -21,12 +21,14 @@ use serde::de::DeserializeOwned;
 use crate::fault::{Dialect, Fault};
 use crate::repeat::ReplayInfo;
 use crate::request::RequestCx;
+use crate::serve;
 
 /// The maximum size of a JSON body. The largest legitimate one is a server with 64 KiB of user data in base64.
 pub const JSON_BYTES_MAX: usize = 1024 * 1024;
 /// Bodies up to this size are read regardless of load; every legitimate one is smaller.
 pub const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
-/// The total memory for larger bodies in flight to one family. A request that exceeds it waits, up to its read timeout.
+/// The total memory for larger bodies of authenticated requests in flight to one family. A request that exceeds it
+/// waits, up to its read timeout.
 pub const LARGE_BODIES_BYTES_MAX: usize = 32 * JSON_BYTES_MAX;
 /// How long a client may take to send a JSON body.
 pub const JSON_READ_SPAN_MAX: std::time::Duration = std::time::Duration::from_secs(20);
@@ -58,8 +60,26 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Caller, Fault> {
         let token = token_in(&parts.headers)
             .ok_or_else(|| Fault::unauthorized("The request you have made requires authentication."))?;
-        caller_of(&RequestCx::of(parts)?, parts, token).await.map(Caller)
+        let caller = caller_of(&RequestCx::of(parts)?, parts, token).await?;
+        if parts.method.is_safe() {
+            begin_read(parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str)).await?;
+        }
+        Ok(Caller(caller))
     }
+}
+
+/// Bounds the memory and the CPU time of a read, whose response can be large.
+async fn begin_read(route: &str) -> Result<(), Fault> {
+    if serve::has_unsent_excess() {
+        serve::report_refusal("unread-responses");
+        let text = format!(
+            "This project's clients have not yet read {} MiB of responses. Read those, or close their connections.",
+            serve::UNSENT_BYTES_MAX >> 20
+        );
+        return Err(Fault::too_many_requests(text, std::time::Duration::from_secs(5)));
+    }
+    serve::offload_if_heavy(route).await;
+    Ok(())
 }
 
 /// Authenticates `token`, and checks the access rules of its application credential against this request.
@@ -70,8 +90,10 @@ pub(crate) fn caller_of<'a>(
 ) -> BoxFuture<'a, Result<Arc<auth::Caller>, Fault>> {
     // Boxed, so that it is not compiled into every handler.
     Box::pin(async move {
-        let caller = cx.platform.auth.authenticate(token).await?;
+        let caller = cx.authenticate(token).await?;
+        serve::identify(&caller);
         cx.origin.actor.get_or_init(|| crate::audit::actor_of(&caller));
+        cx.origin.api_caller.get_or_init(|| origin::ApiCaller { is_admin: caller.is_admin() });
         let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
         let path = path.strip_prefix(&*cx.root).unwrap_or(path);
         // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
@@ -167,12 +189,16 @@ pub fn read_body<'a>(
         let bytes = world
             .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
             .await
+            .inspect_err(|_| serve::report_refusal("body-deadline"))
             .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
             .map_err(|failure| match failure {
                 ReadFailure::TooLarge => too_large(),
                 ReadFailure::Truncated => Fault::bad_request("The body ended early."),
             })?;
         cx.body_read.store(true, Ordering::Relaxed);
+        if bytes.len() > SMALL_BODY_BYTES_MAX {
+            serve::offload().await;
+        }
         crate::audit::note_digest(&cx.origin, &cx.head, &bytes);
         Ok(bytes)
     })
@@ -193,7 +219,9 @@ async fn collect(cx: &RequestCx, mut body: Body, bytes_max: usize) -> Result<Byt
             return Err(ReadFailure::TooLarge);
         }
         if permit.is_none() && first.len() + rest.len() + data.len() > SMALL_BODY_BYTES_MAX {
-            let permits = u32::try_from(bytes_max.min(LARGE_BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
+            let is_anonymous = serve::reserve_large_body().await;
+            let permits = if is_anonymous { 0 } else { bytes_max.min(LARGE_BODIES_BYTES_MAX) };
+            let permits = u32::try_from(permits).unwrap_or(u32::MAX);
             permit = Some(cx.large_bodies.acquire_many(permits).await.expect("the semaphore is never closed"));
             rest.reserve(bytes_max.min(JSON_BYTES_MAX) - rest.len());
         }

@@ -3,22 +3,29 @@
 //!
 //! A slow, silent, oversized or misbehaving client may cost no more than one bounded connection for a bounded time.
 //! Headers have a size limit and a timeout, and idle connections are closed. Connections and concurrent requests per
-//! connection are limited; at the limit, the longest idle connection is evicted. Bodies are limited by their readers
-//! ([`crate::extract`]). After rejecting a request in mid-body, the server lingers and drains input, so that the
-//! response arrives.
+//! connection are limited (`connections`). Bodies have a minimum rate in both directions (`bodies`), and their readers
+//! limit their size ([`crate::extract`]). TLS handshakes and heavy requests run off the async workers (`cpu`). After
+//! rejecting a request in mid-body, the server lingers and drains input, so that the response arrives.
 //!
 //! A head of up to twice [`HEAD_BYTES_MAX`] is read and rejected in its family's dialect. Larger or non-HTTP input gets
 //! a bare status, since its family is unknown.
 //!
 //! Deliberately absent: plain HTTP.
 
+mod bodies;
 mod client_address;
 mod connections;
+mod cpu;
+mod exchange;
 mod idle;
+mod owner;
+mod pace;
+mod service;
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,22 +34,32 @@ use futures_util::future::{Either, select};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
+use throttle::Report;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use world::World;
 use world::permits::Permits;
 
 use crate::request::HEAD_BYTES_MAX;
-use connections::{ConnectionGuard, Connections, CountingService};
+use connections::{ConnectionGuard, Connections};
+use exchange::Resources;
 use idle::IdleTimeoutStream;
+use owner::Owner;
+use service::ConnectionService;
 
 pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
+pub(crate) use exchange::{UNSENT_BYTES_MAX, has_unsent_excess, offload_if_heavy, report_refusal, reserve_large_body};
+pub use exchange::{identify, offload};
+
+/// The interval at which a connection checks the rate of its responses.
+const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Resource limits, per client and in total.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Limits {
-    /// Maximum concurrent connections, resizable at run time. At the limit, the longest idle one is closed.
+    /// Maximum concurrent connections, resizable at run time. At the limit, the client with most loses one.
     pub connections: Permits,
     /// Maximum concurrent requests on one HTTP/2 connection.
     pub streams: u32,
@@ -58,6 +75,8 @@ pub struct Limits {
     pub linger_bytes: usize,
     /// The grace period for running requests at shutdown.
     pub shutdown_grace: Duration,
+    /// Receives the refusals and evictions.
+    pub report: Report,
 }
 
 impl Default for Limits {
@@ -72,6 +91,7 @@ impl Default for Limits {
             linger: Duration::from_secs(30),
             linger_bytes: 32 * 1024 * 1024,
             shutdown_grace: Duration::from_secs(10),
+            report: Report::default(),
         }
     }
 }
@@ -90,13 +110,14 @@ pub async fn serve(
 ) {
     tls.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec()];
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let connections = Connections::new(&world, &limits.connections);
+    let connections = Connections::new(&world, &limits.connections, &limits.report);
+    let resources = Resources::new(&world, &limits.report, &connections);
     let (ending, end) = watch::channel(false);
     let shutdown_grace = limits.shutdown_grace;
-    let server = ConnectionServer { acceptor, router, world: world.clone(), limits, proxies, end };
-    let mut stop = std::pin::pin!(stop);
+    let server = ConnectionServer { acceptor, router, world: world.clone(), resources, limits, proxies, end };
+    let mut stop = pin!(stop);
     for number in 0.. {
-        let next = std::pin::pin!(accept(&listener, &connections, number, &world));
+        let next = pin!(accept(&listener, &connections, number, &world));
         match select(stop.as_mut(), next).await {
             Either::Left(((), _)) => break,
             Either::Right(((stream, peer, guard), _)) => {
@@ -116,13 +137,15 @@ const H2: &[u8] = b"h2";
 /// Accepts the next connection and acquires a slot for it.
 async fn accept(
     listener: &TcpListener,
-    connections: &Connections,
+    connections: &Arc<Connections>,
     number: u64,
     world: &World,
 ) -> (TcpStream, IpAddr, ConnectionGuard) {
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) => return (stream, peer.ip(), connections.admit(number).await),
+            Ok((stream, peer)) => {
+                return (stream, peer.ip(), connections.admit(number, Owner::of_address(peer.ip())).await);
+            }
             Err(error) => {
                 // An aborted pending connection, or exhausted file descriptors: both are transient.
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -137,42 +160,67 @@ struct ConnectionServer {
     acceptor: TlsAcceptor,
     router: Router,
     world: World,
+    resources: Arc<Resources>,
     limits: Limits,
     proxies: TrustedProxies,
     end: watch::Receiver<bool>,
 }
 
 impl ConnectionServer {
-    /// Serves one connection until it ends, the server shuts down, or it is evicted.
+    /// Serves one connection until it ends, the server shuts down, it is evicted, or its client reads too slowly.
     async fn serve(self, stream: TcpStream, peer: IpAddr, guard: &ConnectionGuard) {
-        let evicted = std::pin::pin!(guard.connection.evicted());
-        let served = std::pin::pin!(self.serve_http(stream, peer, guard));
-        let (Either::Left(_) | Either::Right(_)) = select(served, evicted).await;
+        let (aborted, slow_reader) = (pin!(guard.connection.aborted.notified()), pin!(self.slow_reader(guard)));
+        let served = pin!(self.serve_http(stream, peer, guard));
+        let (Either::Left(_) | Either::Right(_)) = select(served, select(aborted, slow_reader)).await;
+    }
+
+    /// Returns when a response has fallen below the minimum rate.
+    async fn slow_reader(&self, guard: &ConnectionGuard) {
+        while !guard.connection.has_slow_reader(self.world.now()) {
+            self.world.sleep(RATE_CHECK_INTERVAL).await;
+        }
+        self.limits.report.refused(self.world.now(), bodies::RATE_LIMIT, guard.connection.account().owner.subject());
+    }
+
+    async fn handshake(&self, stream: TcpStream, peer: IpAddr) -> Option<TlsStream<TcpStream>> {
+        // Without TCP_NODELAY small responses wait for ACKs; a failure only makes them slower.
+        let _slower = stream.set_nodelay(true);
+        stream.readable().await.ok()?;
+        let handshake = Box::pin(self.acceptor.accept(stream));
+        self.resources.handshakes.run(&Owner::of_address(peer), handshake).await?.0.ok()
     }
 
     async fn serve_http(&self, stream: TcpStream, peer: IpAddr, guard: &ConnectionGuard) {
-        // Without TCP_NODELAY small responses wait for ACKs; a failure only makes them slower.
-        let _slower = stream.set_nodelay(true);
-        let handshake = self.acceptor.accept(stream);
-        let Ok(Ok(stream)) = self.world.timeout(self.limits.handshake, handshake).await else { return };
+        let mut evicted = pin!(guard.connection.evicted.notified());
+        let handshake = Box::pin(self.world.timeout(self.limits.handshake, self.handshake(stream, peer)));
+        let Either::Left((Ok(Some(stream)), _)) = select(handshake, evicted.as_mut()).await else { return };
         let h2 = stream.get_ref().1.alpn_protocol() == Some(H2);
         let bounded = IdleTimeoutStream::new(stream, &self.world, &self.limits, &guard.connection, &self.end);
         let builder = self.builder();
         // Fix the protocol from ALPN: auto-detection would wait for the first bytes without its own timeout.
         let builder = if h2 { builder.http2_only() } else { builder.http1_only() };
-        let connection = builder.serve_connection_with_upgrades(
-            TokioIo::new(bounded),
-            CountingService::new(&self.router, &guard.connection, peer, &self.proxies),
-        );
-        let mut connection = std::pin::pin!(connection);
+        let service = ConnectionService {
+            router: self.router.clone(),
+            resources: Arc::clone(&self.resources),
+            connection: Arc::clone(&guard.connection),
+            peer,
+            proxies: self.proxies.clone(),
+        };
+        let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(bounded), service));
         let mut end = self.end.clone();
-        let ending = std::pin::pin!(async {
+        let ending = pin!(async {
             // The sender lives as long as the accept loop; if it is dropped, shut down too.
             let _gone = end.wait_for(|end| *end).await;
         });
-        match select(connection.as_mut(), ending).await {
+        match select(connection.as_mut(), select(ending, evicted)).await {
             Either::Left((_result, _)) => {}
-            Either::Right(((), _)) => {
+            Either::Right((Either::Right(_evicted), _)) => {
+                if guard.begin_draining() {
+                    connection.as_mut().graceful_shutdown();
+                    let _result = connection.await;
+                }
+            }
+            Either::Right((Either::Left(_ending), _)) => {
                 connection.as_mut().graceful_shutdown();
                 let _late = self.world.timeout(self.limits.shutdown_grace, connection).await;
             }

@@ -1,5 +1,7 @@
 //! Misbehaving clients against the real server on loopback.
 
+mod overload;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +14,34 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use world::World;
+use world::{Wall, World};
 use world_sim::hurry::FastClock;
 
 use super::{ClientAddress, Limits, ProxyHeader, TrustedProxies, serve};
 use crate::{Authenticator, Caller, Dialect, Fault, Json, NoopObserver, Platform, Routes};
 
-struct RejectAll;
+/// A token is the id of a project.
+struct ProjectTokens;
 
 #[async_trait]
-impl Authenticator for RejectAll {
-    async fn authenticate(&self, _token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        Err(AuthError::Invalid("all tokens are rejected"))
+impl Authenticator for ProjectTokens {
+    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
+        let domain = || ("default".parse().unwrap(), "Default".to_owned());
+        Ok(Arc::new(auth::Caller {
+            user_id: "user".parse().unwrap(),
+            user_name: "user".into(),
+            user_domain: domain(),
+            project: Some(auth::ProjectScope { id: token.parse().unwrap(), name: token.into(), domain: domain() }),
+            domain: None,
+            roles: Vec::new(),
+            issued: Wall::from_micros(0),
+            expires: Wall::from_micros(u64::MAX),
+            audit_ids: Vec::new(),
+            methods: Vec::new(),
+            application_credential: None,
+            access_rules: Arc::default(),
+            trust: None,
+        }))
     }
 }
 
@@ -46,17 +64,17 @@ async fn server_in(world: World, limits: Limits) -> Server {
     let platform = Platform {
         replays: crate::Replays::new(&world, &view),
         world: world.clone(),
-        auth: Arc::new(RejectAll),
+        auth: Arc::new(ProjectTokens),
         observer: Arc::new(NoopObserver),
         region: "RegionOne".to_owned(),
         public_url: "https://here:1".to_owned(),
     };
     let routes = Routes::<()>::new(Dialect::Nova)
         .get("/fine", async || "fine")
-        .get("/closed", async |_caller: Caller| "never")
+        .get("/closed", async |_caller: Caller| "authenticated")
         .get("/broken", async || -> Result<(), Fault> { panic!("a defect") })
         .post("/echo", async |Json(body): Json<Value>| Json(body), crate::Repeat::harmless());
-    let (router, _) = routes.build((), &platform);
+    let (router, _) = overload::routes(routes).build((), &platform);
     let client = async |axum::Extension(client): axum::Extension<ClientAddress>| format!("<{}>", client.0);
     let router = router.route("/client", axum::routing::get(client));
     let certificate = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
