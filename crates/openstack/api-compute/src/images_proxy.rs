@@ -6,13 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::list::FilterBudget;
 use api::time::rfc3339;
 use api::{
     Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayPath, RequestCx, Routes,
 };
 use axum::extract::State;
 use http::StatusCode;
-use images::{Change, Image, ImageId, Project, Status, UpdateError, Viewer, Visibility};
+use images::{
+    Change, Image, ImageId, ImageList, MemberStatus, Part, Project, SortOrder, Status, UpdateError, Viewer, Visibility,
+};
 use serde_json::{Value, json};
 
 use crate::common::{self, Cloud, LIMIT, MARKER, until};
@@ -109,7 +112,7 @@ impl Parameters for ListParameters {
 }
 
 /// Whether a list with these parameters has the image.
-fn admits(pairs: &[(String, String)], image: &Image) -> bool {
+fn admits(pairs: &[&(String, String)], image: &Image) -> bool {
     let property = |name: &str| image.properties.get(name).map(String::as_str);
     pairs.iter().all(|(name, value)| match name.as_str() {
         "name" => image.name.as_deref() == Some(value),
@@ -128,12 +131,22 @@ async fn found(cloud: &Compute, caller: &Caller, pairs: &[(String, String)]) -> 
     if let Some(text) = common::last(pairs, "changes-since").filter(|text| api::time::parse(text).is_none()) {
         return Err(Fault::bad_request(format!("Invalid changes-since value: '{text:.64}' is not a time.")));
     }
-    let viewer = viewer(caller);
-    let listed = |image: &Image| {
-        let offered = viewer.owns(image) || viewer.membership(image) == Some(images::MemberStatus::Accepted);
-        !image.hidden && (image.visibility == Visibility::Public || offered) && admits(pairs, image)
-    };
-    let mut all = cloud.images.list(listed).await?;
+    let (mut budget, mut filters) = (FilterBudget::default(), Vec::new());
+    for pair in pairs {
+        if budget.admit(&pair.0, &pair.1)? {
+            filters.push(pair);
+        }
+    }
+    let mut parts = vec![Part::All(Visibility::Public)];
+    if let Some(project) = viewer(caller).project {
+        parts.extend(Visibility::ALL.iter().map(|visibility| Part::Owned(project.clone(), *visibility)));
+        parts.push(Part::Offered(project, MemberStatus::Accepted));
+    }
+    let list = ImageList { parts, hidden: false, name: None };
+    let all = cloud.images.read(|reader| {
+        list.in_order(reader, SortOrder::default(), None).filter(|image| admits(&filters, image)).collect::<Vec<_>>()
+    });
+    let mut all = all.await?;
     all.sort_by_key(|image| (std::cmp::Reverse(image.created), image.id));
     Ok(all)
 }

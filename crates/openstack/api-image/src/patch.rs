@@ -172,6 +172,10 @@ fn changes(cx: &RequestCx, form: Form, image: &Image, operations: &[Operation]) 
     for operation in operations {
         changes.extend(state.change(operation)?);
     }
+    // Once, because a copy of the tags for each operation would be quadratic.
+    if operations.iter().any(|operation| operation.part.is_some()) {
+        changes.push(Change::Tags(state.tags));
+    }
     Ok(changes)
 }
 
@@ -179,7 +183,7 @@ impl PatchState<'_> {
     fn change(&mut self, operation: &Operation) -> Result<Vec<Change>, Fault> {
         if let Some(part) = &operation.part {
             self.change_tag(operation, part)?;
-            return Ok(vec![Change::Tags(self.tags.clone())]);
+            return Ok(Vec::new());
         }
         attributes::check_name(&operation.name)?;
         if attributes::is_attribute(&operation.name) {

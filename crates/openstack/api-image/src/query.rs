@@ -4,6 +4,7 @@
 //! administrator sees all. Hidden images are omitted unless requested.
 
 use api::Fault;
+use api::list::FilterBudget;
 use images::{Image, ImageList, MemberStatus, Part, Project, SortOrder, Viewer, Visibility};
 
 use crate::field::Field;
@@ -35,6 +36,7 @@ impl ListQuery {
         let (mut filters, mut sorting) = (Vec::new(), SortParams::default());
         let (mut visibility, mut membership, mut hidden) = (None, Some(MemberStatus::Accepted), false);
         let (mut limit, mut marker, mut community) = (PAGE_ENTRIES_DEFAULT, None, false);
+        let mut budget = FilterBudget::default();
         for (name, value) in pairs {
             match name.as_str() {
                 "limit" => limit = number(&name, &value)?.min(PAGE_ENTRIES_MAX),
@@ -50,7 +52,8 @@ impl ListQuery {
                 "sort" => sorting.combined = Some(value),
                 "sort_key" => sorting.keys.push(value),
                 "sort_dir" => sorting.directions.push(value),
-                _ => filters.push(Filter::parse(name, value)?),
+                _ if budget.admit(&name, &value)? => filters.push(Filter::parse(name, value)?),
+                _ => {}
             }
         }
         Ok(ListQuery { filters, visibility, community, hidden, membership, sort: sorting.parse()?, limit, marker })
@@ -125,5 +128,18 @@ impl ListQuery {
             [only] => Some(only),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_are_deduplicated_and_bounded() {
+        let query =
+            |kinds: usize| ListQuery::parse((0..1100).map(|it| ("tag".into(), (it % kinds).to_string())).collect());
+        assert_eq!(query(200).unwrap().filters.len(), 200);
+        assert!(query(201).is_err());
     }
 }

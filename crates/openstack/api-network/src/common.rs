@@ -10,7 +10,6 @@ use http::StatusCode;
 use http::request::Parts;
 use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
-use store::Reader;
 
 use crate::Networking;
 use crate::fault::{fault, missing};
@@ -94,8 +93,7 @@ pub(crate) async fn list<T: Listable>(
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{}", cx.platform.public_url, T::PATH);
-    let answer = |reader: &Reader<'_>| Ok(query.answer::<T>(&RenderContext::new(reader, &requester), &url));
-    Ok(Json(cloud.read(answer).await.map_err(fault)??))
+    query.respond::<T>(&cloud, &requester, &url).await.map(Json)
 }
 
 /// The sources in `index` for the resources visible to the caller, including those shared with all projects.

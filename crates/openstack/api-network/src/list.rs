@@ -2,14 +2,14 @@
 //!
 //! Pagination follows [`api::list`], for which a resource names the [`Source`]s of its records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::IpAddr;
 
 use api::Fault;
-use api::list::{List, Order, PageRequest};
+use api::list::{FILTERS_MAX, List, Order, PageRequest};
 use api::paging::{self, ResultPage, next_url, previous_url};
-use networks::{Mac, NetError, OwnedResource, PortId};
+use networks::{Mac, NetError, Networks, OwnedResource, PortId, Requester};
 use serde_json::{Map, Value, json};
 use store::Record;
 
@@ -20,13 +20,15 @@ pub(crate) use store::Source;
 
 /// The default page size: effectively all entries, as in Neutron.
 const PAGE_ENTRIES_MAX: usize = 100_000;
+/// The entries examined in one read, which blocks updates of the view.
+const SLICE_ENTRIES: usize = 250;
 
 /// A list request's query.
 pub(crate) struct Query {
     /// The raw parameters.
     pairs: Vec<(String, String)>,
     /// Filters: a field, and its accepted values.
-    filters: BTreeMap<String, Vec<String>>,
+    filters: BTreeMap<String, BTreeSet<String>>,
     /// The requested attributes. If empty, all.
     pub(crate) fields: Vec<String>,
     options: PageRequest,
@@ -97,7 +99,7 @@ impl Query {
     /// Parses the raw query of a request.
     pub(crate) fn parse(raw: Option<&str>) -> Result<Query, Fault> {
         let pairs: Vec<_> = form_urlencoded::parse(raw.unwrap_or("").as_bytes()).into_owned().collect();
-        let (mut filters, mut fields) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
+        let (mut filters, mut fields) = (BTreeMap::<String, BTreeSet<String>>::new(), Vec::new());
         let (mut keys, mut directions) = (Vec::new(), Vec::new());
         let (mut most, mut marker, mut back) = (None, None, false);
         for (name, value) in &pairs {
@@ -108,7 +110,15 @@ impl Query {
                 "limit" => most = limit(value)?,
                 "marker" => marker = Some(value.clone()),
                 "page_reverse" => back = api::schema::parse_bool(&Value::from(value.as_str())).unwrap_or(false),
-                _ => filters.entry(name.clone()).or_default().push(normalize_filter(name, value)),
+                _ => {
+                    filters.entry(name.clone()).or_default().insert(normalize_filter(name, value));
+                }
+            }
+        }
+        // These are parsed again for each entry; other values are looked up.
+        for name in ["created_at", "updated_at"] {
+            if filters.get(name).is_some_and(|values| values.len() > FILTERS_MAX) {
+                return Err(Fault::bad_request(format!("{name} has more than {FILTERS_MAX} values. Send fewer.")));
             }
         }
         if !directions.is_empty() && directions.len() != keys.len() {
@@ -122,43 +132,115 @@ impl Query {
 
     /// The value of a filter that has exactly one, for an index lookup instead of a full scan.
     pub(crate) fn only(&self, field: &str) -> Option<&str> {
-        match self.filters.get(field)?.as_slice() {
-            [one] if !one.is_empty() => Some(one),
-            _ => None,
-        }
+        let values = self.filters.get(field).filter(|values| values.len() == 1)?;
+        values.first().map(String::as_str).filter(|one| !one.is_empty())
     }
 
     /// The response to a list request. `url` is the list's address.
+    ///
+    /// A list in id order is read in slices. As with pages, a change between two slices shows only in the later ones.
+    pub(crate) async fn respond<T: Listable>(
+        &self,
+        cloud: &Networks,
+        requester: &Requester,
+        url: &str,
+    ) -> Result<Value, Fault> {
+        let Some(descends) = self.options.order.storage_order() else {
+            let answer = cloud.read(|reader| Ok(self.answer::<T>(&RenderContext::new(reader, requester), url)));
+            return answer.await.map_err(fault)?;
+        };
+        let (mut entries, mut resume) = (Vec::new(), None::<String>);
+        loop {
+            let (after, wanted) = (resume.as_deref(), self.options.limit - entries.len());
+            let slice = cloud
+                .read(|reader| Ok(self.slice::<T>(&RenderContext::new(reader, requester), descends, after, wanted)));
+            let (page, next) = slice.await.map_err(fault)??;
+            entries.extend(page.entries);
+            if next.is_none() {
+                return Ok(self.document(T::MANY, ResultPage { entries, more: page.more }, url));
+            }
+            resume = next;
+            api::serve::offload().await;
+        }
+    }
+
+    /// At most `wanted` entries of the slice after the id `resume`, or of the first slice. If the page continues in
+    /// another slice, also the id at which to resume.
+    fn slice<T: Listable>(
+        &self,
+        context: &RenderContext<'_>,
+        descends: bool,
+        resume: Option<&str>,
+        wanted: usize,
+    ) -> Result<(ResultPage<Rendered>, Option<String>), Fault> {
+        let (list, marker) =
+            (VisibleList { context, query: self, of: PhantomData::<T> }, self.options.marker.as_deref());
+        if resume.is_none() {
+            self.check::<T>(context)?;
+            if let Some(marker) = marker
+                && !list.find(marker)?.map_or(Ok(false), |found| list.matches(&found))?
+            {
+                return Err(no_marker(marker));
+            }
+        }
+        let (fields, mut entries) = (self.known_fields::<T>(context), Vec::new());
+        for (number, thing) in list.read(resume.or(marker), descends != self.options.back)?.enumerate() {
+            let thing = thing?;
+            if list.matches(&thing)? {
+                if entries.len() == wanted {
+                    return Ok((ResultPage { entries, more: true }, None));
+                }
+                entries.push(render(&thing, context, &fields)?);
+            }
+            if number + 1 == SLICE_ENTRIES {
+                return Ok((ResultPage { entries, more: false }, Some(thing.id_text())));
+            }
+        }
+        Ok((ResultPage { entries, more: false }, None))
+    }
+
+    /// The response to a list request, from a single read.
     pub(crate) fn answer<T: Listable>(&self, context: &RenderContext<'_>, url: &str) -> Result<Value, Fault> {
         self.check::<T>(context)?;
         let found = self.options.read(&VisibleList { context, query: self, of: PhantomData::<T> })?;
         let marker = self.options.marker.as_deref();
         let page = self.options.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?;
+        let fields = self.known_fields::<T>(context);
+        let entries = page.entries.iter().map(|thing| render(thing, context, &fields)).collect::<Result<_, _>>()?;
+        Ok(self.document(T::MANY, ResultPage { entries, more: page.more }, url))
+    }
+
+    /// The requested attributes that exist, each once. The first request is retained, since none would mean all.
+    fn known_fields<T: ApiObject>(&self, context: &RenderContext<'_>) -> Vec<String> {
+        let known = T::fields(context.requester).filter_map(|field| self.fields.iter().find(|it| *it == field.name));
+        known.chain(self.fields.first()).cloned().collect()
+    }
+
+    fn document(&self, plural: &str, page: ResultPage<Rendered>, url: &str) -> Value {
         let ResultPage { entries: mut things, more } = page;
         // If there was a marker, entries exist on the side from which the page was read.
-        let (mut before, mut behind) = (marker.is_some(), more);
+        let (mut before, mut behind) = (self.options.marker.is_some(), more);
         if self.options.back {
             things.reverse();
             (before, behind) = (behind, before);
         }
-        let objects = things.iter().map(|thing| thing.object(context, &self.fields));
-        let mut answer = Map::new();
-        answer.insert(T::MANY.to_owned(), json!(objects.collect::<Result<Vec<_>, _>>().map_err(fault)?));
         let mut links = Vec::new();
         if self.has_pages
-            && let (Some(first), Some(last)) = (things.first(), things.last())
+            && let (Some((first, _)), Some((last, _))) = (things.first(), things.last())
         {
             if behind {
-                links.push(json!({ "rel": "next", "href": next_url(url, &self.pairs, &last.id_text()) }));
+                links.push(json!({ "rel": "next", "href": next_url(url, &self.pairs, last) }));
             }
             if before {
-                links.push(json!({ "rel": "previous", "href": previous_url(url, &self.pairs, &first.id_text()) }));
+                links.push(json!({ "rel": "previous", "href": previous_url(url, &self.pairs, first) }));
             }
         }
+        let mut answer = Map::new();
+        answer.insert(plural.to_owned(), things.into_iter().map(|(_, object)| object).collect());
         if !links.is_empty() {
-            answer.insert(format!("{}_links", T::MANY), Value::Array(links));
+            answer.insert(format!("{plural}_links"), Value::Array(links));
         }
-        Ok(Value::Object(answer))
+        Value::Object(answer)
     }
 
     /// Rejects filters and sort keys on unknown fields.
@@ -185,7 +267,7 @@ impl Query {
                 ("tags" | "tags-any" | "not-tags" | "not-tags-any", _) => tags(name, wanted, &value),
                 ("fixed_ips", Value::Array(fixed)) => fixed_ips(wanted, fixed)?,
                 ("created_at" | "updated_at", Value::String(moment)) => is_at(name, wanted, moment)?,
-                _ => wanted.iter().any(|wanted| matches(&value, wanted)),
+                _ => matches(&value, wanted),
             };
             if !passes {
                 return Ok(false);
@@ -193,6 +275,13 @@ impl Query {
         }
         Ok(true)
     }
+}
+
+/// An entry's id and object.
+type Rendered = (String, Value);
+
+fn render<T: Listable>(thing: &T, context: &RenderContext<'_>, fields: &[String]) -> Result<Rendered, Fault> {
+    Ok((thing.id_text(), Value::Object(thing.object(context, fields).map_err(fault)?)))
 }
 
 /// A list as one caller sees it.
@@ -270,7 +359,7 @@ fn normalize_filter(name: &str, text: &str) -> String {
 }
 
 /// Whether one of the `wanted` times equals `moment`, in any notation.
-fn is_at(name: &str, wanted: &[String], moment: &str) -> Result<bool, Fault> {
+fn is_at(name: &str, wanted: &BTreeSet<String>, moment: &str) -> Result<bool, Fault> {
     let wrong =
         |text: &str| Fault::bad_request(format!("Invalid input for {name}. Reason: '{text:.64}' is not a time."));
     let seconds = |text: &str| api::time::parse(text).map(world::Wall::as_secs);
@@ -278,18 +367,21 @@ fn is_at(name: &str, wanted: &[String], moment: &str) -> Result<bool, Fault> {
     Ok(wanted.collect::<Result<Vec<_>, _>>()?.into_iter().any(|wanted| Some(wanted) == seconds(moment)))
 }
 
-fn matches(value: &Value, wanted: &str) -> bool {
+/// Whether `value`, or a value inside it, is one of the `wanted`.
+fn matches(value: &Value, wanted: &BTreeSet<String>) -> bool {
     match value {
-        Value::Null => wanted.is_empty() || wanted == "None",
-        Value::Bool(flag) => api::schema::parse_bool(&Value::String(wanted.to_owned())) == Some(*flag),
-        Value::Number(number) => number.to_string() == wanted,
-        Value::String(text) => text == wanted,
+        Value::Null => wanted.contains("") || wanted.contains("None"),
+        Value::Bool(flag) => {
+            wanted.iter().any(|text| api::schema::parse_bool(&Value::from(text.as_str())) == Some(*flag))
+        }
+        Value::Number(number) => wanted.contains(&number.to_string()),
+        Value::String(text) => wanted.contains(text),
         Value::Array(list) => list.iter().any(|item| matches(item, wanted)),
         Value::Object(map) => map.values().any(|item| matches(item, wanted)),
     }
 }
 
-fn tags(filter: &str, wanted: &[String], has: &Value) -> bool {
+fn tags(filter: &str, wanted: &BTreeSet<String>, has: &Value) -> bool {
     let has: Vec<&str> = has.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let mut wanted = wanted.iter().flat_map(|list| list.split(','));
     match filter {
@@ -301,7 +393,7 @@ fn tags(filter: &str, wanted: &[String], has: &Value) -> bool {
 }
 
 /// `ip_address=…`, `subnet_id=…`, `ip_address_substr=…`: at least one value of each kind must match.
-fn fixed_ips(wanted: &[String], fixed: &[Value]) -> Result<bool, Fault> {
+fn fixed_ips(wanted: &BTreeSet<String>, fixed: &[Value]) -> Result<bool, Fault> {
     let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for wanted in wanted {
         match wanted.split_once('=') {
@@ -314,11 +406,9 @@ fn fixed_ips(wanted: &[String], fixed: &[Value]) -> Result<bool, Fault> {
         }
     }
     let part = |fixed: &Value, kind: &str, value: &str| {
-        let field = |name: &str| fixed.get(name).and_then(Value::as_str).unwrap_or("").to_owned();
-        match kind {
-            "ip_address_substr" => field("ip_address").contains(value),
-            kind => field(kind) == value,
-        }
+        let is_partial = kind == "ip_address_substr";
+        let field = fixed.get(if is_partial { "ip_address" } else { kind }).and_then(Value::as_str).unwrap_or("");
+        if is_partial { field.contains(value) } else { field == value }
     };
     Ok(kinds.iter().all(|(kind, values)| values.iter().any(|value| fixed.iter().any(|f| part(f, kind, value)))))
 }

@@ -75,6 +75,10 @@ impl ApiObject for Port {
 impl Resource for Port {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let network = query.only("network_id").and_then(|id| id.parse::<NetworkId>().ok());
+        // Another project's network can have the ports of all projects, so the caller's own are read instead.
+        let found = network.map(|id| context.reader.get::<networks::Network>(&id)).transpose()?.flatten();
+        let network =
+            network.filter(|_| found.is_none_or(|(found, _)| context.requester.owns(&found.standard.project)));
         let term = match (Source::by_id(query), query.only("device_id"), query.only("name"), network) {
             (Some(one), ..) => return Ok(vec![one]),
             (None, Some(device), ..) => PortTerm::Device(device).text(),

@@ -2,6 +2,7 @@
 
 mod cell;
 mod clients;
+mod cost;
 mod dns;
 mod external;
 mod policies;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use api::list::{List, Order, PageRequest};
+use api::list::{FilterBudget, List, Order, PageRequest};
 use api::paging::{PAGE_ENTRIES_MAX, ResultPage, try_filter};
 use api::time::iso_micro;
 use api::{Fault, Microversion, Param};
@@ -176,7 +176,6 @@ impl Query {
         check_known_params::<S::ListParameters>(pairs, version)?;
         let of_all = flag(pairs, "all_tenants")? && caller.is_admin();
         let named = last(pairs, "project_id").and_then(|project| project.parse().ok());
-        let filters = pairs.iter().map(|(name, value)| filters(name, value, version));
         let number = |name: &str, otherwise: usize| match last(pairs, name) {
             Some(text) => {
                 text.parse().map_err(|_| Fault::bad_request(format!("{name} must be a non-negative integer.")))
@@ -186,7 +185,7 @@ impl Query {
         Ok(Query {
             resource_kind: S::RESOURCE_KIND,
             project: if of_all { named } else { Some(own) },
-            filters: filters.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect(),
+            filters: all_filters(pairs, version)?,
             order: order(pairs)?,
             limit: number("limit", PAGE_ENTRIES_MAX)?.min(PAGE_ENTRIES_MAX),
             is_limited: last(pairs, "limit").is_some(),
@@ -226,11 +225,27 @@ impl Query {
     }
 }
 
-/// The filters for one parameter: one, several for times, or none.
-fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>, Fault> {
+/// The distinct filters of a query. A parameter for a time can have several.
+fn all_filters(pairs: &[(String, String)], version: Microversion) -> Result<Vec<Filter>, Fault> {
+    let (mut budget, mut filters) = (FilterBudget::default(), Vec::new());
+    for (name, value) in pairs {
+        let is_time = matches!(name.as_str(), "created_at" | "updated_at");
+        for value in value.split(|letter: char| is_time && letter == ',') {
+            if let Some(filter) = filter(name, value, version)?
+                && budget.admit(name, value)?
+            {
+                filters.push(filter);
+            }
+        }
+    }
+    Ok(filters)
+}
+
+/// The filter for one parameter, if it is one.
+fn filter(name: &str, value: &str, version: Microversion) -> Result<Option<Filter>, Fault> {
     let wrong = || Fault::bad_request(format!("Invalid input received: {name}={value:.64}"));
     let text = || value.to_owned();
-    Ok(vec![match name {
+    Ok(Some(match name {
         "name" | "status" | "availability_zone" | "size" | "user_id" | "project_id" | "group_id"
         | "migration_status" | "volume_id" => Filter::Is(name.to_owned(), text()),
         "name~" | "status~" | "availability_zone~" if version.at_least(3, 34) => {
@@ -244,11 +259,9 @@ fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>
         }
         "metadata" => Filter::Metadata(items(value).ok_or_else(wrong)?),
         "glance_metadata" if version.at_least(3, 4) => Filter::ImageMetadata(items(value).ok_or_else(wrong)?),
-        "created_at" | "updated_at" if version.at_least(3, 60) => {
-            return value.split(',').map(|one| time_filter(name, one)).collect();
-        }
-        _ => return Ok(Vec::new()),
-    }])
+        "created_at" | "updated_at" if version.at_least(3, 60) => time_filter(name, value)?,
+        _ => return Ok(None),
+    }))
 }
 
 /// `gt:TIME` and the like.
@@ -367,6 +380,15 @@ impl List for QueryList<'_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filters_are_deduplicated_and_bounded() {
+        let count = |pairs: Vec<(String, String)>| all_filters(&pairs, Microversion(3, 60)).ok().map(|all| all.len());
+        assert_eq!(count(vec![("name~".into(), "a,b".into()); 1100]), Some(1));
+        let times = |years: usize| (0..years).map(|it| format!("lt:{}-01-01T00:00:00", 2100 + it)).collect::<Vec<_>>();
+        assert_eq!(count(vec![("created_at".into(), times(200).join(","))]), Some(200));
+        assert_eq!(count(vec![("created_at".into(), times(201).join(","))]), None);
+    }
 
     #[test]
     fn items_are_read_as_clients_write_them() {

@@ -94,10 +94,17 @@ fn visible_transfers(
 ) -> Result<Vec<(Transfer, VolumeRecord)>, DecodeError> {
     let own = caller.project.as_ref().map(|scope| &scope.id);
     let mut found = Vec::new();
-    for transfer in reader.all::<Transfer>() {
-        let (transfer, _) = transfer?;
-        let volume = volumes::visible_in(reader, caller, (ResourceKind::Volumes, &transfer.volume.to_string()))?;
-        found.extend(volume.filter(|(volume, _)| all || Some(&volume.project) == own).map(|(it, _)| (transfer, it)));
+    if all {
+        for transfer in reader.all::<Transfer>() {
+            let (transfer, _) = transfer?;
+            let volume = volumes::visible_in(reader, caller, (ResourceKind::Volumes, &transfer.volume.to_string()))?;
+            found.extend(volume.map(|(volume, _)| (transfer, volume)));
+        }
+    } else if own.is_some_and(|own| caller.may_see(own)) {
+        for volume in volumes::list::in_order(reader, ResourceKind::Volumes, own, None, false) {
+            let volume = volume?;
+            found.extend(reader.get::<Transfer>(&volume.id)?.map(|(transfer, _)| (transfer, volume)));
+        }
     }
     found.sort_by_key(|(transfer, _)| transfer.created);
     Ok(found)

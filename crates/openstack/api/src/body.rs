@@ -286,7 +286,7 @@ impl<K: BodyType> BodyType for OrEmpty<K> {
     }
 }
 
-/// A list of `MIN` to `MAX` items.
+/// A list of `MIN` to `MAX` items; by default, of at most [`ITEMS_MAX`](crate::schema::ITEMS_MAX).
 pub struct List<K, const MIN: usize = 0, const MAX: usize = { usize::MAX }>(PhantomData<K>);
 
 impl<K: BodyType, const MIN: usize, const MAX: usize> BodyType for List<K, MIN, MAX> {
@@ -545,6 +545,15 @@ mod tests {
         let many = json!({ "things": [{ "name": "a" }, { "name": "b" }, { "name": "c" }] });
         assert!(read::<OneOrMany<NewThing>>(many, 1).unwrap_err().contains("at most 2 are possible in one request"));
         assert_eq!(read::<One<NewThing>>(json!({}), 1).unwrap_err(), "Unable to find 'thing' in request body");
+    }
+
+    #[test]
+    fn list_without_a_declared_length_is_bounded() {
+        let thing = |member: &str, count| json!({ "thing": { "name": "a", member: vec!["t"; count] } });
+        for member in ["tags", "near"] {
+            assert!(read::<One<NewThing>>(thing(member, 1024), 1).is_ok());
+            assert!(read::<One<NewThing>>(thing(member, 1025), 1).unwrap_err().contains("at most 1024"));
+        }
     }
 
     #[test]

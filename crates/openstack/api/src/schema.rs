@@ -11,6 +11,9 @@ pub use check::{ValidationError, check};
 pub(crate) use words::count;
 pub use words::{dashed, parse_bool, uuid, whole};
 
+/// The maximum length of a list whose schema declares none. Handlers may therefore compare a list's items in pairs.
+pub const ITEMS_MAX: usize = 1024;
+
 /// The schema of a value.
 #[derive(Debug)]
 pub enum Schema {

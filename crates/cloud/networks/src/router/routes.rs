@@ -1,5 +1,6 @@
 //! Static routes of a router, to ranges behind neighbouring routers.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -23,11 +24,8 @@ fn is_like(one: &Route, other: &Route) -> bool {
 /// Adds routes to a router.
 pub fn add_routes(plan: &mut Plan<'_>, id: RouterId, added: &[Route]) -> Result<Router, NetError> {
     change(plan, id, |routes| {
-        for route in added {
-            if !routes.iter().any(|existing| is_like(existing, route)) {
-                routes.push(*route);
-            }
-        }
+        let mut known: BTreeSet<Route> = routes.iter().map(|(range, hop)| (range.trunc(), *hop)).collect();
+        routes.extend(added.iter().filter(|(range, hop)| known.insert((range.trunc(), *hop))));
     })
 }
 

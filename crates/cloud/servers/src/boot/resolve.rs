@@ -1,5 +1,7 @@
 //! Resolves and validates the references in a create request: flavor, image, key pair, group, networks.
 
+use std::collections::BTreeSet;
+
 use auth::{Caller, ProjectId};
 use images::{DiskFormat, Image, Viewer};
 use keypairs::KeyPair;
@@ -187,8 +189,10 @@ fn groups(
         .map(|found| found.map(|(group, _)| group))
         .collect::<Result<_, _>>()?;
     let shared = networks::policy::shared_groups(reader, project)?;
-    for name in requested.iter().filter(|name| requested.len() > 1 || *name != "default") {
-        let is_match = |group: &&SecurityGroup| group.id.to_string() == *name || group.standard.name == *name;
+    let mut seen = BTreeSet::new();
+    for name in requested.iter().filter(|name| (requested.len() > 1 || *name != "default") && seen.insert(*name)) {
+        let id = name.parse::<networks::GroupId>().ok().filter(|id| id.to_string() == *name);
+        let is_match = |group: &&SecurityGroup| Some(group.id) == id || group.standard.name == *name;
         let mut found: Vec<_> = own.iter().filter(is_match).collect();
         // The project's own groups take precedence over shared ones.
         if found.is_empty() {

@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use images::{DiskFormat, Image, ImageId, Status, needed};
+use images::{DiskFormat, Image, ImageId, ImageList, Part, SortOrder, Status, Visibility, needed};
 use proto::agent::v1::Snapshot as SnapshotCommand;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
@@ -64,11 +64,17 @@ fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Im
     let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
     let is_alike = |other: &Image| {
         let same = |name: &&str| other.properties.get(*name) == newest.properties.get(*name);
-        other.owner == newest.owner
-            && matches!(other.status, Status::Active(_))
-            && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
+        matches!(other.status, Status::Active(_)) && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
     };
-    let mut all: Vec<_> = reader.all::<Image>().filter_map(Result::ok).filter(|(image, _)| is_alike(image)).collect();
+    let parts: Vec<_> =
+        Visibility::ALL.iter().map(|visibility| Part::Owned(newest.owner.clone(), *visibility)).collect();
+    let mut all = Vec::new();
+    for hidden in [false, true] {
+        let owned = ImageList { parts: parts.clone(), hidden, name: None };
+        for image in owned.in_order(reader, SortOrder::default(), None).filter(is_alike) {
+            all.extend(reader.get::<Image>(&image.id)?);
+        }
+    }
     all.sort_by_key(|(image, _)| std::cmp::Reverse((image.id == newest.id, image.created)));
     Ok(all.into_iter().skip(keep).filter(|(image, _)| !image.protected).take(REPLACED_MAX).collect())
 }

@@ -48,7 +48,11 @@ impl Volumes {
             }
             require_available(reader, &volume)?;
             let is_restore = |operation: &Operation| [VOLUME_RESTORE, VOLUME_REVERT].contains(&operation.kind.as_str());
-            if let Some(operation) = content::readers(reader, &*self.servers, volume.id).into_iter().find(is_restore) {
+            // Only snapshots and backups are restored from, and the search reads all operations.
+            if volume.resource_kind() != ResourceKind::Volumes
+                && let Some(operation) =
+                    content::readers(reader, &*self.servers, volume.id).into_iter().find(is_restore)
+            {
                 return Err(VolumeError::Conflict(format!(
                     "Volume {} is being restored from the {} {}. Delete it when the restore has ended.",
                     operation.subject,

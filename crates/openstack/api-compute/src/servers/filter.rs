@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::list::FilterBudget;
 use api::time::iso_micro;
 use api::{Caller, Fault, RequestCx};
 use regex::{Regex, RegexBuilder};
@@ -18,6 +19,8 @@ use crate::fault;
 /// Limits on a pattern's length and on its compiled size in bytes.
 const PATTERN_CHARS_MAX: usize = 255;
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
+/// The maximum number of patterns in one query. Compiling one can take milliseconds.
+const PATTERNS_MAX: usize = 8;
 
 /// Nova's statuses; any other is rejected since 2.38.
 const STATUSES: [&str; 20] = [
@@ -64,14 +67,14 @@ enum Filter {
     Description(Regex),
     Address(Regex, bool),
     Status(Vec<String>),
-    Is(Field, Vec<String>),
+    Is(Field, BTreeSet<String>),
     Since(Wall),
     Before(Wall),
     At(TimeField, TimePattern),
     DiskConfig(bool),
     Locked(bool),
     /// Tags; whether any one suffices; whether the match is negated.
-    Tags(Vec<String>, bool, bool),
+    Tags(BTreeSet<String>, bool, bool),
     ConfigDrive(bool),
 }
 
@@ -106,8 +109,9 @@ impl ServerQuery {
         let existence = existence(cx, admin, pairs)?;
         let mut query =
             ServerQuery { project, existence, id: None, matches_nothing: false, confined, filters: Vec::new(), order };
+        let mut budget = FilterBudget::default();
         for pair in pairs {
-            query.add(cx, admin, pair, pairs)?;
+            query.add(cx, admin, pair, pairs, &mut budget)?;
         }
         let moment = |wanted: fn(&Filter) -> Option<Wall>| query.filters.iter().find_map(wanted);
         let since = moment(|filter| if let Filter::Since(moment) = filter { Some(*moment) } else { None });
@@ -124,6 +128,7 @@ impl ServerQuery {
         admin: bool,
         (name, value): &(String, String),
         pairs: &[(String, String)],
+        budget: &mut FilterBudget,
     ) -> Result<(), Fault> {
         let version = cx.microversion;
         let effect = match PARAMS.iter().find(|known| known.name == name) {
@@ -132,6 +137,12 @@ impl ServerQuery {
             None if version.at_least(2, 75) => return Err(common::unexpected(name)),
             None => return Ok(()),
         };
+        // These take all values of their parameter at once.
+        let is_multivalued = matches!(effect, Effect::Status | Effect::Is(_));
+        let is_filter = !matches!(effect, Effect::Scope | Effect::Id);
+        if is_filter && !budget.admit(name, if is_multivalued { "" } else { value })? {
+            return Ok(());
+        }
         let filter = match effect {
             Effect::Scope => return Ok(()),
             Effect::Refused => return Err(Fault::bad_request(format!("Invalid filter field: {name}."))),
@@ -147,7 +158,8 @@ impl ServerQuery {
             Effect::Address { v6 } => Filter::Address(pattern(value)?, v6),
             Effect::Status => {
                 let wanted: Vec<String> = all_values(pairs, name).map(str::to_ascii_uppercase).collect();
-                if version.at_least(2, 38) && wanted.iter().any(|word| !STATUSES.contains(&word.as_str())) {
+                let unknown = all_values(pairs, name).zip(&wanted).find(|(_, word)| !STATUSES.contains(&word.as_str()));
+                if let Some((value, _)) = unknown.filter(|_| version.at_least(2, 38)) {
                     return Err(Fault::bad_request(format!("Invalid status value: {value}")));
                 }
                 Filter::Status(wanted)
@@ -166,6 +178,11 @@ impl ServerQuery {
             Effect::Is(field) => Filter::Is(field, all_values(pairs, name).map(str::to_owned).collect()),
         };
         self.filters.push(filter);
+        let is_pattern = |it: &&Filter| matches!(it, Filter::Name(_) | Filter::Description(_) | Filter::Address(..));
+        if self.filters.iter().filter(is_pattern).count() > PATTERNS_MAX {
+            let text = format!("The query has more than {PATTERNS_MAX} regular expressions. Send fewer.");
+            return Err(Fault::bad_request(text));
+        }
         Ok(())
     }
 
@@ -266,7 +283,7 @@ impl Filter {
             Filter::Locked(wanted) => server.locked.is_some() == *wanted,
             Filter::Tags(tags, any, not) => {
                 let has = |tag: &String| server.tags.contains(tag);
-                (if *any { tags.iter().any(has) } else { tags.iter().all(has) }) != *not
+                (if *any { server.tags.iter().any(|tag| tags.contains(tag)) } else { tags.iter().all(has) }) != *not
             }
             Filter::ConfigDrive(wanted) => server.config_drive == *wanted,
         })

@@ -20,6 +20,8 @@ use crate::presence::presence;
 
 /// The maximum number of entries per page.
 const PAGE_ENTRIES_MAX: usize = 1000;
+/// A page with more entries is rendered off the async workers.
+const INLINE_ENTRIES_MAX: usize = 200;
 
 /// `GET /servers`
 pub(crate) async fn brief(
@@ -63,6 +65,9 @@ async fn list_response(
             Ok::<_, Fault>((shown.collect::<Result<Vec<_>, _>>()?, found.more, renderer))
         })
         .await??;
+    if shown.len() > INLINE_ENTRIES_MAX {
+        api::serve::offload().await;
+    }
     if renderer.needs_presence() && shown.iter().any(|shown| shown.server.node.is_some()) {
         renderer.with_presence(presence(cloud));
     }

@@ -179,7 +179,7 @@ impl SortOrder {
             "desc" => Ok(true),
             other => Err(Fault::bad_request(format!("Invalid sort direction: {other}"))),
         });
-        let mut order = Vec::new();
+        let mut order: Vec<(Field, bool)> = Vec::new();
         let mut last = true;
         for key in all_values(pairs, "sort_key") {
             last = directions.next().transpose()?.unwrap_or(last);
@@ -187,6 +187,8 @@ impl SortOrder {
                 Some(Field::Host) if !admin => {
                     return Err(Fault::forbidden(format!("Only administrators can sort servers by {key}")));
                 }
+                // A repeated key cannot change the order, and would be rendered again for each server.
+                Some(field) if order.iter().any(|(earlier, _)| *earlier == field) => {}
                 Some(field) => order.push((field, last)),
                 None if IGNORED.contains(&key) && !version.at_least(2, 75) => {}
                 None => return Err(Fault::bad_request(format!("Invalid sort key: {key}"))),
@@ -229,5 +231,16 @@ impl Ord for SortKey {
 impl PartialOrd for SortKey {
     fn partial_cmp(&self, other: &SortKey) -> Option<Ordering> {
         Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_sort_key_counts_once() {
+        let pairs = vec![("sort_key".to_owned(), "name".to_owned()); 1100];
+        assert_eq!(SortOrder::from_query(&pairs, Microversion(2, 1), false).unwrap().0, [(Field::Name, true)]);
     }
 }

@@ -91,3 +91,23 @@ async fn groups_hosts_and_usage_are_found_by_index() {
     assert_eq!(usage["tenant_usages"][0]["tenant_id"], "red");
     assert_eq!(usage["tenant_usages"].as_array().unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn repeated_filters_count_once_and_patterns_are_few() {
+    let cloud = Cloud::new().await;
+    cloud.server(BLUE, "web", json!({})).await;
+    let query = |count, pair: fn(usize) -> String| format!("/servers?{}", (0..count).map(pair).collect::<String>());
+    for path in [
+        query(1000, |_| "name=w&".to_owned()),
+        query(1000, |_| "status=BUILD&".to_owned()),
+        query(8, |number| format!("name=w%7C{number}&")),
+    ] {
+        assert_eq!(names(&cloud, BLUE, &path, false).await, ["web"]);
+    }
+    for (path, text) in [
+        (query(9, |number| format!("name=w%7C{number}&")), "more than 8 regular expressions"),
+        (query(201, |number| format!("not-tags={number}&")), "more than 200 filters"),
+    ] {
+        assert!(cloud.get(BLUE, "2.53", &path).await.is(400).to_string().contains(text), "{text}");
+    }
+}

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::words::{self, dashed, parse_bool, uuid, whole};
-use super::{Form, Object, Schema};
+use super::{Form, ITEMS_MAX, Object, Schema};
 use crate::fault::{Dialect, Fault};
 use crate::microversion::Microversion;
 
@@ -203,6 +203,7 @@ impl Validator {
         (least, most): (usize, usize),
         location: Option<&Location<'_>>,
     ) {
+        let most = if most == usize::MAX { ITEMS_MAX } else { most };
         if all.len() < least {
             self.report(value, location, Problem::Few("minItems"));
         } else if all.len() > most {
