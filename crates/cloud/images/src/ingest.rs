@@ -58,6 +58,8 @@ const RELEASE_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a rejected client waits for that reset: it usually finds the image queued, but is not blocked while the
 /// store is unreachable.
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
+/// How long an upload waits for a slot. Clients do not retry.
+const SLOT_WAIT_MAX: Duration = Duration::from_secs(50);
 /// The interval between checks that an image still awaits its upload.
 const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -79,7 +81,7 @@ pub enum IngestError {
         /// The missing attribute.
         what: &'static str,
     },
-    /// Too many concurrent uploads in this process.
+    /// Too many concurrent uploads in this process, of the project or of all.
     #[error("{max} uploads are in progress already: try again soon")]
     Busy {
         /// The limit.
@@ -225,9 +227,10 @@ impl Images {
         announced: Option<u64>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
-        let max = self.limits.uploads_max;
-        let permit = Arc::clone(&self.upload_permits).try_acquire_owned().map_err(|_| IngestError::Busy { max })?;
         self.check_size(announced)?;
+        let permit = self.world.timeout(SLOT_WAIT_MAX, self.upload_slots.acquire(viewer.project.as_ref())).await;
+        let permit =
+            permit.map_err(|_| IngestError::Busy { max: self.upload_slots.reached_limit(self.limits.uploads_max) })?;
         let claim = self.claim(viewer, id, (purpose, announced), |image| image).await?;
         let body: Body = body.map(|item| item.map_err(|error| error.to_string())).boxed();
         let (reply, answer) = tokio::sync::oneshot::channel();
@@ -333,15 +336,15 @@ impl Images {
 
     async fn receive(&self, claim: &UploadClaim, mut body: Body) -> Result<(ReceivedBlob, UploadDigests), IngestError> {
         let mut receiver = self.blobs.receive(&claim.token).await?;
-        let mut measured = UploadDigests::new(claim.is_retained.then(Hasher::default));
-        let idle = self.limits.upload_idle_max;
+        let mut measured = Box::new(UploadDigests::new(claim.is_retained.then(Hasher::default)));
+        let (idle, hashing) = (self.limits.upload_idle_max, &self.upload_slots.hashing);
         loop {
             let next = self.world.timeout(idle, body.next()).await;
             let bytes = match next.map_err(|_| IngestError::Idle { after: idle })? {
                 Some(bytes) => bytes.map_err(|reason| IngestError::Broken { reason })?,
-                None => return Ok((receiver.finish().await?, measured)),
+                None => return Ok((receiver.finish().await?, *measured.flush(hashing).await?)),
             };
-            measured.add(&bytes);
+            measured = measured.add(&bytes, hashing).await?;
             if measured.bytes > self.limits.upload_bytes_max {
                 return Err(IngestError::TooLarge { max_bytes: self.limits.upload_bytes_max });
             }
@@ -497,7 +500,7 @@ impl Images {
     /// fails with `reason`. Retries until the store responds.
     pub(crate) async fn release(&self, claim: &UploadClaim, reason: &str) {
         let now = self.world.wall();
-        let mut pause = RELEASE_PAUSE;
+        let mut retry = throttle::Retry::new(RELEASE_PAUSE, RELEASE_PAUSE_MAX);
         loop {
             let released = self
                 .rewrite(&Viewer::CLOUD, claim.id, |image| {
@@ -510,8 +513,7 @@ impl Images {
             if !matches!(released, Err(IngestError::Image(ImageError::Unavailable { .. }))) {
                 break;
             }
-            self.world.sleep(pause).await;
-            pause = (pause * 2).min(RELEASE_PAUSE_MAX);
+            retry.wait(&self.world).await;
         }
         // A commit with an unknown outcome can no longer succeed once the image is queued again.
         if let Some(new_blobs) = claim.new_blobs.get() {

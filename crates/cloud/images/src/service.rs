@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blobstore::blobs::Blobs;
-use bytes::Bytes;
-use store::{CommitHook, DecideError, Hookable, Index, Key, ReadError, Reader, Record, Revision, Txn, Writer};
-use tokio::sync::{Mutex, Semaphore};
+use store::{CommitHook, DecideError, Hookable, Index, ReadError, Reader, Record, Revision, Txn, Writer};
+use tokio::sync::Mutex;
 use world::World;
 
 use crate::context::ServiceContext;
@@ -24,8 +23,9 @@ use crate::import_queue::ImportQueue;
 use crate::layout::Layout;
 use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
+use crate::upload_slots::UploadSlots;
 use crate::usage::{self, Usages};
-use crate::{list, needed, quota, record, tasks};
+use crate::{list, needed, quota, record, tasks, tombstone};
 
 /// The index from a blob's hash to the images that reference it.
 pub(crate) const BY_BLOB: &str = "image-by-blob";
@@ -40,6 +40,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(list::IN_ORDER, Image::TABLE, list::terms),
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
+        tombstone::index(),
     ]
 }
 
@@ -48,7 +49,7 @@ pub fn indexes() -> Vec<Index> {
 pub struct Limits {
     /// Bytes of one image.
     pub upload_bytes_max: u64,
-    /// The maximum number of concurrent uploads; each needs about 2 MiB of memory.
+    /// The maximum number of concurrent uploads; each needs about 2 MiB of memory. One project gets a quarter.
     pub uploads_max: usize,
     /// How long an upload may pause.
     pub upload_idle_max: Duration,
@@ -60,7 +61,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             upload_bytes_max: 64 << 30,
-            uploads_max: 16,
+            uploads_max: 64,
             upload_idle_max: Duration::from_secs(60),
             upload_span_max: Duration::from_secs(4 * 3600),
         }
@@ -76,7 +77,7 @@ pub struct Images {
     pub(crate) limits: Limits,
     /// Identifies this run of the process in the uploads that it receives.
     pub(crate) run: String,
-    pub(crate) upload_permits: Arc<Semaphore>,
+    pub(crate) upload_slots: Arc<UploadSlots>,
     /// This service's identity and peers.
     pub(crate) context: ServiceContext,
     /// The revision at which this process registered its name.
@@ -166,10 +167,10 @@ impl Images {
     /// Stores a new image, within its project's quota.
     pub(crate) async fn insert(&self, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
         let created = self.view.decide(|reader, txn| {
-            if reader.entry(&image.key()).is_some() || reader.entry(&tombstone(image.id)).is_some() {
+            if reader.entry(&image.key()).is_some() || reader.entry(&tombstone::key(image.id)).is_some() {
                 return Err(ImageError::Exists);
             }
-            txn.absent(tombstone(image.id));
+            txn.absent(tombstone::key(image.id));
             if viewer.is_limited() {
                 quota::charge_image(reader, txn, image)?;
             }
@@ -218,7 +219,7 @@ impl Images {
             txn.remove(image.key(), revision);
             // No tenant has seen the id of a backup's data as an image id.
             if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
-                txn.put(tombstone(id), Bytes::from_static(b"1"));
+                tombstone::add(&image, self.world.wall(), txn);
             }
             Ok(image)
         });
@@ -283,11 +284,6 @@ impl<E: From<ImageError>> From<DecideError> for CallerError<E> {
     fn from(undecided: DecideError) -> CallerError<E> {
         CallerError(ImageError::from(undecided).into())
     }
-}
-
-/// The key that prevents the reuse of a deleted image's id. Servers and tenants' scripts still refer to that id.
-fn tombstone(id: ImageId) -> Key {
-    Key::from(format!("image-deleted/{id}"))
 }
 
 /// An image that the viewer may see, and its revision.

@@ -14,7 +14,6 @@ use blobstore::Sha256;
 use blobstore::blobs::{BlobError, Blobs};
 use blobstore::directory::ImageDirectory;
 use store::{DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
-use tokio::sync::Semaphore;
 use world::World;
 
 use crate::buckets::WithBuckets;
@@ -105,7 +104,7 @@ impl Images {
             run,
             context,
             registration,
-            upload_permits: Arc::new(Semaphore::new(limits.uploads_max)),
+            upload_slots: Arc::new(crate::upload_slots::UploadSlots::new(limits.uploads_max)),
             blob_lock: Arc::default(),
             state: Arc::default(),
             imports: Arc::default(),

@@ -1,18 +1,24 @@
-//! The size and hashes of an upload, computed as it arrives.
+//! The size and hashes of an upload, computed as it arrives, in batches off the async workers.
 
 use blobstore::Sha256;
-use blobstore::blobs::ReceivedBlob;
+use blobstore::blobs::{BlobError, ReceivedBlob, failure, run_blocking};
 use blobstore::chunks::Hasher;
 use disk_format::DiskInfo;
 use md5::Digest;
+use tokio::sync::Semaphore;
 
 use crate::image::Content;
+
+/// The bytes that are hashed in one blocking task: a few milliseconds of work.
+const BATCH_BYTES: usize = 512 * 1024;
 
 /// Incremental hashes.
 pub(super) struct UploadDigests {
     /// Chunk hashes, if later data may share chunks.
     pub(super) chunks: Option<Hasher>,
     pub(super) bytes: u64,
+    /// Data that is not yet hashed.
+    batch: Vec<u8>,
     sha256: ring::digest::Context,
     sha512: ring::digest::Context,
     md5: md5::Md5,
@@ -23,20 +29,39 @@ impl UploadDigests {
         UploadDigests {
             chunks,
             bytes: 0,
+            batch: Vec::new(),
             sha256: ring::digest::Context::new(&ring::digest::SHA256),
             sha512: ring::digest::Context::new(&ring::digest::SHA512),
             md5: md5::Md5::new(),
         }
     }
 
-    pub(super) fn add(&mut self, bytes: &[u8]) {
-        if let Some(chunks) = &mut self.chunks {
-            chunks.add(bytes);
-        }
+    /// Counts `bytes`, and hashes them once a batch is full.
+    pub(super) async fn add(mut self: Box<Self>, bytes: &[u8], threads: &Semaphore) -> Result<Box<Self>, BlobError> {
         self.bytes += bytes.len() as u64;
-        self.sha256.update(bytes);
-        self.sha512.update(bytes);
-        self.md5.update(bytes);
+        self.batch.extend_from_slice(bytes);
+        if self.batch.len() < BATCH_BYTES { Ok(self) } else { self.flush(threads).await }
+    }
+
+    /// Hashes the batch, holding a permit of `threads`.
+    pub(super) async fn flush(mut self: Box<Self>, threads: &Semaphore) -> Result<Box<Self>, BlobError> {
+        // The semaphore is never closed.
+        let _permit = threads.acquire().await.ok();
+        let hash = move || {
+            self.hash_batch();
+            self
+        };
+        run_blocking(hash).await.map_err(|error| BlobError::from(failure(error)))
+    }
+
+    fn hash_batch(&mut self) {
+        if let Some(chunks) = &mut self.chunks {
+            chunks.add(&self.batch);
+        }
+        self.sha256.update(&self.batch);
+        self.sha512.update(&self.batch);
+        self.md5.update(&self.batch);
+        self.batch.clear();
     }
 
     pub(super) fn content(self, received: &ReceivedBlob, disk: DiskInfo, packed: bool) -> Content {
