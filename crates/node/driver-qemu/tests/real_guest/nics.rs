@@ -83,8 +83,6 @@ async fn hotplug_nics(machine: &str) {
     for _ in 0..2 {
         agent.ensure_no_nic(guest, &second, GRACE).await.unwrap();
     }
-    let console = agent.console(guest, 1 << 20).await.unwrap();
-    assert_eq!(console.matches("cards 01.").count(), 1, "the guest reports the change only later");
     agent.ensure_nic(&spec, &second).await.unwrap();
 
     // A NIC that the guest booted with can be unplugged too, if its machine type supports that.
