@@ -2,39 +2,45 @@
 //!
 //! The member that answered last is tried first. A failing member is tried last, with exponential backoff. A read fails
 //! over until its timeout. A write fails over only if it certainly was not applied; otherwise its caller must determine
-//! the outcome.
+//! the outcome. A slow call is given up before its timeout if [`crate::health`] has evidence that it will not be answered.
+//! Calls that etcd may still be working on are repeated only within a retry budget.
 //!
 //! A process may have two identities. The one that etcd accepted last is used first, and a denied call is repeated with the other.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::stream;
-use futures_util::{FutureExt, StreamExt};
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
+use throttle::RetryBudget;
+use tokio::sync::Notify;
 use tonic::{Code, Request, Status, Streaming};
-use world::{BoxFuture, Mono, World};
+use world::{BoxFuture, World};
 
 use crate::User;
 use crate::connection::{Connection, is_unsent, unsent};
 use crate::endpoint::Endpoint;
-use crate::wire::pb;
+use crate::health::{Attempt, Failover, Health};
+use crate::member::{Member, Purpose};
 use crate::wire::pb::auth_client::AuthClient;
 use crate::wire::pb::kv_client::KvClient;
 use crate::wire::pb::watch_client::WatchClient;
+use crate::wire::{self, pb};
 
-/// The connect timeout.
-const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The call timeout; etcd elects a new leader within a second or two.
+/// The call timeout: longer than an election.
 const CALL_WAIT_MAX: Duration = Duration::from_millis(2500);
+/// The members are probed while a call has taken longer than this.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
+/// How often a slow call examines the results of the probes.
+const JUDGE_EVERY: Duration = Duration::from_millis(50);
 /// Idempotent calls are retried for this long if no member answers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 /// Between two rounds in which no member answered.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// The initial and the maximum backoff of a failed member.
-const BACKOFF_FIRST: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 const NO_SPACE: &str = "etcd is out of space: compact its history (etcdctl compact), defragment each member (etcdctl defrag), \
      then disarm the alarm (etcdctl alarm disarm), all of it as etcd's root; or give it more (--quota-backend-bytes)";
@@ -75,50 +81,51 @@ impl std::fmt::Display for CallError {
 pub(crate) struct Cluster {
     world: World,
     /// The members, with separate connections for each identity.
-    by_identity: Vec<Vec<Member>>,
+    by_identity: Vec<Vec<Arc<Member>>>,
     /// The identity that is used first.
     identity: AtomicUsize,
-    /// The member that is asked first.
-    first: AtomicUsize,
+    health: Arc<Mutex<Health>>,
+    /// Notified when the preferred member changes.
+    switched: Notify,
+    /// The key that probes read.
+    probe_key: Bytes,
+    /// Separate budgets, so that many reads cannot keep the committer from failing over.
+    read_budget: RetryBudget,
+    write_budget: RetryBudget,
+    call_wait_max: Duration,
+    #[cfg(test)]
+    failovers: AtomicUsize,
     user: Option<User>,
     token: Mutex<Option<String>>,
 }
 
-struct Member {
-    endpoint: Endpoint,
-    calls: Slot,
-    /// Separate from calls: a watcher that does not read must not block unary responses.
-    watches: Slot,
-    backoff: Mutex<Backoff>,
-}
-
-/// A connection, once it is established.
-type Slot = tokio::sync::Mutex<Option<Connection>>;
-
-/// The purpose of a connection.
-#[derive(Clone, Copy)]
-enum Purpose {
-    Calls,
-    Watches,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Backoff {
-    pause: Duration,
-    until: Mono,
+/// A call, across its attempts.
+struct Job<'a, T> {
+    purpose: Purpose,
+    call_fn: &'a CallFn<'a, T>,
+    is_idempotent: bool,
+    /// An attempt timed out, and the budget allows no other.
+    is_exhausted: bool,
 }
 
 impl Cluster {
-    pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, user: Option<User>) -> Cluster {
-        let member =
-            |endpoint| Member { endpoint, calls: Slot::default(), watches: Slot::default(), backoff: Mutex::default() };
+    pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, probe_key: Bytes, user: Option<User>) -> Cluster {
+        let count = by_identity.first().map_or(1, Vec::len);
         // Spreads the processes of a cell over the members.
-        let first = usize::try_from(world.random_below(by_identity.first().map_or(1, Vec::len) as u64)).unwrap_or(0);
+        let preferred = usize::try_from(world.random_below(count as u64)).unwrap_or(0);
+        let members = |all: Vec<Endpoint>| all.into_iter().map(Member::new).map(Arc::new).collect();
         Cluster {
             world: world.clone(),
-            by_identity: by_identity.into_iter().map(|all| all.into_iter().map(member).collect()).collect(),
+            by_identity: by_identity.into_iter().map(members).collect(),
             identity: AtomicUsize::new(0),
-            first: AtomicUsize::new(first),
+            health: Arc::new(Mutex::new(Health::new(count, preferred))),
+            switched: Notify::new(),
+            probe_key,
+            read_budget: RetryBudget::default(),
+            write_budget: RetryBudget::default(),
+            call_wait_max: CALL_WAIT_MAX,
+            #[cfg(test)]
+            failovers: AtomicUsize::new(0),
             user,
             token: Mutex::default(),
         }
@@ -126,12 +133,18 @@ impl Cluster {
 
     /// A transaction that changes something.
     pub(crate) async fn change(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-        self.round(Purpose::Calls, &|call| txn(call, request.clone()), false).await
+        let call_fn = |call| txn(call, request.clone());
+        let mut job = Job { purpose: Purpose::Calls, call_fn: &call_fn, is_idempotent: false, is_exhausted: false };
+        let (_, response) = self.round(&mut job).await?;
+        self.health.lock().observe_term(term(&response));
+        Ok(response)
     }
 
     /// A transaction that only reads.
     pub(crate) async fn read(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-        self.with_retries(Purpose::Calls, &|call| txn(call, request.clone())).await
+        let response = self.query(&|call| txn(call, request.clone())).await?;
+        self.health.lock().observe_term(term(&response));
+        Ok(response)
     }
 
     /// Compacts the history before `revision`.
@@ -146,19 +159,19 @@ impl Cluster {
 
     /// An idempotent query to any member.
     pub(crate) async fn query<T: Send>(&self, call_fn: &CallFn<'_, T>) -> Result<T, CallError> {
-        self.with_retries(Purpose::Calls, call_fn).await
+        self.with_retries(Purpose::Calls, call_fn).await.map(|(_, answer)| answer)
     }
 
     /// An idempotent call without a result.
     pub(crate) async fn run_idempotent(&self, call_fn: &CallFn<'_, ()>) -> Result<(), CallError> {
-        self.with_retries(Purpose::Calls, call_fn).await
+        self.query(call_fn).await
     }
 
-    /// Opens the watch `create` on any member that has a leader.
+    /// Opens the watch `create` on any member that has a leader, and returns that member too.
     pub(crate) async fn watch(
         &self,
         create: pb::WatchCreateRequest,
-    ) -> Result<Streaming<pb::WatchResponse>, CallError> {
+    ) -> Result<(usize, Streaming<pb::WatchResponse>), CallError> {
         let watch = |call: Call| {
             let request = pb::watch_request::RequestUnion::CreateRequest(create.clone());
             let create = pb::WatchRequest { request_union: Some(request) };
@@ -170,12 +183,40 @@ impl Cluster {
         self.with_retries(Purpose::Watches, &watch).await
     }
 
-    /// Retries an idempotent call until a member answers or the timeout expires.
-    async fn with_retries<T: Send>(&self, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<T, CallError> {
-        let until = self.world.now() + RETRY_TIMEOUT;
+    /// Waits until calls go to another member than `member`. A watch follows them, because it cannot distinguish a hanging
+    /// member from an idle cell.
+    pub(crate) async fn switched_from(&self, member: usize) {
         loop {
-            match self.round(purpose, call_fn, true).await {
-                Err(CallError::NotSent(_) | CallError::Lost(_)) if self.world.now() < until => {}
+            let switched = self.switched.notified();
+            if self.preferred() != member {
+                return;
+            }
+            switched.await;
+        }
+    }
+
+    /// The members, with the identity that is in use.
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        self.by_identity[self.identity.load(Ordering::Relaxed)].iter().map(|member| member.endpoint.clone()).collect()
+    }
+
+    /// The member that is asked first.
+    pub(crate) fn preferred(&self) -> usize {
+        self.health.lock().preferred()
+    }
+
+    /// Asks the other members first for a while.
+    pub(crate) fn avoid(&self, member: usize) {
+        self.health.lock().failed(member, self.world.now());
+    }
+
+    /// Retries an idempotent call until a member answers, or the timeout or the budget is used up.
+    async fn with_retries<T: Send>(&self, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<(usize, T), CallError> {
+        let until = self.world.now() + RETRY_TIMEOUT;
+        let mut job = Job { purpose, call_fn, is_idempotent: true, is_exhausted: false };
+        loop {
+            match self.round(&mut job).await {
+                Err(CallError::NotSent(_) | CallError::Lost(_)) if !job.is_exhausted && self.world.now() < until => {}
                 answer => return answer,
             }
             self.world.sleep(self.jitter(ROUND_PAUSE)).await;
@@ -189,24 +230,17 @@ impl Cluster {
     }
 
     /// Asks the members with one identity, and with the other if etcd denies the call.
-    async fn round<T: Send>(
-        &self,
-        purpose: Purpose,
-        call_fn: &CallFn<'_, T>,
-        idempotent: bool,
-    ) -> Result<T, CallError> {
+    async fn round<T: Send>(&self, job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
         let first = self.identity.load(Ordering::Relaxed);
         let other = (first + 1) % self.by_identity.len();
         let mut identity = first;
         loop {
             let members = &self.by_identity[identity];
-            let answer = self.round_as(members, purpose, call_fn, idempotent).await;
+            let answer = self.round_as(members, job).await;
             let is_denied = answer.as_ref().is_err_and(CallError::is_denial);
             if is_denied && other != first {
-                // The certificate may be replaced before the next attempt. Calls in progress keep their connection.
-                for member in members {
-                    drop(member.slot(purpose).try_lock().map(|mut connection| connection.take()));
-                }
+                // The certificate may be replaced before the next attempt.
+                members.iter().for_each(|member| member.disconnect(job.purpose));
             }
             if !is_denied || identity == other {
                 if answer.is_ok() && identity != first {
@@ -218,31 +252,42 @@ impl Cluster {
         }
     }
 
-    /// Tries each member once. A call with an unknown outcome is retried only if it is `idempotent`.
-    async fn round_as<T: Send>(
-        &self,
-        members: &[Member],
-        purpose: Purpose,
-        call_fn: &CallFn<'_, T>,
-        idempotent: bool,
-    ) -> Result<T, CallError> {
+    /// Tries each member once. A call with an unknown outcome is retried only if it is idempotent.
+    async fn round_as<T: Send>(&self, members: &[Arc<Member>], job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
+        let budget = if job.is_idempotent { &self.read_budget } else { &self.write_budget };
         let mut last = CallError::NotSent("there is no member to ask".into());
-        for index in self.ranking(members) {
-            let member = &members[index];
-            let error = match self.try_one(member, purpose, call_fn).await {
-                Ok(done) => {
-                    *member.backoff.lock() = Backoff::default();
-                    self.first.store(index, Ordering::Relaxed);
-                    return Ok(done);
+        let ranking = self.health.lock().ranking(self.world.now());
+        for index in ranking {
+            let (member, is_sent) = (&members[index], AtomicBool::new(false));
+            let attempt = self.health.lock().begin(index, self.world.now());
+            let call = pin!(self.try_one(member, job.purpose, job.call_fn, &is_sent));
+            let status = match select(call, pin!(self.supervise(members, &attempt, budget))).await {
+                Either::Left((Ok(answer), _)) => {
+                    budget.succeeded();
+                    self.update(|health| health.succeeded(&attempt));
+                    return Ok((index, answer));
                 }
-                Err(status) => self.verdict(&member.endpoint, &status),
+                Either::Left((Err(status), _)) => status,
+                // The rest of the ranking is outdated, so the round ends.
+                Either::Right((Failover { reason, to }, _)) => {
+                    #[cfg(test)]
+                    self.failovers.fetch_add(1, Ordering::Relaxed);
+                    self.update(|health| health.prefer(to));
+                    let text = format!("{}: {reason}", member.endpoint);
+                    let is_sent = is_sent.load(Ordering::Relaxed);
+                    return Err(if is_sent { CallError::Lost(text) } else { CallError::NotSent(text) });
+                }
             };
+            let error = self.verdict(&member.endpoint, &status);
             match error {
                 CallError::Refused(_) | CallError::Compacted | CallError::Full => return Err(error),
-                CallError::NotSent(_) => member.backoff(self.world.now()),
+                CallError::NotSent(_) => self.avoid(index),
                 CallError::Lost(_) => {
-                    member.backoff(self.world.now());
-                    if !idempotent {
+                    self.avoid(index);
+                    // After a broken connection or an election, a retry adds no load: the first attempt has ended.
+                    let timed_out = status.code() == Code::DeadlineExceeded || status.message().contains("timed out");
+                    job.is_exhausted = job.is_idempotent && timed_out && !budget.try_retry(self.world.now());
+                    if !job.is_idempotent || job.is_exhausted {
                         return Err(error);
                     }
                 }
@@ -252,21 +297,60 @@ impl Cluster {
         Err(last)
     }
 
-    /// The members in the order in which to try them.
-    fn ranking(&self, members: &[Member]) -> Vec<usize> {
-        let (now, first, count) = (self.world.now(), self.first.load(Ordering::Relaxed), members.len());
-        let mut ranking: Vec<usize> = (0..count).map(|step| (first + step) % count).collect();
-        ranking.sort_by_key(|index| Some(members[*index].backoff.lock().until).filter(|until| *until > now));
-        ranking
+    /// Changes the members' state, and wakes the watches if another member is preferred now.
+    fn update(&self, change: impl FnOnce(&mut Health)) {
+        let mut health = self.health.lock();
+        let before = health.preferred();
+        change(&mut health);
+        if health.preferred() != before {
+            self.switched.notify_waiters();
+        }
     }
 
-    async fn try_one<T: Send>(&self, member: &Member, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<T, Status> {
-        let connecting = self.world.timeout(CONNECT_WAIT_MAX, member.connection(&self.world, purpose)).await;
-        let late = |_| unsent(format!("cannot connect to {} in time", member.endpoint));
-        let connection = connecting.map_err(late)??;
+    /// Probes the members once `attempt` is slow, and returns when it should be given up.
+    async fn supervise(&self, members: &[Arc<Member>], attempt: &Attempt, budget: &RetryBudget) -> Failover {
+        if members.len() == 1 {
+            return std::future::pending().await;
+        }
+        self.world.sleep(SLOW_AFTER).await;
+        loop {
+            let now = self.world.now();
+            let failover = self.health.lock().judge(attempt, now);
+            if let Some(failover) = failover.filter(|_| budget.try_retry(now)) {
+                return failover;
+            }
+            let due = self.health.lock().start_probes(now);
+            due.into_iter().for_each(|index| self.probe(index, Arc::clone(&members[index])));
+            self.world.sleep(JUDGE_EVERY).await;
+        }
+    }
+
+    /// Starts a linearizable read of one key. It has its own task, because all slow calls share its result.
+    fn probe(&self, index: usize, member: Arc<Member>) {
+        let (world, health, token) = (self.world.clone(), Arc::clone(&self.health), self.token.lock().clone());
+        let success = vec![wire::read(wire::range(self.probe_key.clone()))];
+        self.world.spawn("etcd probe", async move {
+            let read = async {
+                let connection = member.connection(&world, Purpose::Calls).await?;
+                txn(Call { connection, token }, pb::TxnRequest { success, ..pb::TxnRequest::default() }).await
+            };
+            let response = world.timeout(CALL_WAIT_MAX, read).await.ok().and_then(Result::ok);
+            health.lock().probed(index, response.as_ref().map(term), world.now());
+        });
+    }
+
+    async fn try_one<T: Send>(
+        &self,
+        member: &Member,
+        purpose: Purpose,
+        call_fn: &CallFn<'_, T>,
+        is_sent: &AtomicBool,
+    ) -> Result<T, Status> {
+        let connection = member.connection(&self.world, purpose).await?;
         let token = self.token(&connection).await?;
         let call = Call { connection: connection.clone(), token };
-        match self.world.timeout(CALL_WAIT_MAX, call_fn(call)).await {
+        is_sent.store(true, Ordering::Relaxed);
+        match self.world.timeout(self.call_wait_max, call_fn(call)).await {
             Ok(answer) => answer,
             Err(_) => {
                 // Other calls to this member will not be answered either, and a watch would not notice.
@@ -279,6 +363,19 @@ impl Cluster {
     #[cfg(test)]
     pub(crate) fn forge_token(&self, token: &str) {
         *self.token.lock() = Some(token.to_owned());
+    }
+
+    /// The same client with another first member and call timeout.
+    #[cfg(test)]
+    pub(crate) fn pinned(self, member: usize, call_wait_max: Duration) -> Cluster {
+        self.health.lock().prefer(member);
+        Cluster { call_wait_max, ..self }
+    }
+
+    /// How many calls were given up before their timeout.
+    #[cfg(test)]
+    pub(crate) fn failovers(&self) -> usize {
+        self.failovers.load(Ordering::Relaxed)
     }
 
     async fn token(&self, connection: &Connection) -> Result<Option<String>, Status> {
@@ -367,6 +464,10 @@ fn txn(call: Call, request: pb::TxnRequest) -> BoxFuture<'static, Result<pb::Txn
     async move { Ok(client.txn(call.with(request)?).await?.into_inner()) }.boxed()
 }
 
+fn term(response: &pb::TxnResponse) -> u64 {
+    response.header.map_or(0, |header| header.raft_term)
+}
+
 /// Reads the first response of a watch, in which etcd confirms or denies it. Events follow in later responses.
 async fn created(mut stream: Streaming<pb::WatchResponse>) -> Result<Streaming<pb::WatchResponse>, Status> {
     let first = stream.message().await?.ok_or_else(|| Status::unavailable("the watch ended at once"))?;
@@ -375,42 +476,6 @@ async fn created(mut stream: Streaming<pb::WatchResponse>) -> Result<Streaming<p
     }
     let reason = first.cancel_reason.rsplit("etcdserver: ").next().unwrap_or_default();
     Err(Status::permission_denied(format!("etcdserver: {reason}")))
-}
-
-impl Member {
-    fn slot(&self, purpose: Purpose) -> &Slot {
-        match purpose {
-            Purpose::Calls => &self.calls,
-            Purpose::Watches => &self.watches,
-        }
-    }
-
-    async fn connection(&self, world: &World, purpose: Purpose) -> Result<Connection, Status> {
-        // Concurrent callers wait for the same attempt.
-        let mut slot = self.slot(purpose).lock().await;
-        if let Some(connection) = slot.as_ref().filter(|connection| !connection.is_closed()) {
-            return Ok(connection.clone());
-        }
-        // Boxed: a handshake is large, and most calls find a connection.
-        let connection = Box::pin(Connection::connect(world, &self.endpoint)).await?;
-        *slot = Some(connection.clone());
-        Ok(connection)
-    }
-
-    /// Aborts `connection`, and the watch connection too unless that was already done.
-    async fn abort(&self, connection: &Connection) {
-        connection.abort();
-        let first = self.calls.lock().await.take_if(|current| current.is(connection)).is_some();
-        if first && let Some(watches) = self.watches.lock().await.take() {
-            watches.abort();
-        }
-    }
-
-    fn backoff(&self, now: Mono) {
-        let mut backoff = self.backoff.lock();
-        backoff.pause = (backoff.pause * 2).clamp(BACKOFF_FIRST, BACKOFF_MAX);
-        backoff.until = now + backoff.pause;
-    }
 }
 
 /// A shared client.

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::{Read, Write};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tonic::Status;
@@ -29,8 +29,12 @@ use crate::endpoint::Endpoint;
 /// etcd treats more frequent pings as an attack and closes the connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(6);
 const KEEPALIVE_WAIT: Duration = Duration::from_secs(3);
-/// The TCP user timeout: the kernel detects a dead host when data to it stays unacknowledged.
+/// The TCP user timeout: the kernel ends a connection when its host was silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A process that only watches has no other sign of a lost host, and a watch resumes without loss.
+const WATCH_SILENCE_MAX: Duration = Duration::from_secs(2);
+/// The kernel probes a quiet connection this often. etcd does not see these probes.
+const TCP_PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// In the metadata of a status: nothing was sent.
 const UNSENT: &str = "unsent";
@@ -56,13 +60,20 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `endpoint`.
+    /// Connects to `endpoint`, for calls.
     pub(crate) async fn connect(world: &World, endpoint: &Endpoint) -> Result<Connection, Status> {
+        Connection::open(world, endpoint, SILENCE_MAX).await
+    }
+
+    /// Connects to `endpoint`, for watches.
+    pub(crate) async fn connect_for_watches(world: &World, endpoint: &Endpoint) -> Result<Connection, Status> {
+        Connection::open(world, endpoint, WATCH_SILENCE_MAX).await
+    }
+
+    async fn open(world: &World, endpoint: &Endpoint, silence_max: Duration) -> Result<Connection, Status> {
         let failed = |why: &dyn Error| unsent(format!("cannot connect to {endpoint}: {}", chain(why)));
         let socket = TcpStream::connect(endpoint.address()).await.map_err(|error| failed(&error))?;
-        let tuned =
-            socket.set_nodelay(true).and_then(|()| SockRef::from(&socket).set_tcp_user_timeout(Some(SILENCE_MAX)));
-        tuned.map_err(|error| failed(&error))?;
+        tune(&socket, silence_max).map_err(|error| failed(&error))?;
         match endpoint.tls() {
             None => Connection::over(world, endpoint, TokioIo::new(socket)).await,
             Some((connector, name)) => {
@@ -134,6 +145,13 @@ impl Service<Request<Body>> for Connection {
             Err(if unused { unsent(why) } else { Status::unavailable(why) })
         })
     }
+}
+
+fn tune(socket: &TcpStream, silence_max: Duration) -> std::io::Result<()> {
+    socket.set_nodelay(true)?;
+    let socket = SockRef::from(socket);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_PROBE_EVERY).with_interval(TCP_PROBE_EVERY))?;
+    socket.set_tcp_user_timeout(Some(silence_max))
 }
 
 /// An error with its causes.

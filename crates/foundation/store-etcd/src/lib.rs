@@ -8,7 +8,8 @@
 //! - `merge`: the committer's pure logic: which waiting transactions can share an etcd transaction, and how to
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
-//! - `cluster`, `connection`, `endpoint`: calls with failover between members. `wire`: etcd's messages.
+//! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
+//!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`: the state of members.
 //!
 //! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
@@ -19,8 +20,10 @@ mod compaction;
 mod connection;
 mod endpoint;
 mod generation;
+mod health;
 mod inspect;
 mod keys;
+mod member;
 mod merge;
 mod open;
 mod read;
@@ -40,4 +43,5 @@ pub use generation::{GenerationError, generation, raise};
 pub use inspect::{MemberState, member_state, member_urls};
 pub use open::{EtcdStore, open};
 pub use settings::{OpenError, Settings, User};
+pub use space::{EtcdSpace, MemberSpace};
 pub use tls::Tls;

@@ -49,19 +49,25 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
     };
     let fallback = settings.tls.as_ref().and_then(Tls::fallback).map(Some);
     let by_identity = [settings.tls.as_ref()].into_iter().chain(fallback).map(endpoints).collect::<Result<_, _>>()?;
-    Ok((Cluster::new(world, by_identity, settings.user), Keys::new(&settings.prefix)))
+    let keys = Keys::new(&settings.prefix);
+    Ok((Cluster::new(world, by_identity, keys.head(), settings.user), keys))
 }
 
 /// Opens the store. Connects on the first call; calls fail until a member is reachable.
 pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
     let generation = Generation(settings.generation);
     let (cluster, keys) = cluster(world, settings)?;
+    Ok(over(world, cluster, keys, generation))
+}
+
+/// The store that uses the client `cluster`.
+pub(crate) fn over(world: &World, cluster: Cluster, keys: Keys, generation: Generation) -> EtcdStore {
     let reader = Reader { etcd: Arc::new(cluster), keys, generation };
     let (queue, requests) = mpsc::channel(WAITING_COMMITS_MAX);
     let waiting_bytes = Arc::new(AtomicUsize::new(0));
     let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&waiting_bytes));
     world.spawn("etcd committer", committer.run());
-    Ok(EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, waiting_bytes })
+    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, waiting_bytes }
 }
 
 impl EtcdStore {

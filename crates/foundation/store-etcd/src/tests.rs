@@ -1,6 +1,7 @@
 //! The engine against real etcd, and its logic without one.
 
 mod conforms;
+mod hanging;
 mod members;
 mod single;
 mod users;

@@ -140,7 +140,7 @@ async fn follow(world: World, reader: Reader, mut position: WatchPosition, sende
             Either::Right(_) => return,
         };
         let end = match opened {
-            Ok(stream) => listen(&reader, &mut position, stream, &sender).await,
+            Ok((member, stream)) => listen(&reader, &mut position, member, stream, &sender).await,
             Err(CallError::Compacted) => StreamEnd::Failed(WatchError::Compacted { after: position.after }),
             Err(error) => StreamEnd::Failed(WatchError::Closed { reason: error.to_string() }),
         };
@@ -173,15 +173,22 @@ async fn skip_compacted(reader: &Reader, position: &mut WatchPosition, compacted
 async fn listen(
     reader: &Reader,
     position: &mut WatchPosition,
+    member: usize,
     mut stream: Streaming<pb::WatchResponse>,
     sender: &mpsc::Sender<WatchResult>,
 ) -> StreamEnd {
+    let (switched, closed) = (std::pin::pin!(reader.etcd.switched_from(member)), std::pin::pin!(sender.closed()));
+    let mut ended = select(switched, closed);
     loop {
-        let message = match select(std::pin::pin!(stream.message()), std::pin::pin!(sender.closed())).await {
-            Either::Left((message, _)) => message,
-            Either::Right(_) => return StreamEnd::Unwatched,
+        let message = match select(&mut ended, std::pin::pin!(stream.message())).await {
+            Either::Left((Either::Left(_), _)) => return StreamEnd::Broken,
+            Either::Left((Either::Right(_), _)) => return StreamEnd::Unwatched,
+            Either::Right((message, _)) => message,
         };
-        let Ok(Some(response)) = message else { return StreamEnd::Broken };
+        let Ok(Some(response)) = message else {
+            reader.etcd.avoid(member);
+            return StreamEnd::Broken;
+        };
         if response.compact_revision > 0 {
             return skip_compacted(reader, position, keys::number(response.compact_revision)).await;
         }

@@ -90,7 +90,7 @@ async fn full_etcd_names_the_fix_and_stays_readable() {
         txn.put(Key::from("large"), value.clone());
         txn
     };
-    assert_eq!(store.space_warning().await, None);
+    assert!(store.space().await.unwrap().alarms.is_empty());
     let mut full = None;
     let mut last = Revision::ZERO;
     for number in 0..200 {
@@ -104,7 +104,7 @@ async fn full_etcd_names_the_fix_and_stays_readable() {
     }
     let Some(CommitError::NotNow { reason }) = full else { panic!("it is not full: {full:?}") };
     assert!(reason.contains("defrag") && reason.contains("alarm disarm"), "{reason}");
-    assert!(store.space_warning().await.is_some_and(|concern| concern.contains("NOSPACE")));
+    assert!(store.space().await.unwrap().alarms.concat().contains("NOSPACE"));
     assert_eq!(store.get(&Key::from("large")).await.unwrap().unwrap().modified, last, "it can be read");
     assert_eq!(store.range(&KeyRange::prefix(b"large"), 10).await.unwrap().entries.len(), 1);
     assert_eq!(store.head().await, Ok(last));
