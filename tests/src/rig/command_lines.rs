@@ -47,6 +47,7 @@ fn etcd(rig: &Rig, host: &Host) -> Vec<String> {
         ("--peer-cert-allowed-cn", "member".into()),
     ];
     let args = args.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
+    let args = args.chain(test_servers::etcd::unit_flags());
     args.chain(strings(&["--client-cert-auth", "--peer-client-cert-auth", "--logger", "zap"])).collect()
 }
 

@@ -24,6 +24,15 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Defragmenting a member takes a moment.
 const ADMINISTERED_WITHIN: Duration = Duration::from_secs(20);
 
+const UNIT: &str = include_str!("../../../../packaging/systemd/mainstay-etcd.service");
+
+/// The timing and the quota of the product's unit, as flags. As in the unit, `ETCD_` variables override them.
+pub fn unit_flags() -> Vec<String> {
+    let settings = UNIT.lines().filter_map(|line| line.strip_prefix("Environment=ETCD_")?.split_once('='));
+    let settings = settings.filter(|(name, _)| std::env::var_os(format!("ETCD_{name}")).is_none());
+    settings.map(|(name, value)| format!("--{}={value}", name.to_lowercase().replace('_', "-"))).collect()
+}
+
 /// How etcd is started.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -31,7 +40,7 @@ pub struct Options {
     pub hosts: Vec<IpAddr>,
     /// Whether to use mutual TLS.
     pub tls: bool,
-    /// etcd's space quota; `None`: its default.
+    /// etcd's space quota; `None`: that of the product's unit.
     pub quota_bytes: Option<u64>,
     /// Extra arguments for every member.
     pub more: Vec<String>,
@@ -254,7 +263,8 @@ fn arguments(options: &Options, dir: &Path, members_addresses: &[MemberAddresses
         pairs.push(("quota-backend-bytes", bytes.to_string()));
     }
     let own = pairs.into_iter().map(|(name, value)| format!("--{name}={value}"));
-    own.chain(options.more.iter().cloned()).collect()
+    // The last occurrence of a flag wins.
+    unit_flags().into_iter().chain(own).chain(options.more.iter().cloned()).collect()
 }
 
 fn has_metric(metrics: SocketAddr, line: &str) -> bool {
