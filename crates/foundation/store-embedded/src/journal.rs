@@ -148,14 +148,17 @@ impl SqliteJournal {
         self.checkpoint_if_due()?;
         let Some(revision) = group.revision() else { return Ok(()) };
         // On a full disk, deletes are applied at once to free space, and folding is postponed.
-        let at_once = |entry: Option<&Entry>| self.full || RecentRows::at_once(entry);
-        let changes: Vec<_> = group.changes().map(|(key, entry)| (key, entry, at_once(entry))).collect();
+        let at_once = |key: &Key, entry: Option<&Entry>| self.full || self.recent.at_once(key, entry);
+        let changes: Vec<_> = group.changes().map(|(key, entry)| (key, entry, at_once(key, entry))).collect();
         let slice = if self.full { Slice::default() } else { self.recent.slice(changes.len()) };
         let written = self
             .run("BEGIN IMMEDIATE")
             .and_then(|()| self.write(&changes, revision, &slice))
             .and_then(|()| self.run("COMMIT"));
         let Err(error) = written else {
+            for (key, entry, _) in changes.iter().filter(|(.., at_once)| *at_once) {
+                self.recent.note_size(key, *entry);
+            }
             let changed = changes.into_iter().map(|(key, entry, at_once)| (key.clone(), RecentRow::of(entry, at_once)));
             self.recent.done(changed.collect(), &slice);
             self.full = false;

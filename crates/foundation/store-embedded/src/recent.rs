@@ -11,7 +11,7 @@
 //!
 //! This module only keeps track and decides; `journal` runs the statements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use store::{Entry, Key};
 
@@ -81,6 +81,8 @@ pub(crate) struct RecentRows {
     /// The rows of the older table in key order, and how many of them are folded.
     folding: Vec<(Key, RecentRow)>,
     folded: usize,
+    /// The keys with large values. They are also deleted and replaced at once, so that their pages can be reused.
+    large: BTreeSet<Key>,
 }
 
 /// The folding to do along with one group.
@@ -103,6 +105,7 @@ impl RecentRows {
             changes: young.newest,
             folding: folding.newest.into_iter().collect(),
             folded: 0,
+            large: BTreeSet::new(),
         }
     }
 
@@ -123,8 +126,17 @@ impl RecentRows {
     }
 
     /// Whether a change is written to the main table at once.
-    pub(crate) fn at_once(entry: Option<&Entry>) -> bool {
-        entry.and_then(Entry::record).is_some_and(|bytes| bytes.len() >= LARGE_BYTES)
+    pub(crate) fn at_once(&self, key: &Key, entry: Option<&Entry>) -> bool {
+        is_large(entry) || self.large.contains(key)
+    }
+
+    /// Records the durable value of a key.
+    pub(crate) fn note_size(&mut self, key: &Key, entry: Option<&Entry>) {
+        if is_large(entry) {
+            self.large.insert(key.clone());
+        } else {
+            self.large.remove(key);
+        }
     }
 
     /// The slice to fold with a group of this many changes.
@@ -163,6 +175,10 @@ impl RecentRows {
             (self.table, self.rows) = (self.table.other(), 0);
         }
     }
+}
+
+fn is_large(entry: Option<&Entry>) -> bool {
+    entry.and_then(Entry::record).is_some_and(|bytes| bytes.len() >= LARGE_BYTES)
 }
 
 /// The rows of one table.

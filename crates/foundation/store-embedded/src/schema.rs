@@ -144,7 +144,7 @@ pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Resul
         std::mem::swap(&mut young, &mut old);
     }
     let last_row = young.1.last;
-    let recent = RecentRows::load(rows_max, young.0, last_row, young.1, old.1);
+    let mut recent = RecentRows::load(rows_max, young.0, last_row, young.1, old.1);
 
     // In key order, which is the order of the file and makes building the map cheap.
     let mut statement =
@@ -162,6 +162,7 @@ pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Resul
             RecentRow::InPlace => {}
         }
     }
+    state.iter().for_each(|(key, entry)| recent.note_size(key, Some(entry)));
     Ok((Core::open(state, revision), recent))
 }
 

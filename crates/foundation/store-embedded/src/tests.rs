@@ -57,6 +57,29 @@ async fn conforms() {
 }
 
 #[tokio::test]
+async fn pages_of_deleted_large_values_are_reused() {
+    let dir = TempDir::new().unwrap();
+    for round in 0..6 {
+        // The values of odd rounds are deleted without a restart.
+        let mut store = open_in(dir.path());
+        let mut delete = Txn::new();
+        for number in 0..10 {
+            let name = format!("{round}/{number}");
+            store.commit(create(&name, vec![1; 100 << 10])).await.unwrap();
+            delete.exists(Key::from(name.as_str())).delete(Key::from(name));
+        }
+        if round % 2 == 0 {
+            store.close().await;
+            store = open_in(dir.path());
+        }
+        store.commit(delete).await.unwrap();
+        store.close().await;
+    }
+    let bytes = std::fs::metadata(dir.path().join("store.db")).unwrap().len();
+    assert!(bytes < 1500 << 10, "{bytes}");
+}
+
+#[tokio::test]
 async fn state_survives_reopening() {
     let dir = TempDir::new().unwrap();
     let store = open_in(dir.path());

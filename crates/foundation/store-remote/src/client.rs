@@ -42,6 +42,11 @@ impl RemoteStore {
         let queue = Arc::new(Queue::new(ring.world()));
         RemoteStore { remote: Remote { peers, target, ring: Arc::clone(ring) }, heads: Arc::default(), queue }
     }
+
+    /// Measures the disk that holds the store. Fails if its process is of the previous release.
+    pub async fn disk_space(&self) -> Result<wire::GetDiskSpaceResponse, ReadError> {
+        Ok(self.remote.client().get_disk_space(wire::GetDiskSpaceRequest {}).await.map_err(unreadable)?.into_inner())
+    }
 }
 
 impl Remote {

@@ -21,4 +21,4 @@ mod service;
 mod tests;
 
 pub use client::RemoteStore;
-pub use service::{Service, WriteRule, restricted_service, service};
+pub use service::{DiskProbe, Service, WriteRule, restricted_service, service};

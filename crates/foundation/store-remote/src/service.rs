@@ -28,21 +28,30 @@ type Chunks<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Whether a process of a role may change a key.
 pub type WriteRule = Box<dyn Fn(Role, &Key) -> bool + Send + Sync>;
 
+/// Measures the disk that holds the store.
+pub type DiskProbe = Box<dyn Fn() -> std::io::Result<wire::GetDiskSpaceResponse> + Send + Sync>;
+
 /// The service.
 pub struct Service {
     store: Arc<dyn Store>,
     gate: Gate,
     may_write: WriteRule,
+    disk: DiskProbe,
 }
 
 /// `store`, which was just opened, as a service to mount on a server.
 pub fn service(world: &World, store: Arc<dyn Store>) -> StoreServiceServer<Service> {
-    restricted_service(world, store, Box::new(|_, _| true))
+    restricted_service(world, store, Box::new(|_, _| true), Box::new(|| Err(std::io::ErrorKind::Unsupported.into())))
 }
 
-/// The same, but it refuses a commit that changes a key against `may_write`.
-pub fn restricted_service(world: &World, store: Arc<dyn Store>, may_write: WriteRule) -> StoreServiceServer<Service> {
-    StoreServiceServer::new(Service { store, gate: Gate::new(world), may_write })
+/// The same, but it refuses a commit that changes a key against `may_write`, and reports the space on its `disk`.
+pub fn restricted_service(
+    world: &World,
+    store: Arc<dyn Store>,
+    may_write: WriteRule,
+    disk: DiskProbe,
+) -> StoreServiceServer<Service> {
+    StoreServiceServer::new(Service { store, gate: Gate::new(world), may_write, disk })
 }
 
 #[tonic::async_trait]
@@ -106,6 +115,13 @@ impl StoreService for Service {
             Ok(()) => convert::outcome_to_wire(self.store.commit(txn).await),
             Err(rejection) => convert::rejection_to_wire(rejection),
         }))
+    }
+
+    async fn get_disk_space(
+        &self,
+        _: Request<wire::GetDiskSpaceRequest>,
+    ) -> Result<Response<wire::GetDiskSpaceResponse>, Status> {
+        Ok(Response::new((self.disk)().map_err(rpc::Error::not_now)?))
     }
 }
 

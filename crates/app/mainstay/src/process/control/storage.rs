@@ -7,19 +7,23 @@ use pki::Role;
 use rpc::Target;
 use store::Store;
 use store::engine::Engine;
-use store_etcd::EtcdStore;
+use store_space::Backend;
 
 use super::base::Base;
 use crate::home::StoredAt;
+use crate::process::space::{EtcdBackend, LocalBackend, RemoteBackend};
 use crate::process::{etcd_store, metrics};
+
+/// The file of the embedded store, in the home.
+pub(super) const FILE: &str = "store/cell.db";
 
 /// An open store.
 pub(super) struct OpenStore {
     pub(super) store: Arc<dyn Store>,
     /// The engine, if this process serves the store to others.
     pub(super) engine: Option<Engine>,
-    /// The etcd client, if the store is on etcd.
-    pub(super) etcd: Option<EtcdStore>,
+    /// Measures its capacity.
+    pub(super) backend: Arc<dyn Backend>,
     /// Whether this process publishes the configuration. Several may, because publishing is idempotent.
     pub(super) publishes: bool,
 }
@@ -29,17 +33,27 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
     let Base { world, plan, .. } = base;
     match &plan.home.cell.store {
         StoredAt::Embedded if plan.has(Role::Store) => {
-            let path = plan.home.path("store/cell.db");
+            let path = plan.home.path(FILE);
             let observer = metrics::StoreWrites::new(world, &base.metrics);
             let engine =
                 store_embedded::open_with(&path, exit_on_store_failure, observer, store_embedded::Settings::default())
                     .context("cannot open the store")?;
-            Ok(OpenStore { store: Arc::new(engine.clone()), engine: Some(engine), etcd: None, publishes: true })
+            Ok(OpenStore {
+                store: Arc::new(engine.clone()),
+                engine: Some(engine),
+                backend: Arc::new(LocalBackend(path)),
+                publishes: true,
+            })
         }
         StoredAt::Embedded => {
             let peers = Arc::clone(&base.membership.peers);
             let store = store_remote::RemoteStore::new(peers, Target::any(Role::Store), &base.ring);
-            Ok(OpenStore { store: Arc::new(store), engine: None, etcd: None, publishes: false })
+            Ok(OpenStore {
+                store: Arc::new(store.clone()),
+                engine: None,
+                backend: Arc::new(RemoteBackend(store)),
+                publishes: false,
+            })
         }
         StoredAt::Etcd(_) if plan.roles.contains(&Role::Store) => {
             bail!("the store of this cell is {}: no process plays the role store", plan.home.cell.store)
@@ -49,7 +63,8 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             let store = etcd_store::open_following(world, &plan.home, members, role, certificates).await?;
             // On etcd, only coordinators change the configuration.
             let publishes = plan.has(Role::Coordinator);
-            Ok(OpenStore { store: Arc::new(store.clone()), engine: None, etcd: Some(store), publishes })
+            let backend = Arc::new(EtcdBackend::new(world, &store));
+            Ok(OpenStore { store: Arc::new(store), engine: None, backend, publishes })
         }
     }
 }
