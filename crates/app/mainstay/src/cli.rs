@@ -19,6 +19,7 @@ mod keys;
 mod maintenance;
 mod manual;
 mod names;
+mod overload;
 mod quorum;
 mod reference;
 mod request;

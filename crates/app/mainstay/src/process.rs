@@ -20,9 +20,11 @@ mod keys;
 mod metrics;
 mod offers_file;
 mod otlp;
+mod overload;
 mod request_metrics;
 mod shared_machine;
 mod signatures;
+mod space;
 mod store_check;
 mod write_rights;
 

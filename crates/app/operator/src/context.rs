@@ -13,7 +13,6 @@ use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::operator::v1::LastAudit;
 use rpc::{Channel, Health, Peers, Target};
 use store::View;
-use store_etcd::EtcdStore;
 use telemetry::{Cx, Ring};
 use tonic::Status;
 
@@ -33,8 +32,8 @@ pub struct Context {
     pub own: Identity,
     /// The view of the store.
     pub view: Arc<View>,
-    /// The store, if it is etcd. Its free space is part of the status.
-    pub etcd: Option<EtcdStore>,
+    /// The size of the store, and its limits.
+    pub space: Arc<store_space::Monitor>,
     /// The recent spans of this process.
     pub ring: Arc<Ring>,
     /// Channels to other processes.

@@ -18,6 +18,7 @@ mod lookup;
 pub mod maintenance;
 mod nodes;
 mod operations;
+mod overload;
 mod placements;
 mod reach;
 pub mod reservations;

@@ -12,7 +12,7 @@ use store::{Record, Staleness};
 use telemetry::Cx;
 
 use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context};
-use crate::{content, operations};
+use crate::{content, operations, overload};
 
 /// Queries all processes concurrently, so unresponsive ones delay the response by one timeout in total.
 pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
@@ -25,23 +25,33 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let listed = context.directory.all();
     let checks = listed.into_iter().map(|listing| async move {
-        let answer = match listing.target() {
+        let mut answer = match listing.target() {
             _ if listing.identity == context.own => Some(Ok(context.health.answer())),
             Some(target) if !listing.status.is_final() => Some(check(context, &target).await),
             Some(_) | None => None,
         };
-        process(context, &listing, answer)
+        let report = answer.as_mut().and_then(|answer| answer.as_mut().ok());
+        // An agent is not trusted to name tenants.
+        let report = report.filter(|_| listing.identity.role != Role::Agent);
+        let limited = report.map(|report| std::mem::take(&mut report.limited)).unwrap_or_default();
+        (process(context, &listing, answer), (listing.identity.to_string(), limited))
     });
-    let checks = stream::iter(checks).buffer_unordered(CONCURRENT_QUERIES_MAX).collect();
-    let (mut processes, etcd_warning, ()): (Vec<wire::Process>, _, _) =
-        join3(checks, etcd_space_warning(context), operations::ask_owners(context, &mut operations)).await;
+    let checks = stream::iter(checks).buffer_unordered(CONCURRENT_QUERIES_MAX).unzip();
+    let ((mut processes, reports), (), ()): ((Vec<wire::Process>, Vec<_>), _, _) =
+        join3(checks, context.space.measure(), operations::ask_owners(context, &mut operations)).await;
+    let mut limited = overload::merge(reports, context.ring.world().wall());
+    let space = context.space.assess();
+    let store = context.view.peek(|reader| {
+        overload::add_names(reader, &mut limited);
+        overload::store_size(reader, &space)
+    });
     let own = context.own.to_string();
     processes.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = context.directory.of(Role::Agent);
     let up = agents.iter().filter(|listing| listing.status == names::Status::Alive).count();
     let mut problems =
         problems(stale.as_ref(), &processes, operations.iter().filter(|operation| operation.failures > 0).count());
-    problems.extend(etcd_warning);
+    problems.extend(overload::problems(&space, &store));
     problems.extend(context.view.peek(|reader| nodes::underlay::concerns(reader, &context.settings)));
     problems.extend(concerns(context));
     let (images_lacking, lost) = content::status(context);
@@ -63,6 +73,8 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         images_lacking,
         format: context.view.peek(store_format::mark::level).0.number(),
         last_audit: context.last_audit.lock().clone(),
+        store: Some(store),
+        limited,
     }
 }
 
@@ -91,13 +103,6 @@ fn problems(stale: Option<&Staleness>, processes: &[wire::Process], failing: usi
         format!("{failing} operations fail and are retried: `mainstay operation list` names them, `operation show ID` says why")
     });
     store.into_iter().chain(gone).chain(reported).chain(operations).collect()
-}
-
-/// A warning if etcd is running out of space.
-async fn etcd_space_warning(context: &Context) -> Option<String> {
-    let response = context.ring.world().timeout(ANSWER_WAIT_MAX, context.etcd.as_ref()?.space_warning());
-    let concern = response.await.ok()??;
-    Some(format!("{concern}; `mainstay quorum etcdctl` runs etcdctl with the rights for that"))
 }
 
 /// Node conditions that need an operator's attention.

@@ -134,6 +134,7 @@ pub fn count_operations(metrics: &Metrics, view: &Arc<View>, coordinator: &Arc<C
             let attempt = coordinator.attempt(id).unwrap_or_default();
             let state = match (runs, attempt.failures > 0, attempt.undoing) {
                 (false, _, _) => "waiting",
+                (true, _, _) if attempt.queued => "queued",
                 (true, true, _) => "failing",
                 (true, false, true) => "undoing",
                 (true, false, false) => "running",

@@ -20,10 +20,30 @@ table! {
     BUILD_INFO = "mainstay_build_info", Gauge ["version", "commit", "format"];
     /// Events, by outcome: published, dropped (queue full), or unsigned.
     BUS_EVENTS = "mainstay_bus_events_total", Counter ["outcome"];
+    /// The size of the largest database file of etcd's members, including free pages.
+    ETCD_FILE = "mainstay_etcd_file_bytes", Gauge [];
+    /// The part of etcd's database that holds records and history.
+    ETCD_IN_USE = "mainstay_etcd_in_use_bytes", Gauge [];
+    /// The lowest quota of etcd's members.
+    ETCD_QUOTA = "mainstay_etcd_quota_bytes", Gauge [];
     /// The format level of the cell, as this process knows it.
     FORMAT_LEVEL = "mainstay_format_level", Gauge [];
     /// Requests to the public API.
     HTTP = "mainstay_http_seconds", Seconds ["method", "route", "status"];
+    /// The requests or operations that a limit currently allows at the same time.
+    LIMIT_CONCURRENCY = "mainstay_limit_concurrency", Gauge ["limit"];
+    /// Time that delayed requests have waited for a limit.
+    LIMIT_DELAY = "mainstay_limit_delay_seconds_total", Counter ["limit"];
+    /// Requests that a limit has delayed.
+    LIMIT_DELAYED = "mainstay_limit_delayed_total", Counter ["limit"];
+    /// Requests or operations in the queue of a limit.
+    LIMIT_QUEUED = "mainstay_limit_queued", Gauge ["limit"];
+    /// Requests that a limit has refused.
+    LIMIT_REFUSED = "mainstay_limit_refused_total", Counter ["limit"];
+    /// Requests or operations that a limit has admitted, and that have not ended.
+    LIMIT_RUNNING = "mainstay_limit_running", Gauge ["limit"];
+    /// Requests of the last one to two minutes, by outcome: refused or delayed. Only the 10 heaviest pairs of limit and project id.
+    LIMITED_PROJECTS = "mainstay_limited_project_requests", Gauge ["limit", "project", "outcome"];
     /// Appends to the agent's log.
     LOG_APPENDS = "mainstay_log_appends_total", Counter [];
     /// Time spent writing and syncing the agent's log.
@@ -48,15 +68,23 @@ table! {
     STORE_BYTES = "mainstay_store_bytes_total", Counter [];
     /// Transactions committed to the embedded store.
     STORE_COMMITS = "mainstay_store_commits_total", Counter [];
+    /// 1 while creates are refused because the store is full, otherwise 0.
+    STORE_FULL = "mainstay_store_full", Gauge [];
     /// Transactions that shared one sync of the embedded store.
     STORE_GROUPS = "mainstay_store_group_commits", Sizes [];
+    /// The size of all records from which creates are refused.
+    STORE_LIMIT = "mainstay_store_limit_bytes", Gauge [];
+    /// The size of the records of the 10 largest projects, by id.
+    STORE_PROJECTS = "mainstay_store_project_bytes", Gauge ["project"];
+    /// The size of all records in the store.
+    STORE_SIZE = "mainstay_store_size_bytes", Gauge [];
     /// Time to write and sync a group of transactions to the embedded store.
     STORE_SYNCS = "mainstay_store_sync_seconds", Seconds [];
     /// Stored records that this process cannot decode. Garbage collection is paused while there are any.
     UNREADABLE_RECORDS = "mainstay_unreadable_records", Gauge [];
     /// The store's revision that this process's view shows. Processes that differ for long do not follow the store.
     VIEW_REVISION = "mainstay_view_revision", Gauge [];
-    /// Operations in progress, by workflow and state: running, waiting, failing, or undoing.
+    /// Operations in progress, by workflow and state: running, queued, waiting, failing, or undoing.
     OPERATIONS = "mainstay_works", Gauge ["kind", "state"];
 }
 
