@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_admission::RetryState;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -24,7 +25,11 @@ pub(crate) const NEW_TOKEN: &str = "x-subject-token";
 pub(crate) async fn call(console: &Console, request: Request) -> Response {
     // Drop the extensions of our own routes, whose path parameters would be mistaken for the API's.
     let (mut parts, body) = request.into_parts();
+    let retry = parts.extensions.remove::<RetryState>();
     parts.extensions.clear();
+    if let Some(retry) = retry {
+        parts.extensions.insert(retry);
+    }
     let Ok(response) = console.site.clone().oneshot(Request::from_parts(parts, body)).await;
     response
 }

@@ -9,6 +9,7 @@
 //!
 //! Deliberately absent: authorization of resources, which their APIs do, and any state that other processes would need.
 
+mod admission;
 mod assets;
 mod audience;
 mod audit;
@@ -42,6 +43,8 @@ const BODY_BYTES_MAX: usize = 16 << 10;
 pub struct Console {
     /// The OpenStack APIs. They also serve all requests that are not for the console.
     pub site: Router,
+    /// The admission control that the APIs use.
+    pub admission: api_admission::Admission,
     /// The cell's name.
     pub cell: String,
     /// Where clients reach the APIs.
@@ -82,6 +85,7 @@ pub fn router(console: Console) -> Router {
         .merge(live::routes(&console))
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), audit::layer))
+        .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), admission::layer))
         .with_state(console)
         .fallback_service(site)
 }

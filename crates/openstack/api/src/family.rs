@@ -1,15 +1,17 @@
-//! The single layer around each API family: request id, version negotiation, error rendering in the family's dialect,
-//! panic handling, the request's origin, and reporting to the observer and the audit log.
+//! The single layer around each API family: request id, admission, version negotiation, error rendering in the
+//! family's dialect, panic handling, the request's origin, and reporting to the observer and the audit log.
 //!
 //! It is one service with one boxed future rather than a stack of layers, because every request passes through it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use api_admission::Admission;
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request};
@@ -25,7 +27,7 @@ use crate::fault::{Dialect, Fault, PendingFault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::repeat::{RepeatableRoute, WithCommitHook};
 use crate::request::{RequestCx, RequestScope, check_head};
-use crate::{audit, once};
+use crate::{admit, audit, once};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
@@ -106,24 +108,25 @@ impl Family {
         if method == Method::DELETE || (!method.is_safe() && request.body().is_end_stream()) {
             audit::note_digest(&cx.origin, &cx.head, &[]);
         }
+        let admission = request.extensions_mut().remove::<Admission>();
         let handled = async {
-            if let Err(fault) = negotiated {
-                return Ok(fault.into_response());
-            }
-            if let Some(answer) = self.early_response(&request, route) {
-                return Ok(answer);
-            }
-            match self.repeats.get(route).filter(|_| once::has_key(&request)) {
-                Some(repeatable) => {
-                    let route_replay = once::RouteReplay { repeatable, replay_router: &self.replay_router };
-                    Ok(once::answer(&cx, &route_replay, request, &mut inner).await)
+            let (request, slot) = match &admission {
+                Some(admission) => {
+                    let is_login = method == Method::POST && self.repeats.get(route).is_some_and(|it| it.repeat.open);
+                    let (request, slot) = admit::enter(admission, &cx, request, route, is_login).await?;
+                    (request, Some(slot))
                 }
-                None => inner.call(request).await,
-            }
+                None => (request, None),
+            };
+            negotiated?;
+            let handler = pin!(self.route(&cx, route, request, &mut inner));
+            let Some(mut slot) = slot else { return Ok(handler.await) };
+            let response = slot.run(&cx.platform.world, &cx.is_slot_released, handler).await;
+            Ok::<_, Fault>(slot.respond(&cx, response))
         };
         let response = match AssertUnwindSafe(origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
             Ok(Ok(response)) => response,
-            Ok(Err(never)) => match never {},
+            Ok(Err(fault)) => fault.into_response(),
             Err(panic) => {
                 let message = panic.downcast_ref::<&str>().copied();
                 let message =
@@ -146,6 +149,27 @@ impl Family {
         let took = self.scope.platform.world.now().since(cx.received);
         self.scope.platform.observer.on_end(&cx, &method, route, response.status(), took);
         response
+    }
+
+    /// Passes an admitted request to its handler.
+    async fn route<S>(&self, cx: &RequestCx, route: &str, request: Request, inner: &mut S) -> Response
+    where
+        S: Service<Request, Response = Response, Error = Infallible> + Send,
+        S::Future: Send,
+    {
+        if let Some(answer) = self.early_response(&request, route) {
+            return answer;
+        }
+        match self.repeats.get(route).filter(|_| once::has_key(&request)) {
+            Some(repeatable) => {
+                let route_replay = once::RouteReplay { repeatable, replay_router: &self.replay_router };
+                once::answer(cx, &route_replay, request, inner).await
+            }
+            None => {
+                let Ok(response) = inner.call(request).await;
+                response
+            }
+        }
     }
 
     /// Responds without a handler to a CORS preflight, or to a method that the path lacks.

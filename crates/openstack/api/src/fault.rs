@@ -5,7 +5,9 @@
 
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
+use api_admission::Refusal;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header::{ACCEPT, RETRY_AFTER};
@@ -176,6 +178,11 @@ impl Fault {
         fault.over_quota = true;
         fault
     }
+    /// 429: nothing was changed, and the request may be retried after `retry_after`.
+    pub fn too_many_requests(message: impl Into<String>, retry_after: Duration) -> Fault {
+        let seconds = retry_after.as_secs().saturating_add(u64::from(retry_after.subsec_nanos() > 0)).max(1);
+        Fault::new(StatusCode::TOO_MANY_REQUESTS, message).header(RETRY_AFTER, HeaderValue::from(seconds))
+    }
     /// 503: nothing was changed, and the request may be retried.
     pub fn unavailable(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, message).header(RETRY_AFTER, HeaderValue::from_static("1"))
@@ -207,6 +214,17 @@ impl IntoResponse for Fault {
 /// A fault stored in the response's extensions until it is rendered.
 #[derive(Clone)]
 pub(crate) struct PendingFault(pub(crate) Fault);
+
+impl From<Refusal> for Fault {
+    fn from(refusal: Refusal) -> Fault {
+        let is_callers_fault = refusal.is_callers_fault();
+        let mut fault = Fault::too_many_requests(refusal.message, refusal.retry_after);
+        if !is_callers_fault {
+            fault.status = StatusCode::SERVICE_UNAVAILABLE;
+        }
+        fault
+    }
+}
 
 impl From<store::ReadError> for Fault {
     fn from(error: store::ReadError) -> Fault {
@@ -251,6 +269,7 @@ impl From<store::DecideError> for Fault {
             store::DecideError::Unreadable(error) => error.into(),
             store::DecideError::Contended(key) => store::CommitError::Conflict { index: 0, key }.into(),
             store::DecideError::Refused(error) => error.into(),
+            store::DecideError::RecordLimit(text) => Fault::over_quota(text),
             store::DecideError::Unknown(reason) => store::CommitError::Unknown { reason }.into(),
         }
     }

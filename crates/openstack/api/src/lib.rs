@@ -8,6 +8,7 @@
 //! Deliberately absent: resources, policy, and any state other than that of one request.
 
 pub mod accept;
+pub mod admit;
 pub mod audit;
 pub mod body;
 pub mod conformance;

@@ -131,6 +131,7 @@ fn neutron_type(status: StatusCode) -> &'static str {
         409 => "Conflict",
         413 => "HTTPRequestEntityTooLarge",
         415 => "HTTPUnsupportedMediaType",
+        429 => "HTTPTooManyRequests",
         501 => "HTTPNotImplemented",
         503 => "ServiceUnavailable",
         _ => "HTTPInternalServerError",

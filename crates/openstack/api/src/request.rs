@@ -2,11 +2,12 @@
 
 use std::convert::Infallible;
 use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use audit_log::AuditLog;
+use auth::{AuthError, Caller};
 use axum::extract::{FromRequestParts, Request};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri};
@@ -20,6 +21,9 @@ use crate::platform::Platform;
 
 /// The deadline of a request that does not stream a body; all calls that it makes must finish within it.
 pub const REQUEST_SPAN_MAX: Duration = Duration::from_secs(60);
+
+/// How long the result of verifying a token is reused. A request that has waited longer must notice a lost right.
+const VERIFIED_SPAN: Duration = Duration::from_millis(250);
 
 /// The maximum size of a request head (URI and headers). Larger ones get a 431.
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -75,6 +79,10 @@ pub struct RequestInfo {
     pub(crate) head: (Method, Uri),
     /// Whether the whole body was read.
     pub(crate) body_read: AtomicBool,
+    /// Whether the handler has given up its slot.
+    pub(crate) is_slot_released: AtomicBool,
+    /// When the request's token was first verified, and the result.
+    verified: OnceLock<(Mono, Result<Arc<Caller>, AuthError>)>,
     /// The remaining memory budget for the family's large bodies.
     pub(crate) large_bodies: Arc<Semaphore>,
 }
@@ -115,8 +123,26 @@ impl RequestCx {
             error_format: ErrorFormat::of(scope.dialect, headers),
             platform: Arc::clone(platform),
             body_read: AtomicBool::new(false),
+            is_slot_released: AtomicBool::new(false),
+            verified: OnceLock::new(),
             large_bodies: Arc::clone(&scope.large_bodies),
         }))
+    }
+
+    /// Lets other requests use this one's slot. Call it before waiting for a node, which may be slow for any reason.
+    pub fn release_slot(&self) {
+        self.is_slot_released.store(true, Ordering::Relaxed);
+    }
+
+    /// Verifies `token`, which is this request's. Admission and the handler share the result.
+    pub(crate) async fn authenticate(&self, token: &str) -> Result<Arc<Caller>, AuthError> {
+        let Platform { world, auth, .. } = &*self.platform;
+        if let Some((_, result)) = self.verified.get().filter(|(at, _)| world.now().since(*at) < VERIFIED_SPAN) {
+            return result.clone();
+        }
+        let result = auth.authenticate(token).await;
+        self.verified.get_or_init(|| (world.now(), result.clone()));
+        result
     }
 
     /// The context that the family's layer stored in the request.

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use api_admission::Admission;
 use audit_log::AuditLog;
 use axum::Router;
 use axum::extract::Request;
@@ -29,6 +30,7 @@ pub struct Site {
     families: Vec<(String, Family)>,
     origins: Origins,
     audit: Option<AuditLog>,
+    admission: Option<Admission>,
 }
 
 impl Site {
@@ -41,6 +43,7 @@ impl Site {
             families: Vec::new(),
             origins: Origins::default(),
             audit: None,
+            admission: None,
         }
     }
 
@@ -54,6 +57,12 @@ impl Site {
     #[must_use]
     pub fn audited(self, log: &AuditLog) -> Site {
         Site { audit: Some(log.clone()), ..self }
+    }
+
+    /// Subjects every request to `admission`.
+    #[must_use]
+    pub fn admitted(self, admission: &Admission) -> Site {
+        Site { admission: Some(admission.clone()), ..self }
     }
 
     /// Mounts `routes` under `prefix`, such as `/compute/v2.1`. Unknown paths under it are rejected in its dialect.
@@ -85,13 +94,16 @@ impl Site {
         let fallback = Fallback { families: families.into(), plain: wrap(&plain) };
         let router = self.router.fallback_service(fallback);
         let routes: Arc<[Route]> = self.routes.as_slice().into();
-        let audit = self.audit;
+        let (audit, admission) = (self.audit, self.admission);
         let normalized = MapRequest::new(router, move |mut request: Request| {
             if let Some(uri) = normalize::normalize(&routes, request.method(), request.uri()) {
                 *request.uri_mut() = uri;
             }
             if let Some(log) = &audit {
                 request.extensions_mut().insert(log.clone());
+            }
+            if let Some(admission) = &admission {
+                request.extensions_mut().insert(admission.clone());
             }
             request
         });

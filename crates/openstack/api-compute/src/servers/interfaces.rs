@@ -130,6 +130,7 @@ pub(crate) async fn attach(
     let nic = requested_nic(new)?;
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-interface", Some(&id));
     let port = span.note(cloud.servers.attach_port(&call, &caller, &id, &nic).await).map_err(attach_fault)?;
+    cx.release_slot();
     let attached = async {
         loop {
             let (attaching, at) = cloud.view.read(|reader| (is_attaching(reader, port), reader.revision())).await?;

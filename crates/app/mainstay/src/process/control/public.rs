@@ -19,7 +19,7 @@ use volumes::Volumes;
 use world::World;
 
 use super::base::Base;
-use super::{Process, certificate, client_files, count, seed};
+use super::{Process, admission, certificate, client_files, seed};
 use crate::home::REGION;
 use crate::process::request_metrics::Observer;
 
@@ -80,9 +80,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         public_url: public_url.clone(),
         replays: api::Replays::new(world, view),
     };
+    let backlog = backlog::Backlog::start(world, view, &base.report);
+    let admission = admission::start(base, &backlog);
     let volumes = Volumes::new(world, view, &process.owners(), Arc::new(servers::ServerRecords));
     let compute = Arc::new(api_compute::Compute {
-        servers: process.servers(),
+        servers: process.servers().bounded_by(&backlog),
         migrations: process.migrations(),
         key_pairs: keypairs::KeyPairs::new(view),
         hosts: Hosts::new(view, servers::location::has_servers),
@@ -111,6 +113,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
     let (router, table) = Site::new(&platform)
         .audited(&process.audit)
+        .admitted(&admission)
         .open_to(&origins)
         .nest("/identity", api_identity::discovery(), Arc::clone(&identity))
         .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
@@ -126,6 +129,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let (stopped, stopping) = tokio::sync::watch::channel(());
     let router = api_console::router(api_console::Console {
         site: router,
+        admission,
         cell: plan.home.cell.name.clone(),
         public_url: public_url.clone(),
         authority: certificate.client_trust.clone(),
@@ -142,7 +146,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let tls = certificate.served.server_config()?;
     let proxies = trusted_proxies(world, settings, listens.port());
     let (ended, api_ended) = tokio::sync::oneshot::channel();
-    let (serving, limits) = (world.clone(), limits(world, settings));
+    let (serving, limits) = (world.clone(), limits(world, settings, &base.report));
     world.spawn("public api", async move {
         let stop = async move {
             stop.notified().await;
@@ -171,14 +175,11 @@ fn trusted_proxies(world: &World, settings: &Arc<Settings>, port: u16) -> Truste
     proxies
 }
 
-/// Limits for clients of the public API. Connections are capped so that file descriptors remain for other uses.
-fn limits(world: &World, settings: &Arc<Settings>) -> api::serve::Limits {
-    let limits = api::serve::Limits::default();
-    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+/// Limits for clients of the public API.
+fn limits(world: &World, settings: &Arc<Settings>, report: &throttle::Report) -> api::serve::Limits {
+    let limits = api::serve::Limits { report: report.clone(), ..api::serve::Limits::default() };
     let connections = limits.connections.clone();
-    settings.follow(world, move |settings| {
-        connections.resize(count(settings.get(&keys::API_CONNECTIONS_MAX).min(files / 2)));
-    });
+    settings.follow(world, move |settings| connections.resize(admission::connections_max(settings)));
     limits
 }
 

@@ -167,6 +167,7 @@ impl ActionContext<'_> {
         api::audit::record_server_change(self.cx, &server.id.to_string(), &server.name, server.project.as_str())
             .await?;
         let (call, mut span) = self.cloud.open(self.cx, "changePassword", Some(self.id));
+        self.cx.release_slot();
         let mut client = ServersServiceClient::new(self.cloud.coordinator(&call));
         let id = server.id.as_uuid().as_bytes().to_vec().into();
         let answer = client.set_password(SetPasswordRequest { server: id, user, password: request.password }).await;

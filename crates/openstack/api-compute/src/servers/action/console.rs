@@ -36,6 +36,7 @@ impl ActionContext<'_> {
             u32::try_from(lines).unwrap_or(u32::MAX).saturating_mul(LINE_BYTES).clamp(LINE_BYTES, CONSOLE_BYTES_MAX)
         });
         let (call, mut span) = self.cloud.open(self.cx, "os-getConsoleOutput", Some(self.id));
+        self.cx.release_slot();
         let mut client = ServersServiceClient::new(self.cloud.coordinator(&call));
         let bytes = server.id.as_uuid().as_bytes().to_vec();
         let request = ReadConsoleRequest { server: bytes.into(), bytes_max: guess };

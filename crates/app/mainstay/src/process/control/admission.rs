@@ -1,0 +1,42 @@
+//! The admission control of a process's public API, connected to the backlog of operations.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_admission::Admission;
+use async_trait::async_trait;
+use backlog::Backlog;
+
+use super::base::Base;
+
+struct OperationBacklog(Arc<Backlog>);
+
+#[async_trait]
+impl api_admission::Backlog for OperationBacklog {
+    fn room(&self, project: &str) -> usize {
+        self.0.room(project)
+    }
+
+    fn refusal(&self, project: &str, waiting: usize) -> (Duration, String) {
+        let refusal = self.0.refusal(project, waiting);
+        (refusal.retry_after, refusal.message)
+    }
+
+    async fn changed(&self, seen: u64) -> u64 {
+        self.0.changed(seen).await
+    }
+}
+
+/// Creates the admission control, and sizes its queue for the current limit on connections.
+pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
+    let admission = Admission::new(&base.world, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
+    let sized = admission.clone();
+    base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
+    admission
+}
+
+/// The limit on connections, lowered so that file descriptors remain for other uses.
+pub(super) fn connections_max(settings: &config::Settings) -> usize {
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+    super::count(settings.get(&config::keys::API_CONNECTIONS_MAX).min(files / 2))
+}

@@ -1,0 +1,100 @@
+//! A pool of slots with its queue. Requests with similar latency share a pool, so that latency measures load.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use throttle::{AdaptiveLimit, FairQueue, LimitSettings, Load};
+use world::Mono;
+
+use crate::flow::Class;
+use crate::lane::LaneKey;
+
+/// The slots above the limit that only quiet lanes use, so that they need not wait for a slow request to end.
+pub(crate) const RESERVE_SLOTS: usize = 8;
+/// The shortest time after which a request is assumed to hang, and loses its slot.
+const OVERDUE_MIN: Duration = Duration::from_secs(1);
+
+/// Reads use the processor, so every additional slot delays all other tasks of the process.
+const READS: LimitSettings = LimitSettings {
+    min: 4,
+    max: 512,
+    initial: 8,
+    target: Duration::from_millis(3),
+    tolerance: 2.0,
+    window: Duration::from_millis(50),
+    samples: 16,
+    probe_every: 60,
+};
+
+/// Changes wait for the store, whose group commit needs concurrency.
+const CHANGES: LimitSettings = LimitSettings {
+    min: 8,
+    max: 512,
+    initial: 16,
+    target: Duration::from_millis(20),
+    tolerance: 1.5,
+    window: Duration::from_millis(100),
+    samples: 8,
+    probe_every: 50,
+};
+
+/// Passwords are hashed on a fixed number of threads. The slots keep those busy, and their own queue short.
+const PASSWORDS: LimitSettings = LimitSettings { min: 8, max: 8, initial: 8, probe_every: 0, ..CHANGES };
+
+/// The number of pools.
+pub(crate) const POOLS: usize = 3;
+/// Their names in reports.
+pub(crate) const NAMES: [&str; POOLS] = ["api-reads", "api-changes", "api-logins"];
+
+/// The index in [`Pool::all`] of the pool that serves `class`.
+pub(crate) fn index_of(class: Class) -> usize {
+    match class {
+        Class::Read | Class::Transfer => 0,
+        Class::Delete | Class::Create | Class::Change => 1,
+        Class::Login => 2,
+    }
+}
+
+pub(crate) struct Pool {
+    pub(crate) limit: AdaptiveLimit,
+    /// One item for each queued request. It orders the lanes, and each lane orders its own requests.
+    pub(crate) queue: FairQueue<Arc<LaneKey>, ()>,
+    /// The ordinary slots in use.
+    pub(crate) running: usize,
+    /// The reserve slots in use.
+    pub(crate) reserved: usize,
+    /// When a request last ended without a failure of the cell.
+    pub(crate) last_progress: Mono,
+}
+
+impl Pool {
+    pub(crate) fn all() -> [Pool; POOLS] {
+        [READS, CHANGES, PASSWORDS].map(|settings| Pool {
+            limit: AdaptiveLimit::new(settings),
+            queue: FairQueue::default(),
+            running: 0,
+            reserved: 0,
+            last_progress: Mono::START,
+        })
+    }
+
+    pub(crate) fn has_slot(&self) -> bool {
+        self.running < self.limit.limit()
+    }
+
+    pub(crate) fn load(&self) -> Load {
+        let running = self.running + self.reserved;
+        Load { limit: self.limit.limit() as u64, running: running as u64, queued: self.queue.len() as u64 }
+    }
+
+    /// The time after which a request loses its slot.
+    pub(crate) fn overdue_after(&self) -> Duration {
+        OVERDUE_MIN.max(self.limit.latency().saturating_mul(4))
+    }
+
+    /// Records the latency of a successful request, before its slot is freed.
+    pub(crate) fn record(&mut self, now: Mono, latency: Duration) {
+        let (latency, in_flight) = (latency.min(self.overdue_after()), self.running.max(1));
+        self.limit.record(now, latency, in_flight);
+    }
+}
