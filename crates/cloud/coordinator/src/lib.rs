@@ -10,6 +10,7 @@
 //! - [`period`]: signing periods. `verify`: whether an operation's signature was valid when it was created. Pure.
 //! - [`progress`]: an operation's position and next step, from its journal alone. Pure.
 //! - [`workflow`]: the parts of a workflow.
+//! - [`queue`]: each project's share of the coordinator and of the nodes.
 //! - [`rendezvous`]: which coordinator is to run an operation.
 //! - [`takeover`]: which coordinator takes over operations without a live owner, and when. Pure.
 //! - [`run`]: the shell that drives operations, and takes over those of earlier incarnations and of dead coordinators.
@@ -24,6 +25,7 @@ pub mod carry;
 pub mod name;
 pub mod period;
 pub mod progress;
+pub mod queue;
 pub mod record;
 pub mod rendezvous;
 pub mod run;

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
-use store::{About, CommitError, Key, Reader, Record, Revision, Txn, View, WrittenBy};
+use store::{About, CommitError, Key, Reader, Record, RecordLimit, Revision, Txn, View, WrittenBy};
 use world::World;
 
 use crate::workflow::Workflow;
@@ -66,7 +66,7 @@ impl Owner {
 
 impl Record for Owner {
     const TABLE: &'static str = "owner/";
-    const ABOUT: About<Owner> = About::new("owner of operations", WrittenBy::Cell);
+    const ABOUT: About<Owner> = About::new("owner of operations", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Owner;
 
     fn id(&self) -> String {

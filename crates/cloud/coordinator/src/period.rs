@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proto::release::Format;
 use proto::work::state::v1 as stored;
-use store::{About, DecideError, DecodeError, Precondition, Reader, Record, Revision, View, WrittenBy};
+use store::{About, DecideError, DecodeError, Precondition, Reader, Record, RecordLimit, Revision, View, WrittenBy};
 use world::{Wall, World};
 
 /// Earlier periods that the record lists. An operation older than all of them may have a key of any period.
@@ -42,7 +42,7 @@ impl SigningPeriod {
 
 impl Record for SigningPeriod {
     const TABLE: &'static str = "signing-period/";
-    const ABOUT: About<SigningPeriod> = About::new("signing period", WrittenBy::Cell);
+    const ABOUT: About<SigningPeriod> = About::new("signing period", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::SigningPeriod;
 
     fn id(&self) -> String {

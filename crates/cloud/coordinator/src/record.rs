@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
 use signing::operation::SignedOperation;
-use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 use telemetry::{SpanId, TraceId};
 use world::Wall;
 
@@ -117,7 +117,8 @@ impl Operation {
 
 impl Record for Operation {
     const TABLE: &'static str = "w/work/";
-    const ABOUT: About<Operation> = About::new("operation", WrittenBy::Both);
+    const ABOUT: About<Operation> =
+        About::new("operation", WrittenBy::Both, RecordLimit::Parent("one running and one queued per resource"));
     type Stored = stored::Operation;
 
     fn id(&self) -> String {
@@ -229,7 +230,8 @@ impl JournalEntry {
 
 impl Record for JournalEntry {
     const TABLE: &'static str = "w/journal/";
-    const ABOUT: About<JournalEntry> = About::new("journal entry", WrittenBy::Cell);
+    const ABOUT: About<JournalEntry> =
+        About::new("journal entry", WrittenBy::Cell, RecordLimit::Parent("deleted with its operation"));
     type Stored = stored::JournalEntry;
 
     fn id(&self) -> String {

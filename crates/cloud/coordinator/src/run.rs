@@ -1,47 +1,55 @@
 //! The shell: finds the operations that this coordinator owns and drives each to its end.
 //!
-//! When a coordinator starts, it takes over the operations of earlier incarnations: it raises the epoch of each, so
-//! that any command that the earlier process still has in flight is rejected. From then on, one watch reports
+//! When a coordinator starts, it takes over the operations of earlier incarnations: it raises the epoch of each in its
+//! first turn, so that any command that the earlier process still has in flight is rejected. One watch reports
 //! operations that begin, end or are aborted. It also takes over operations of dead coordinators ([`crate::takeover`]
-//! decides which, and when). Operations are independent; a bounded number makes progress at a time.
+//! decides which, and when). Operations are independent; [`crate::queue`] decides which make progress.
 
 mod admit;
 mod drive;
+mod floor;
+mod order;
 mod take;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use names::Directory;
 use parking_lot::Mutex;
 use planted::Bug;
 use rpc::Peers;
 use signing::Signatures;
-use store::{CommitError, Key, KeyRange, Record, Revision, Txn, View, WatchError};
+use store::{CommitError, Key, KeyRange, Reader, Record, Revision, Txn, View, WatchError};
 use telemetry::Ring;
+use throttle::{BudgetSettings, Report, RetryBudget};
 use tokio::sync::{Notify, Semaphore};
-use world::permits::Permits;
 
 use crate::name::{Incarnation, Name, Owner};
 use crate::period::AuthorityHash;
+use crate::queue::{Participant, Queues};
 use crate::record::{self, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
 
 use admit::Admitter;
+use floor::Floor;
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Operations resume soon after an outage of the store, however many wait.
+const STORE_RETRIES: BudgetSettings = BudgetSettings { slow: Duration::from_millis(250), ..BudgetSettings::DEFAULT };
 
 /// Options of a coordinator.
 #[derive(Clone)]
 pub struct Options {
     /// Its name, which operations have as their owner.
     pub owner: String,
-    /// Operations that may make progress at the same time.
+    /// The most operations that have a turn, and the most that have a command in progress.
     pub concurrent: usize,
     /// Verifies operations, and signs their commands and follow-ups.
     pub signatures: Signatures,
@@ -58,11 +66,13 @@ pub struct Attempt {
     pub failures: u32,
     /// The last error.
     pub error: Option<String>,
+    /// Whether it waits for its turn, or for a command slot.
+    pub queued: bool,
 }
 
-#[derive(Default)]
 struct ActiveOperation {
     changed: Arc<Notify>,
+    participant: Arc<Participant>,
     attempt: Attempt,
     /// A start was requested while the operation's task was already running, and that task may have read it too early.
     again: bool,
@@ -79,7 +89,12 @@ pub struct Coordinator {
     options: Options,
     admitter: Arc<Admitter>,
     active: Mutex<BTreeMap<OperationId, ActiveOperation>>,
-    permits: Permits,
+    queues: Arc<Queues>,
+    floor: Floor,
+    /// Paces the retries of all operations while the store does not answer.
+    store_retries: RetryBudget,
+    /// The same for steps that fail.
+    step_retries: RetryBudget,
     /// The name, while this process has it.
     name: Mutex<Option<Name>>,
     /// Closed when another process has taken the name.
@@ -107,7 +122,10 @@ impl Coordinator {
             peers: Arc::clone(peers),
             directory: Arc::clone(directory),
             workflows,
-            permits: Permits::new(options.concurrent),
+            queues: Queues::start(ring.world(), options.concurrent),
+            floor: Floor::default(),
+            store_retries: RetryBudget::new(STORE_RETRIES),
+            step_retries: RetryBudget::default(),
             take_over: Mutex::new(TakeOver::new(&options.owner)),
             orphans_changed: Notify::new(),
             admitter: Admitter::new(ring.world(), view, options.signatures.clone()),
@@ -127,9 +145,14 @@ impl Coordinator {
         let _closed = self.named.acquire().await;
     }
 
-    /// The limit of operations that make progress at the same time. It can be changed at any time.
-    pub fn concurrency_limit(&self) -> &Permits {
-        &self.permits
+    /// Changes [`Options::concurrent`]. Turns and commands in progress are not interrupted.
+    pub fn set_operations_max(&self, operations: usize) {
+        self.queues.set_ceiling(operations);
+    }
+
+    /// Records in `report` the load of its queues, and the projects whose operations wait for long.
+    pub fn report_to(&self, report: &Report) {
+        self.queues.report_to(report);
     }
 
     /// Refuses new operations that are signed under these CAs. Operations that exist already are unaffected.
@@ -139,7 +162,9 @@ impl Coordinator {
 
     /// The state of an operation that runs here.
     pub fn attempt(&self, operation: OperationId) -> Option<Attempt> {
-        self.active.lock().get(&operation).map(|active| active.attempt.clone())
+        let attempt =
+            |active: &ActiveOperation| Attempt { queued: active.participant.is_queued(), ..active.attempt.clone() };
+        self.active.lock().get(&operation).map(attempt)
     }
 
     /// The names of the steps of an operation, if this release knows its workflow.
@@ -158,7 +183,7 @@ impl Coordinator {
         let own = Owner::new(self.ring.world(), &self.options.owner, &self.workflows);
         let name = Name::take(self.ring.world(), &self.view, &own).await;
         *self.name.lock() = Some(name);
-        let mut seen = self.take_over_earlier().await;
+        let mut seen = self.begin_own().await;
         self.ring.world().spawn("take-over", Arc::clone(&self).take_over_from_others());
         self.ring.world().spawn("signing periods", Arc::clone(&self.admitter).begin_periods());
         loop {
@@ -183,15 +208,10 @@ impl Coordinator {
         }
     }
 
-    /// Raises the epoch of every operation that an earlier incarnation owned, and drives it. Returns the revision up to which
-    /// all operations are known.
-    async fn take_over_earlier(self: &Arc<Self>) -> Revision {
+    /// Drives every operation of this name. Returns the revision up to which all operations are known.
+    async fn begin_own(self: &Arc<Self>) -> Revision {
         let (operations, seen) = self.own_operations().await;
-        for (operation, revision) in operations {
-            let id = operation.id;
-            self.raise(operation, revision).await;
-            self.begin(id);
-        }
+        order::fair_order(operations, |operation| self.workflow(operation)).into_iter().for_each(|id| self.begin(id));
         seen
     }
 
@@ -223,7 +243,7 @@ impl Coordinator {
                 },
                 Err(error) => {
                     tracing::warn!(operation = %taken.id, %error, "cannot take over an operation yet; retrying");
-                    self.ring.world().sleep(RETRY_BACKOFF).await;
+                    self.store_retries.wait(self.ring.world(), RETRY_BACKOFF).await;
                 }
             }
         }
@@ -232,8 +252,7 @@ impl Coordinator {
     /// Starts operations that are not being driven yet, and rechecks those that are. Used when the watch has missed
     /// changes.
     async fn resync(self: &Arc<Self>) -> Revision {
-        let (operations, seen) = self.own_operations().await;
-        operations.iter().for_each(|(operation, _)| self.begin(operation.id));
+        let seen = self.begin_own().await;
         // Some may have ended meanwhile, driven by another coordinator.
         if !planted::is(Bug::GoesOnAfterAGap) {
             self.active.lock().values().for_each(|active| active.changed.notify_one());
@@ -244,12 +263,13 @@ impl Coordinator {
         seen
     }
 
-    async fn own_operations(&self) -> (Vec<(Operation, Revision)>, Revision) {
+    async fn own_operations(&self) -> (Vec<(Operation, OperationId)>, Revision) {
         loop {
             let listed = self.view.read_skipping_unreadable(|reader| {
                 let operations = reader.all::<Operation>().filter_map(|found| match found {
-                    Ok((operation, revision)) => {
-                        (operation.owner == self.options.owner).then_some((operation, revision))
+                    Ok((operation, _)) => {
+                        let id = operation.id;
+                        (operation.owner == self.options.owner).then_some((operation, id))
                     }
                     Err(error) => {
                         tracing::error!(%error, "cannot read an operation; it is not run");
@@ -276,7 +296,7 @@ impl Coordinator {
                 }
                 Err(error) => tracing::warn!(%error, "cannot read an operation yet; retrying"),
             }
-            self.ring.world().sleep(RETRY_BACKOFF).await;
+            self.store_retries.wait(self.ring.world(), RETRY_BACKOFF).await;
         }
     }
 
@@ -299,23 +319,53 @@ impl Coordinator {
         if self.name.lock().is_none() {
             return;
         }
-        let changed = {
+        let (changed, participant) = {
             let mut active = self.active.lock();
             if let Some(running) = active.get_mut(&operation) {
                 running.again = true;
                 return;
             }
-            Arc::clone(&active.entry(operation).or_default().changed)
+            let (changed, participant) = (Arc::new(Notify::new()), Participant::new(&self.queues));
+            let new = ActiveOperation {
+                changed: Arc::clone(&changed),
+                participant: Arc::clone(&participant),
+                attempt: Attempt::default(),
+                again: false,
+            };
+            active.insert(operation, new);
+            (changed, participant)
         };
         let coordinator = Arc::clone(self);
         self.ring.world().spawn("work", async move {
             loop {
-                drive::drive(&coordinator, operation, &changed).await;
+                coordinator.await_first_turn(operation, &changed, &participant).await;
+                // Boxed, so that a queued operation needs little memory.
+                Box::pin(drive::drive(&coordinator, operation, &changed, &participant)).await;
+                participant.end_turn();
                 if coordinator.settled(operation) {
                     return;
                 }
             }
         });
+    }
+
+    /// Waits for the turn in which an operation is verified and loaded. Returns at once if the view does not show it as
+    /// an operation of this coordinator.
+    async fn await_first_turn(&self, id: OperationId, changed: &Notify, participant: &Participant) {
+        let lane = |reader: &Reader<'_>| {
+            let (operation, _) = reader.get::<Operation>(&id).ok().flatten()?;
+            (operation.owner == self.options.owner).then(|| {
+                let is_urgent =
+                    order::is_urgent(participant.classify(&operation), &operation, self.workflow(&operation));
+                order::lane(is_urgent, reader.range(JournalEntry::of(id)).next().is_some())
+            })
+        };
+        // An abort changes the lane.
+        while let Some(lane) = self.view.peek(lane) {
+            if let Either::Left(_) = select(pin!(participant.take_turn(lane)), pin!(changed.notified())).await {
+                return;
+            }
+        }
     }
 
     /// Forgets an operation that is no longer driven, unless a start was requested meanwhile.

@@ -127,6 +127,8 @@ struct Orphan {
     /// The earliest time of the next attempt, regardless of other inputs.
     not_before: Mono,
     due: Option<Mono>,
+    /// Orphans that are due at the same time are taken in the order in which they were first observed.
+    position: u64,
 }
 
 /// How often an operation was lost to another coordinator, and the end of the resulting backoff.
@@ -142,7 +144,8 @@ pub struct TakeOver {
     own: String,
     members: CoordinatorList,
     orphans: BTreeMap<OperationId, Orphan>,
-    due: BTreeSet<(Mono, OperationId)>,
+    due: BTreeSet<(Mono, u64, OperationId)>,
+    positions: u64,
     losses: BTreeMap<OperationId, Losses>,
     trying: BTreeSet<OperationId>,
 }
@@ -155,6 +158,7 @@ impl TakeOver {
             members: CoordinatorList::default(),
             orphans: BTreeMap::new(),
             due: BTreeSet::new(),
+            positions: 0,
             losses: BTreeMap::new(),
             trying: BTreeSet::new(),
         }
@@ -220,7 +224,8 @@ impl TakeOver {
             Some(known) if mark <= known.mark => return false,
             Some(known) => (known.owner, known.mark, known.since) = (owner, mark, now),
             None => {
-                let orphan = Orphan { owner, mark, since: now, not_before: now, due: None };
+                self.positions += 1;
+                let orphan = Orphan { owner, mark, since: now, not_before: now, due: None, position: self.positions };
                 self.orphans.insert(operation, orphan);
             }
         }
@@ -272,7 +277,7 @@ impl TakeOver {
     pub fn poll(&mut self, now: Mono) -> TakeOverPlan {
         let mut look = TakeOverPlan::default();
         while self.trying.len() < CONCURRENT_MAX
-            && let Some((due, operation)) = self.due.first().copied()
+            && let Some((due, _, operation)) = self.due.first().copied()
         {
             if due > now {
                 look.again = Some(due);
@@ -289,8 +294,8 @@ impl TakeOver {
     }
 
     fn forget(&mut self, operation: OperationId) {
-        if let Some(Orphan { due: Some(due), .. }) = self.orphans.remove(&operation) {
-            self.due.remove(&(due, operation));
+        if let Some(Orphan { due: Some(due), position, .. }) = self.orphans.remove(&operation) {
+            self.due.remove(&(due, position, operation));
         }
     }
 
@@ -299,9 +304,9 @@ impl TakeOver {
         let due = self.due_of(operation);
         let Some(orphan) = self.orphans.get_mut(&operation) else { return };
         if let Some(earlier) = std::mem::replace(&mut orphan.due, due) {
-            self.due.remove(&(earlier, operation));
+            self.due.remove(&(earlier, orphan.position, operation));
         }
-        self.due.extend(due.map(|due| (due, operation)));
+        self.due.extend(due.map(|due| (due, orphan.position, operation)));
     }
 
     fn due_of(&self, operation: OperationId) -> Option<Mono> {

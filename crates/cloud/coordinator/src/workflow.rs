@@ -15,6 +15,7 @@ use store::{DecodeError, ReadError, Revision, Txn, View};
 use telemetry::Cx;
 use world::Wall;
 
+use crate::queue::{CommandSlot, Participant};
 use crate::record::{Epoch, OperationId};
 
 /// The kind of effect that a step has.
@@ -61,12 +62,24 @@ pub struct StepCx {
     pub signer: Arc<Signer>,
     /// Guards to hold until the outcome of this attempt's transaction is known.
     pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
+    pub(crate) participant: Arc<Participant>,
 }
 
 impl StepCx {
     /// Holds `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.
     pub fn hold(&self, guard: impl std::any::Any + Send) {
         self.guards.lock().push(Box::new(guard));
+    }
+
+    /// Passes the operation's turn to the next one. A step calls it before it waits for a node, a timer, a program or another
+    /// operation, and then continues without a turn.
+    pub fn end_turn(&self) {
+        self.participant.end_turn();
+    }
+
+    /// Ends the operation's turn, and waits until a command may be sent to `node`.
+    pub async fn command_slot(&self, node: &str) -> CommandSlot {
+        self.participant.command_slot(node).await
     }
 }
 

@@ -80,6 +80,7 @@ impl Command {
         keys: &KeyLookup<'_>,
     ) -> Result<CommandOutcome, StepError> {
         let Command { subject, mut request } = self;
+        let _slot = cx.command_slot(node).await;
         let Some(target) = agent(sessions, cx, node).await else {
             return Ok(CommandOutcome::Unreachable(format!("the node {node} is unreachable")));
         };
@@ -169,8 +170,10 @@ impl CommandOutcome {
     }
 }
 
-/// The address of the agent of `node`; `None` if it is unreachable.
+/// The address of the agent of `node`; `None` if it is unreachable. Ends the operation's turn, since the step then waits
+/// for the node.
 pub async fn agent(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<rpc::Target> {
+    cx.end_turn();
     // After an agent or a coordinator restarts, they need a moment to reconnect.
     cx.cx.world().timeout(CONNECT_TIMEOUT, sessions.arrival(node)).await.ok()
 }

@@ -109,7 +109,8 @@ impl Admitter {
             let decided = self.view.peek(|reader| {
                 self.signatures.signer.enter_period(period::current(reader).0);
                 let created = reader.entry(&Operation::key_of(&id))?.created;
-                if self.required_after(reader).is_none_or(|since| created < since) {
+                // Commits may share a revision, so one that shares the mark's may precede it.
+                if self.required_after(reader).is_none_or(|since| created <= since) {
                     return Some(Ok(operation.signature.clone().filter(|_| signer.is_ok())));
                 }
                 let checked = signer.and_then(|signer| verify::check_key(reader, &signer, created, self.world.wall()));

@@ -10,15 +10,14 @@ use planted::Bug;
 use signing::Refusal;
 use signing::operation::SignedOperation;
 use store::{CommitError, Key, Record, Revision, Txn};
-use store_format::Mark;
 use telemetry::Cx;
 use tokio::sync::Notify;
 use world::Mono;
-use world::permits::Permit;
 
 use super::admit::Admission;
-use super::{Attempt, Coordinator};
+use super::{Attempt, Coordinator, order};
 use crate::progress::{NextStep, Progress};
+use crate::queue::{Lane, Participant};
 use crate::record::{self, Event, JournalEntry, Operation, OperationId};
 use crate::workflow::{Advance, Effect, Outcome, StepCx, StepError, StepTime, Workflow};
 
@@ -31,6 +30,10 @@ const BACKOFF_LAST: Duration = Duration::from_secs(5);
 const STALE: &str = "the data that the step read has changed";
 /// How many conflicts in a row a step may have; after that, its operation may fail once its timeout has expired.
 const STALE_MAX: u32 = 10;
+/// A step that has failed more often is stuck: it is logged, and its retries lose their priority.
+const FAILURES_TRANSIENT_MAX: u32 = 3;
+/// An operation with many transactions queues again after this many.
+const TRANSITIONS_PER_TURN: u32 = 8;
 /// Maximum stored length of a reason: it goes into records of limited size.
 const REASON_BYTES_MAX: usize = 4096;
 /// Maximum number of attempt times retained: the first ones, and the newest.
@@ -71,12 +74,18 @@ struct Drive<'a> {
     give_up_at: Mono,
     failures: u32,
     times: Vec<StepTime>,
-    permit: Option<Permit>,
+    participant: &'a Arc<Participant>,
+    transitions: u32,
 }
 
 /// Drives `id` until it has ended, or until it belongs to another owner.
-pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, changed: &Notify) {
-    let Some(mut drive) = load(coordinator, id, changed).await else { return };
+pub(super) async fn drive(
+    coordinator: &Arc<Coordinator>,
+    id: OperationId,
+    changed: &Notify,
+    participant: &Arc<Participant>,
+) {
+    let Some(mut drive) = load(coordinator, id, changed, participant).await else { return };
     let origin = Origin::background(&drive.operation.kind, format!("part of operation {id}"));
     loop {
         match origin::scope(Arc::clone(&origin), drive.advance()).await {
@@ -88,7 +97,7 @@ pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, chang
                 // this name has it, then either that one has the name too, and this process learns that it must exit;
                 // or that one has ended, and this process continues the operation. Stopping in that case would leave
                 // the operation without an owner.
-                match load(coordinator, id, changed).await {
+                match load(coordinator, id, changed, participant).await {
                     Some(again) => drive = again,
                     None => return,
                 }
@@ -97,7 +106,12 @@ pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, chang
     }
 }
 
-async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &'a Notify) -> Option<Drive<'a>> {
+async fn load<'a>(
+    coordinator: &'a Arc<Coordinator>,
+    id: OperationId,
+    changed: &'a Notify,
+    participant: &'a Arc<Participant>,
+) -> Option<Drive<'a>> {
     let (mut operation, mut revision) = coordinator.reload(id).await?;
     if operation.owner != coordinator.options.owner {
         return None;
@@ -123,7 +137,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
         match coordinator.view.read_skipping_unreadable(|reader| read_journal(reader, id)).await {
             Ok(Some(found)) => break found,
             Ok(None) => return None,
-            Err(_) => coordinator.ring.world().sleep(super::RETRY_BACKOFF).await,
+            Err(_) => coordinator.store_retries.wait(coordinator.ring.world(), super::RETRY_BACKOFF).await,
         }
     };
     let (journal, created, runs) = journal;
@@ -138,6 +152,8 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
         took: Duration::ZERO,
         error: None,
     });
+    // Its time budget begins now.
+    participant.take_waited();
     Some(Drive {
         times: times.collect(),
         progress: Progress::replay(workflow.steps.len(), &journal).restored(operation.restores),
@@ -152,7 +168,8 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &
         created,
         ahead: None,
         failures: 0,
-        permit: None,
+        participant,
+        transitions: 0,
         operation,
     })
 }
@@ -185,9 +202,6 @@ fn read_journal(reader: &store::Reader<'_>, id: OperationId) -> Option<(Vec<Jour
 impl Drive<'_> {
     /// Performs the next transition. Returns `true` if the operation has ended.
     async fn advance(&mut self) -> Result<bool, StopReason> {
-        if self.permit.is_none() {
-            self.permit = Some(self.coordinator.permits.acquire().await);
-        }
         let next = match &self.ahead {
             Some((step, _)) => NextStep::Run(step + 1),
             None => self.progress.next(),
@@ -195,6 +209,9 @@ impl Drive<'_> {
         if let (NextStep::Run(step) | NextStep::Undo(step), 0) = (&next, self.failures) {
             let (step, undoing) = (self.workflow.steps[*step].name, self.progress.undoing());
             self.coordinator.publish_attempt(self.operation.id, Attempt { step, undoing, ..Attempt::default() });
+        }
+        if !self.await_turn(&next).await {
+            return self.reload().await.map(|()| false);
         }
         match next {
             NextStep::Run(step) if self.should_abort(step) => {
@@ -211,6 +228,37 @@ impl Drive<'_> {
         }
     }
 
+    /// Waits for a turn in which to perform `next`. Returns `false` if the operation was changed first.
+    async fn await_turn(&mut self, next: &NextStep) -> bool {
+        if self.transitions == TRANSITIONS_PER_TURN {
+            self.participant.end_turn();
+            self.transitions = 0;
+        }
+        self.transitions += 1;
+        let turn = std::pin::pin!(self.participant.take_turn(self.lane(next)));
+        let has_turn = matches!(select(turn, std::pin::pin!(self.changed.notified())).await, Either::Left(_));
+        self.extend_budget();
+        has_turn
+    }
+
+    fn lane(&self, next: &NextStep) -> Lane {
+        let class = self.participant.classify(&self.operation);
+        let (is_aborted, is_finishing) = match next {
+            NextStep::Run(step) => (self.should_abort(*step), *step >= self.workflow.no_return),
+            NextStep::Undo(_) | NextStep::Fail(_) | NextStep::Succeed => (false, true),
+        };
+        if self.failures > FAILURES_TRANSIENT_MAX && !is_aborted {
+            return Lane::Normal;
+        }
+        let is_urgent = is_finishing || order::is_urgent(class, &self.operation, Some(self.workflow));
+        order::lane(is_urgent, self.transitions > 1 || self.progress.entries > 0)
+    }
+
+    /// Time in a queue does not count against the operation's timeout.
+    fn extend_budget(&mut self) {
+        self.give_up_at = self.give_up_at + self.participant.take_waited();
+    }
+
     fn should_abort(&self, step: usize) -> bool {
         self.operation.abort.is_some() && step < self.workflow.no_return
     }
@@ -225,7 +273,7 @@ impl Drive<'_> {
             cx: self.trace(),
             operation: self.operation.id,
             created: self.created,
-            floor: coordinator.view.peek(floor).unwrap_or(self.created),
+            floor: coordinator.floor.get(&coordinator.view).unwrap_or(self.created),
             epoch: self.operation.epoch,
             subject: self.operation.subject.clone(),
             command_number: self.progress.command_number(step),
@@ -238,6 +286,7 @@ impl Drive<'_> {
             signature: self.signature.clone(),
             signer: Arc::clone(&coordinator.options.signatures.signer),
             guards: parking_lot::Mutex::default(),
+            participant: Arc::clone(self.participant),
         }
     }
 
@@ -269,6 +318,7 @@ impl Drive<'_> {
         let error = result.as_ref().err().map(ToString::to_string);
         self.record_time(StepTime { name, undo: false, start: start.0, took, error });
         drop(span);
+        self.extend_budget();
         // Until its commit succeeds, only this flag records that a call has taken effect.
         self.maybe_sent |= workflow.steps[step].effect == Effect::Call && result.is_ok();
         match result {
@@ -524,7 +574,11 @@ impl Drive<'_> {
         let (_, mut span) = self.trace().span("commit");
         loop {
             match span.note(self.coordinator.view.store().commit(txn.clone()).await) {
-                Ok(_) => return Ok(CommitOutcome::Yes),
+                Ok(_) => {
+                    self.coordinator.store_retries.succeeded();
+                    self.coordinator.step_retries.succeeded();
+                    return Ok(CommitOutcome::Yes);
+                }
                 Err(CommitError::Conflict { key, .. }) if own.contains(&key) || unknown => {
                     return if unknown && self.was_committed(entry).await? {
                         Ok(CommitOutcome::Yes)
@@ -602,12 +656,21 @@ impl Drive<'_> {
     async fn pause(&mut self, reason: &str) -> Result<(), StopReason> {
         self.failures += 1;
         let backoff = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(10).saturating_sub(1)).min(BACKOFF_LAST);
-        if self.failures > 3 {
+        if self.failures > FAILURES_TRANSIENT_MAX {
             tracing::info!(operation = %self.operation.id, failures = self.failures, reason, "a step keeps failing; retrying");
         }
         self.coordinator.publish_attempt(self.operation.id, self.attempt(reason));
-        self.permit = None;
-        let sleep = self.coordinator.ring.world().sleep(backoff);
+        self.participant.end_turn();
+        let world = self.coordinator.ring.world();
+        // A first retry is free, so that one failing node does not slow the operations on others. A conflict is no failure of a
+        // peer.
+        let is_free = self.failures == 1 || reason == STALE;
+        let pause = if is_free {
+            throttle::jitter(world, backoff)
+        } else {
+            self.coordinator.step_retries.pause(world, backoff)
+        };
+        let sleep = world.sleep(pause);
         if let Either::Right(_) = select(sleep, std::pin::pin!(self.changed.notified())).await {
             self.reload().await?;
         }
@@ -619,24 +682,12 @@ impl Drive<'_> {
             NextStep::Run(step) | NextStep::Undo(step) => self.workflow.steps[step].name,
             NextStep::Succeed | NextStep::Fail(_) => "end",
         };
-        Attempt { step, undoing: self.progress.undoing(), failures: self.failures, error: Some(reason.to_owned()) }
+        let (undoing, error) = (self.progress.undoing(), Some(reason.to_owned()));
+        Attempt { step, undoing, failures: self.failures, error, queued: false }
     }
 
     async fn wait(&self, reason: &str) {
         tracing::debug!(operation = %self.operation.id, reason, "the store does not answer yet; retrying");
-        self.coordinator.ring.world().sleep(BACKOFF_FIRST).await;
+        self.coordinator.store_retries.wait(self.coordinator.ring.world(), BACKOFF_FIRST).await;
     }
-}
-
-/// The age of the oldest unfinished operation. Only records that came with a copy of the store are decoded for it: an operation
-/// that was created here is as old as its entry.
-fn floor(reader: &store::Reader<'_>) -> Option<Revision> {
-    let copied_at = reader.entry(&Mark::KEY).map_or(Revision::ZERO, |mark| mark.modified);
-    let age = |entry: &store::Entry| match Operation::decode_entry(entry) {
-        Ok((operation, _)) => operation.began_at(entry),
-        // Written by another release, which has to cope with nodes forgetting its operation.
-        Err(_) => entry.created,
-    };
-    let operations = reader.range(Operation::all()).map(|(_, entry)| entry);
-    operations.map(|entry| if entry.created < copied_at { age(entry) } else { entry.created }).min()
 }

@@ -10,7 +10,7 @@ use futures_util::future::select;
 use planted::Bug;
 use store::{CommitError, Entry, Reader, Record, Revision, Txn};
 
-use super::{Coordinator, RETRY_BACKOFF, drive};
+use super::{Coordinator, RETRY_BACKOFF, drive, order};
 use crate::record::{JournalEntry, Operation, OperationId};
 use crate::takeover::{AttemptResult, CoordinatorList, ObservedOperation};
 
@@ -59,7 +59,7 @@ impl Coordinator {
         }
     }
 
-    /// Reports every operation whose owner is not alive to the state machine.
+    /// Reports every operation whose owner is not alive to the state machine, in the order in which they are to be taken.
     async fn scan_orphans(&self) {
         let is_abandoned = |owner: &str| self.take_over.lock().is_abandoned(owner);
         let observed = loop {
@@ -68,12 +68,12 @@ impl Coordinator {
                     .all::<Operation>()
                     .filter_map(Result::ok)
                     .filter(|(operation, _)| is_abandoned(&operation.owner));
-                let found = operations.map(|(operation, revision)| StoredOperation {
-                    mark: mark(reader, operation.id, revision),
-                    operation,
-                    revision,
+                let found = operations.map(|(operation, revision)| {
+                    let stored = StoredOperation { mark: mark(reader, operation.id, revision), operation, revision };
+                    let observed = stored.observed();
+                    (stored.operation, observed)
                 });
-                found.map(|found| found.observed()).collect::<Vec<_>>()
+                found.collect::<Vec<_>>()
             });
             match read.await {
                 Ok(observed) => break observed,
@@ -81,6 +81,7 @@ impl Coordinator {
             }
             self.ring.world().sleep(RETRY_BACKOFF).await;
         };
+        let observed = order::fair_order(observed, |operation| self.workflow(operation));
         let (now, mut machine) = (self.ring.world().now(), self.take_over.lock());
         for observed in observed {
             machine.observed(now, observed);
@@ -167,7 +168,9 @@ impl Coordinator {
         }
         let (_, mut span) = drive::trace_of(self, &taken).span("take over");
         match span.note(self.view.store().commit(txn).await) {
-            Ok(_) => {
+            Ok(revision) => {
+                // The operation is queued from the view. If that is behind, it is loaded without a turn.
+                let _behind = self.view.reach(revision).await;
                 let (from, epoch) = (&observed.owner, taken.epoch.as_u64());
                 tracing::info!(operation = %id, subject = taken.subject, from, epoch, "took over an operation");
                 AttemptResult::Taken

@@ -3,6 +3,7 @@
 
 mod others;
 mod retry;
+mod sharing;
 mod signatures;
 mod wide;
 
