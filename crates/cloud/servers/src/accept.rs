@@ -21,6 +21,7 @@ pub(crate) mod update;
 use std::sync::Arc;
 
 use auth::Caller;
+use backlog::Backlog;
 use dispatch::{AssignedOperation, OperationRequest, Owners};
 use proto::compute::state::v1::ServerOperation;
 use store::{CommitHook, Hookable, Reader, Record, Txn, View, Writer};
@@ -37,18 +38,25 @@ pub struct Servers {
     view: Writer,
     pub(crate) owners: Owners,
     scheduler: Option<Scheduler>,
+    pub(crate) backlog: Option<Arc<Backlog>>,
 }
 
 impl Servers {
     /// Requests are accepted against `view`; operations are assigned to `owners`.
     pub fn new(view: &Arc<View>, owners: &Owners) -> Servers {
-        Servers { view: Writer::new(view), owners: owners.clone(), scheduler: None }
+        Servers { view: Writer::new(view), owners: owners.clone(), scheduler: None, backlog: None }
     }
 
     /// Sets the scheduler that proposes nodes when several servers are placed together.
     #[must_use]
     pub fn scheduled_by(self, scheduler: Scheduler) -> Servers {
         Servers { scheduler: Some(scheduler), ..self }
+    }
+
+    /// Counts the servers of a multi-create in `backlog` from the start of the request.
+    #[must_use]
+    pub fn bounded_by(self, backlog: &Arc<Backlog>) -> Servers {
+        Servers { backlog: Some(Arc::clone(backlog)), ..self }
     }
 
     /// The view that this reads.

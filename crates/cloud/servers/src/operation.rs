@@ -97,6 +97,11 @@ mod tests {
     use crate::server::ServerId;
 
     #[test]
+    fn backlog_paces_boots() {
+        assert_eq!(backlog::PACED_KIND, BOOT);
+    }
+
+    #[test]
     fn boot_budget_includes_the_boots_it_waits_for() {
         world_sim::run(async {
             let world = world_sim::world();

@@ -47,6 +47,9 @@ pub enum AcceptError {
         /// The limit.
         limit: u64,
     },
+    /// A limit on stored records would be exceeded.
+    #[error("{0}")]
+    RecordLimit(String),
     /// The caller lacks permission.
     #[error("{0}")]
     Forbidden(String),
@@ -59,6 +62,9 @@ pub enum AcceptError {
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
+    /// The project or the cell has too many unfinished operations.
+    #[error("{}", .0.message)]
+    Backlog(backlog::Refusal),
     /// A transient failure; the request can be retried.
     #[error("{0}")]
     Busy(String),
@@ -76,6 +82,7 @@ impl From<VolumeError> for AcceptError {
             VolumeError::OverQuota { resource, wanted, used, limit } => {
                 AcceptError::OverQuota { resources: resource, wanted, used, limit }
             }
+            VolumeError::RecordLimit(text) => AcceptError::RecordLimit(text),
             VolumeError::Damaged(error) => AcceptError::Damaged(error),
             VolumeError::Busy(text) => AcceptError::Busy(text),
         }
@@ -100,6 +107,7 @@ impl From<DecideError> for AcceptError {
                 tracing::warn!(%error, "a request could not be committed");
                 AcceptError::Busy(store::UNWRITABLE.into())
             }
+            DecideError::RecordLimit(text) => AcceptError::RecordLimit(text),
             DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "a request could not be decided");
                 AcceptError::Busy(store::UNDECIDED.into())

@@ -65,6 +65,12 @@ impl Servers {
             }
             count = count.min(slots);
         }
+        let counted = match &self.backlog {
+            Some(backlog) if count > 1 => {
+                Some(backlog.reserve(project_of(caller)?.as_str(), count as usize).map_err(AcceptError::Backlog)?)
+            }
+            Some(_) | None => None,
+        };
         let reservation = format!("r-{}", hex::encode(cx.world().random::<4>()));
         let batch = match new.min_count == new.max_count && new.max_count > 1 && new.reservation.is_none() {
             true => Some(self.reserve_for(cx, caller, new, count, &reservation).await?),
@@ -72,7 +78,7 @@ impl Servers {
         };
         let placed =
             batch.as_ref().map(|reserved| NewServer { reservation: Some(reserved.id.to_string()), ..new.clone() });
-        let created = self.create_each(cx, caller, placed.as_ref().unwrap_or(new), count, &reservation).await;
+        let created = self.create_each(cx, caller, placed.as_ref().unwrap_or(new), count, &reservation, counted).await;
         if let (Err(_), Some(reserved)) = (&created, batch) {
             // Only this request knows the reservation. If the process exits first, it expires.
             if let Err(error) = self.with_commit_hook(None).release_reservation(cx, &reserved.id.to_string()).await {
@@ -153,13 +159,21 @@ impl Servers {
         new: &NewServer,
         count: u32,
         reservation: &str,
+        mut counted: Option<backlog::Reservation>,
     ) -> Result<Vec<Server>, AcceptError> {
         let mut created: Vec<Server> = Vec::new();
         for index in 0..count {
             match self.create_one(cx, caller, new, index, reservation).await {
-                Ok(server) => created.push(server),
+                Ok(server) => {
+                    counted.iter_mut().for_each(backlog::Reservation::use_one);
+                    created.push(server);
+                }
                 // A quota that covers `min_count` is enough.
-                Err(AcceptError::OverQuota { .. }) if created.len() >= new.min_count as usize => break,
+                Err(AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_))
+                    if created.len() >= new.min_count as usize =>
+                {
+                    break;
+                }
                 Err(error) => {
                     for server in created {
                         self.delete(cx, caller, &server.id.to_string()).await?;
@@ -207,7 +221,12 @@ impl Servers {
             charge(reader, &server, txn)?;
             txn.create(server.key(), server.encode());
             if server.has_user_data || server.has_files {
-                let data = UserData { server: server.id, content: new.user_data.clone(), files: new.files.clone() };
+                let data = UserData {
+                    server: server.id,
+                    project: server.project.to_string(),
+                    content: new.user_data.clone(),
+                    files: new.files.clone(),
+                };
                 txn.put(data.key(), data.encode());
             }
             let input = ServerOperation {
