@@ -106,6 +106,8 @@ impl<'a> PendingRequest<'a> {
                     | AcceptError::Locked(_)
                     | AcceptError::Forbidden(_)
                     | AcceptError::Network(_)
+                    | AcceptError::Backlog(_)
+                    | AcceptError::RecordLimit(_)
                     | AcceptError::Damaged(_) => {
                         storm.complain(format!("{op:?} {name} was refused without reason: {error}"));
                         (Acceptance::No, None)

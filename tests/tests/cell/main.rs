@@ -1,8 +1,10 @@
 //! Whole cells from outside: real processes of the binary, the fake driver, the public API over HTTPS.
 
+mod admission;
 mod audit;
 mod audit_archive;
 mod authority;
+mod backlog;
 mod backups;
 mod boots_and_deletes;
 mod capabilities;
@@ -18,6 +20,7 @@ mod image_imports;
 mod images_apart;
 mod joining;
 mod keys;
+mod limits;
 mod malformed;
 mod migrations;
 mod no_capacity;
@@ -30,6 +33,7 @@ mod reservations;
 mod restore;
 mod server_groups;
 mod signatures;
+mod space;
 mod take_over;
 mod tls;
 mod unreadable;

@@ -24,10 +24,13 @@ struct Service(Servers);
 pub(crate) fn refused(error: AcceptError) -> Status {
     match error {
         AcceptError::NotFound { .. } => Status::not_found(error.to_string()),
+        AcceptError::Backlog(refusal) => unavailable(refusal.message),
         AcceptError::Busy(reason) => unavailable(reason),
-        AcceptError::Conflict(_) | AcceptError::Damaged(_) | AcceptError::OverQuota { .. } | AcceptError::Locked(_) => {
-            Status::failed_precondition(error.to_string())
-        }
+        AcceptError::Conflict(_)
+        | AcceptError::Damaged(_)
+        | AcceptError::OverQuota { .. }
+        | AcceptError::RecordLimit(_)
+        | AcceptError::Locked(_) => Status::failed_precondition(error.to_string()),
         AcceptError::Invalid(_)
         | AcceptError::WrongState { .. }
         | AcceptError::Forbidden(_)

@@ -9,7 +9,7 @@ use audit_log::StoredEntry;
 use bytes::Bytes;
 use proto::audit::state::v1::{self as stored, BlockHeader};
 use signing::Signer;
-use store::{About, DecodeError, Key, Reader, Record, Revision, WrittenBy};
+use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Revision, WrittenBy};
 
 use crate::block_set::{self, BlockSet};
 use crate::replica::Segment;
@@ -48,7 +48,7 @@ impl Head {
 
 impl Record for Head {
     const TABLE: &'static str = "audit/head/";
-    const ABOUT: About<Head> = About::new("audit log head", WrittenBy::Cell);
+    const ABOUT: About<Head> = About::new("audit log head", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Head;
 
     fn id(&self) -> String {

@@ -2,7 +2,7 @@
 
 use origin::Origin;
 use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, Record, RecordLimit, WrittenBy};
 use world::World;
 
 /// The maximum length of a name or id in an entry. Clients choose many of them, some without authentication.
@@ -16,7 +16,8 @@ pub struct StoredEntry(pub Entry);
 
 impl Record for StoredEntry {
     const TABLE: &'static str = Key::AUDIT_ENTRIES;
-    const ABOUT: About<StoredEntry> = About::new("audit log entry", WrittenBy::Both);
+    const ABOUT: About<StoredEntry> =
+        About::new("audit log entry", WrittenBy::Both, RecordLimit::Parent("one per commit, until it is archived"));
     type Stored = Entry;
 
     fn id(&self) -> String {

@@ -13,7 +13,7 @@ use proto::release::Format;
 use proto::work::state::v1::Operation;
 use store::double::{ForgetfulStore, LostAnswer};
 use store::port::LIMITS;
-use store::{CommitError, DecideError, Key, Reader, Revision, Store, Table, Txn, View, WrittenBy};
+use store::{CommitError, DecideError, Key, Reader, RecordLimit, Revision, Store, Table, Txn, View, WrittenBy};
 use store_format::Guard;
 
 use crate::limiter::{EVENTS_MAX, EVENTS_PER_SOURCE_MAX, SOURCES_MAX};
@@ -21,13 +21,13 @@ use crate::log::WINDOW;
 use crate::{ActorType, AuditLog, Entry, Outcome, Recorder, StoredEntry, Usage, resource};
 
 static TABLES: [Table; 8] = [
-    Table::of_keys("srv/server/", "server", WrittenBy::Both),
-    Table::of_keys("user/", "user", WrittenBy::Both),
-    Table::of_keys("project/", "project", WrittenBy::Both),
-    Table::of_keys("role/", "role", WrittenBy::Both),
-    Table::of_keys("grant/", "role assignment", WrittenBy::Both),
-    Table::of_keys("w/work/", "operation", WrittenBy::Both),
-    Table::of_keys("once/kept/", "repeatable request", WrittenBy::Both),
+    Table::of_keys("srv/server/", "server", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("user/", "user", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("project/", "project", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("role/", "role", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("grant/", "role assignment", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("w/work/", "operation", WrittenBy::Both, RecordLimit::Operators),
+    Table::of_keys("once/kept/", "repeatable request", WrittenBy::Both, RecordLimit::Operators),
     Table::of::<StoredEntry>(),
 ];
 

@@ -26,6 +26,8 @@ pub(crate) const RESOURCES: [&str; 4] = [COUNT_TOTAL, COUNT_UPLOADING, SIZE_TOTA
 pub struct EffectiveLimit {
     /// The maximum; `None`: unlimited.
     pub max: Option<u64>,
+    /// Whether an administrator has set it, or its default.
+    pub is_set: bool,
     record: Limit,
     revision: Option<Revision>,
 }
@@ -52,9 +54,10 @@ pub fn effective_limit(
     let regional_limit = limit(&here)?.and_then(|(limit, _)| limit.limit);
     let own: Vec<i64> = record.limit.into_iter().chain(regional_limit).collect();
     let amounts = if own.is_empty() { registered(reader, [&everywhere, &here])? } else { own };
+    let is_set = !amounts.is_empty();
     // If there is both a regional and a global limit, the lower one applies.
     let max = amounts.into_iter().filter_map(|amount| u64::try_from(amount).ok()).min();
-    Ok(EffectiveLimit { max, record, revision })
+    Ok(EffectiveLimit { max, is_set, record, revision })
 }
 
 fn registered(reader: &Reader<'_>, scopes: [&LimitScope; 2]) -> Result<Vec<i64>, DecodeError> {

@@ -14,17 +14,18 @@ mod signed;
 mod trust_uses;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use auth::UserId;
-use store::{DecodeError, ReadError, Record};
+use store::{DecideError, DecodeError, ReadError, Record};
 use world::Wall;
 
 use crate::commit::Decision;
 use crate::error::Error;
 use crate::password::Busy;
-use crate::record::{ApplicationCredential, RevokedToken, UserCredential};
+use crate::record::{ApplicationCredential, RevokedToken, User, UserCredential};
 use crate::service::Identity;
-use crate::token::{Method, TokenScope};
+use crate::token::{Claims, Method, TokenScope};
 use crate::verify::VerifiedToken;
 
 pub use operator::TICKET_SPAN;
@@ -182,16 +183,37 @@ impl Identity {
         self.issue(proven, requested).await
     }
 
-    /// Revokes a token before it expires.
+    /// Revokes a token before it expires. If its user has reached the limit of revocations, the user's older tokens are
+    /// revoked with it, which needs no record.
     pub async fn revoke(&self, verified: &VerifiedToken) -> Result<(), Error> {
-        let revoked = RevokedToken { audit_id: verified.claims.audit_id(), expires: verified.claims.expires };
-        self.change(|reader| {
+        let claims = &verified.claims;
+        let revoked =
+            RevokedToken { audit_id: claims.audit_id(), expires: claims.expires, user: claims.user.to_string() };
+        let stored = self.change(|reader| {
             if reader.entry(&revoked.key()).is_some() {
                 return Decision::nothing(());
             }
             let mut txn = store::Txn::new();
             txn.create(revoked.key(), revoked.encode());
             Decision::rights("a token was revoked", txn, ())
+        });
+        match stored.await {
+            Err(Error::Undecided(DecideError::RecordLimit(_))) => self.revoke_up_to(claims).await,
+            other => other,
+        }
+    }
+
+    /// Revokes all tokens of a user that were issued no later than the one with these claims.
+    async fn revoke_up_to(&self, claims: &Claims) -> Result<(), Error> {
+        let tokens_valid_from = claims.issued + Duration::from_micros(1);
+        self.change(|reader| {
+            let found = reader.get::<User>(&claims.user)?;
+            let Some((user, revision)) = found.filter(|(user, _)| user.tokens_valid_from < tokens_valid_from) else {
+                return Decision::nothing(());
+            };
+            let mut txn = store::Txn::new();
+            txn.replace(user.key(), revision, User { tokens_valid_from, ..user }.encode());
+            Decision::rights("a user's tokens were revoked", txn, ())
         })
         .await
     }

@@ -35,7 +35,7 @@ pub use trust::{Trust, TrustLink};
 
 use crate::index::DOMAINS;
 use proto::identity::state::v1 as stored;
-use store::{About, DecodeError, Events, Fact, Key, Reader, Record, Table, WrittenBy};
+use store::{About, DecodeError, Events, Fact, Key, Reader, Record, RecordLimit, Table, WrittenBy};
 
 /// The kinds of names that are unique, each within its scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub const NAMES: &[Table] = &[
 
 impl NameOf {
     const fn about(self) -> Table {
-        Table::of_keys(self.table(), "claim of a name", WrittenBy::Api)
+        Table::of_keys(self.table(), "claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"))
     }
 
     const fn table(self) -> &'static str {
@@ -134,7 +134,8 @@ pub struct NameClaim {
 impl Record for NameClaim {
     // All kinds of names have the same value; their keys come from [`NameOf::key`] and never from here.
     const TABLE: &'static str = "name/";
-    const ABOUT: About<NameClaim> = About::new("claim of a name", WrittenBy::Api);
+    const ABOUT: About<NameClaim> =
+        About::new("claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"));
     type Stored = stored::NameClaim;
 
     fn id(&self) -> String {
@@ -174,7 +175,7 @@ impl Epoch {
 
 impl Record for Epoch {
     const TABLE: &'static str = "identity-epoch/";
-    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api);
+    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Epoch;
 
     fn id(&self) -> String {

@@ -465,7 +465,11 @@ async fn limits_of_many_projects_are_all_listed() {
 #[tokio::test]
 async fn expired_revocations_are_swept_by_later_commits() {
     let cloud = cloud().await;
-    let ended = crate::record::RevokedToken { audit_id: "x".to_owned(), expires: world::Wall::from_micros(5_000_000) };
+    let ended = crate::record::RevokedToken {
+        audit_id: "x".to_owned(),
+        expires: world::Wall::from_micros(5_000_000),
+        user: String::new(),
+    };
     let mut txn = store::Txn::new();
     txn.create(ended.key(), ended.encode());
     let revision = cloud.identity.view.store().commit(txn).await.unwrap();

@@ -256,7 +256,7 @@ pub(crate) fn usable_user(
     let user = user.filter(|user| user.enabled && !user.deleting);
     let user = user.ok_or(ClaimsError::Refused("its user is deleted or disabled"))?;
     if issued < user.tokens_valid_from {
-        return Err(ClaimsError::Refused("its user's password was changed since"));
+        return Err(ClaimsError::Refused("its user's password was changed or its user's tokens were revoked since"));
     }
     let domain = enabled_domain(reader, &user.domain)?;
     Ok((user, domain))

@@ -28,6 +28,9 @@ pub enum ImageError {
         /// The requested amount, as far as it is known.
         more: u64,
     },
+    /// A limit on stored records would be exceeded.
+    #[error("{0}")]
+    RecordLimit(String),
     /// The rules refuse it.
     #[error(transparent)]
     Change(#[from] ChangeError),
@@ -47,6 +50,7 @@ impl From<DecideError> for ImageError {
         let reason = match undecided {
             DecideError::Unreadable(error) => return error.into(),
             DecideError::Contended(_) => "the image kept changing",
+            DecideError::RecordLimit(text) => return ImageError::RecordLimit(text),
             DecideError::Refused(_) => store::UNWRITABLE,
             DecideError::Unknown(_) => store::UNDECIDED,
         };

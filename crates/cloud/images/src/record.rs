@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use blobstore::Sha256;
 use bytes::Bytes;
 use disk_format::DiskFormat;
-use store::{About, Events, Record, WrittenBy};
+use identity::image_limits;
+use store::{About, Events, OwnerField, Reader, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::holders::{Holder, Object, ObjectState, Replica};
@@ -19,9 +20,24 @@ use crate::image::{
 
 use proto::image::state::v1 as stored;
 
+/// Whether an administrator has set the project's quota of images, or its default.
+fn has_count_quota(reader: &Reader<'_>, project: &str) -> bool {
+    let limit = |project| image_limits::effective_limit(reader, &project, image_limits::COUNT_TOTAL);
+    project.parse().is_ok_and(|project| limit(project).is_ok_and(|limit| limit.is_set))
+}
+
 impl Record for Image {
     const TABLE: &'static str = "image/";
-    const ABOUT: About<Image> = About::new("image", WrittenBy::Both).with_events(Events {
+    const ABOUT: About<Image> = About::new(
+        "image",
+        WrittenBy::Both,
+        RecordLimit::Count {
+            setting: "limits.images",
+            owner: OwnerField::project(&[3]),
+            has_quota: Some(has_count_quota),
+        },
+    )
+    .with_events(Events {
         kind: "image",
         suffixes: ["create", "update", "delete"],
         data: &[("project_id", |it| Some(it.owner.to_string())), ("name", |it| it.name.clone())],
@@ -122,7 +138,7 @@ impl Record for Image {
 
 impl Record for Holder {
     const TABLE: &'static str = "image-holder/";
-    const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both);
+    const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Holder;
 
     fn id(&self) -> String {
@@ -140,7 +156,8 @@ impl Record for Holder {
 
 impl Record for Replica {
     const TABLE: &'static str = "blob/";
-    const ABOUT: About<Replica> = About::new("image content", WrittenBy::Both);
+    const ABOUT: About<Replica> =
+        About::new("image content", WrittenBy::Both, RecordLimit::Parent("one per replica of an image"));
     type Stored = stored::Replica;
 
     fn id(&self) -> String {
@@ -158,7 +175,8 @@ impl Record for Replica {
 
 impl Record for Object {
     const TABLE: &'static str = "blob-object/";
-    const ABOUT: About<Object> = About::new("image content in a bucket", WrittenBy::Both);
+    const ABOUT: About<Object> =
+        About::new("image content in a bucket", WrittenBy::Both, RecordLimit::Parent("one per image"));
     type Stored = stored::BlobObject;
 
     fn id(&self) -> String {

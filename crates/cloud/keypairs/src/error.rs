@@ -17,6 +17,9 @@ pub enum KeyPairError {
     /// The user's quota would be exceeded.
     #[error("Quota exceeded, too many key pairs.")]
     OverQuota,
+    /// A limit on stored records would be exceeded.
+    #[error("{0}")]
+    RecordLimit(String),
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
@@ -32,6 +35,7 @@ impl From<DecideError> for KeyPairError {
             DecideError::Contended(_) => return KeyPairError::Busy(store::CONTENDED.into()),
             DecideError::Refused(CommitError::OverLimit { .. }) => return KeyPairError::OverQuota,
             DecideError::Refused(CommitError::Invalid(error)) => return KeyPairError::Invalid(error.refusal()),
+            DecideError::RecordLimit(text) => return KeyPairError::RecordLimit(text),
             DecideError::Refused(_) => store::UNWRITABLE,
             DecideError::Unknown(_) => store::UNDECIDED,
         };

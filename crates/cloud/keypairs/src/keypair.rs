@@ -6,7 +6,7 @@ use proto::compute::state::v1 as stored;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rsa::pkcs1::{EncodeRsaPrivateKey, LineEnding};
 use store::port::LIMITS;
-use store::{About, DecodeError, KeyRange, Reader, Record, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, KeyRange, OwnerField, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 use world::{Wall, World};
 
 use crate::error::KeyPairError;
@@ -119,8 +119,12 @@ fn fingerprint_of_certificate(text: &str) -> Option<String> {
 
 impl Record for KeyPair {
     const TABLE: &'static str = "srv/keypair/";
-    const ABOUT: About<KeyPair> = About::new("key pair", WrittenBy::Both)
-        .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)]);
+    const ABOUT: About<KeyPair> = About::new(
+        "key pair",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "key_pairs", owner: OwnerField::user(&[1]), free_bytes: 0 },
+    )
+    .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)]);
     type Stored = stored::KeyPair;
 
     fn id(&self) -> String {

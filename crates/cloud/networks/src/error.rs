@@ -110,6 +110,9 @@ pub enum NetError {
     /// The project's quota is exhausted.
     #[error("Quota exceeded for resources: ['{}']", .0.name())]
     OverQuota(Resource),
+    /// A limit on stored records would be exceeded.
+    #[error("{0}")]
+    RecordLimit(String),
     /// One item of a bulk request failed, which fails the whole request.
     #[error("Item {number} of {count}: {error}")]
     Item {
@@ -179,6 +182,7 @@ impl From<DecideError> for NetError {
             DecideError::Unreadable(error) => error.into(),
             DecideError::Contended(_) => NetError::Busy(undecided.to_string()),
             DecideError::Refused(error) => NetError::of_commit(error),
+            DecideError::RecordLimit(text) => NetError::RecordLimit(text),
             DecideError::Unknown(reason) => NetError::of_commit(CommitError::Unknown { reason }),
         }
     }

@@ -76,11 +76,13 @@ pub enum Resource {
     SubnetPool,
     /// RBAC policies. Sharing a network with all projects does not count.
     RbacPolicy,
+    /// Address scopes. They have no usage counter.
+    AddressScope,
 }
 
 impl Resource {
     /// All of them.
-    pub const ALL: [Resource; 9] = [
+    pub const ALL: [Resource; 10] = [
         Resource::Network,
         Resource::Subnet,
         Resource::Port,
@@ -90,6 +92,7 @@ impl Resource {
         Resource::FloatingIp,
         Resource::SubnetPool,
         Resource::RbacPolicy,
+        Resource::AddressScope,
     ];
 
     /// Its name in the API and in keys. Persisted.
@@ -104,6 +107,7 @@ impl Resource {
             Resource::FloatingIp => "floatingip",
             Resource::SubnetPool => "subnetpool",
             Resource::RbacPolicy => "rbac_policy",
+            Resource::AddressScope => "address_scope",
         }
     }
 
@@ -116,7 +120,7 @@ impl Resource {
             | Resource::Router
             | Resource::SecurityGroup
             | Resource::SecurityRule => false,
-            Resource::FloatingIp | Resource::SubnetPool | Resource::RbacPolicy => true,
+            Resource::FloatingIp | Resource::SubnetPool | Resource::RbacPolicy | Resource::AddressScope => true,
         }
     }
 
@@ -132,7 +136,7 @@ impl Resource {
             Resource::Port => Some(500),
             Resource::Router | Resource::SecurityGroup | Resource::RbacPolicy => Some(10),
             Resource::FloatingIp => Some(50),
-            Resource::SubnetPool => None,
+            Resource::SubnetPool | Resource::AddressScope => None,
         }
     }
 

@@ -8,10 +8,11 @@ mod defaults;
 use std::collections::BTreeMap;
 
 use proto::network::state::v1 as pb;
-use store::{About, Reader, Record, Txn, WrittenBy};
+use store::{About, Reader, Record, RecordLimit, Txn, WrittenBy};
 
 pub use self::defaults::DefaultQuota;
 use crate::error::NetError;
+use crate::keys::SCOPES;
 pub use crate::kind::Resource;
 use crate::name::ProjectId;
 use crate::standard::parsed;
@@ -39,7 +40,7 @@ impl Quota {
 
 impl Record for Quota {
     const TABLE: &'static str = "net-quota/";
-    const ABOUT: About<Quota> = About::new("network quota", WrittenBy::Both);
+    const ABOUT: About<Quota> = About::new("network quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = pb::Quota;
 
     fn id(&self) -> String {
@@ -72,8 +73,16 @@ pub fn of(reader: &Reader<'_>, project: &ProjectId) -> Result<Quota, NetError> {
     Ok(DefaultQuota::read(reader)?.0.apply_to(own))
 }
 
+/// Whether an administrator has set the quota of `resource` for `project`, or its default.
+pub(crate) fn is_set(reader: &Reader<'_>, project: &str, resource: Resource) -> bool {
+    project.parse().is_ok_and(|project| of(reader, &project).is_ok_and(|quota| quota.limits.contains_key(&resource)))
+}
+
 /// How many of `resource` the project has.
 pub fn used(reader: &Reader<'_>, project: &ProjectId, resource: Resource) -> u64 {
+    if resource == Resource::AddressScope {
+        return reader.keys_by(SCOPES, project.as_str()).count() as u64;
+    }
     reader.counter(&resource.use_key(project))
 }
 

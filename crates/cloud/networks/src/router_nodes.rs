@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use crate::name::{NetworkId, RouterId};
 use crate::standard::{bits, uuid};
@@ -64,7 +64,8 @@ impl RouterNodes {
 
 impl Record for RouterNodes {
     const TABLE: &'static str = "seats/"; // compatibility
-    const ABOUT: About<RouterNodes> = About::new("node assignment of a router", WrittenBy::Both);
+    const ABOUT: About<RouterNodes> =
+        About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per router"));
     type Stored = pb::RouterNodes;
 
     fn id(&self) -> String {

@@ -7,6 +7,7 @@ use crate::keys;
 use crate::kind::NetResourceKind;
 use crate::name::{AddressScopeId, ProjectId};
 use crate::plan::{self, Plan};
+use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
 pub use crate::record::scope::AddressScope;
@@ -30,6 +31,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewScope) -> Result<AddressScope, NetErr
         return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
     }
     let project = plan.requester.owner_of_new(new.project)?;
+    check_quota(plan, &project)?;
     let scope = AddressScope {
         id: AddressScopeId::random(plan.world),
         standard: Standard::new(new.name, String::new(), project, plan.now()),
@@ -38,6 +40,18 @@ pub fn create(plan: &mut Plan<'_>, new: NewScope) -> Result<AddressScope, NetErr
     };
     plan.txn.create(scope.key(), scope.encode());
     Ok(scope)
+}
+
+/// Fails if one more scope would exceed the project's quota. Concurrent requests can exceed it, because no counter exists.
+fn check_quota(plan: &Plan<'_>, project: &ProjectId) -> Result<(), NetError> {
+    let resource = Resource::AddressScope;
+    let Some(limit) = quota::of(plan.reader, project)?.limit(resource) else { return Ok(()) };
+    let planned = plan.txn.ops.iter().filter(|op| AddressScope::all().contains(op.key())).count() as u64;
+    if quota::used(plan.reader, project, resource) + planned < limit {
+        Ok(())
+    } else {
+        Err(NetError::OverQuota(resource))
+    }
 }
 
 /// Changes an address scope.

@@ -3,7 +3,7 @@
 //! Each gets one when it is created. A coordinator assigns them to those created by an earlier release.
 
 use proto::network::state::v1 as pb;
-use store::{About, Key, Reader, Record, Txn, WrittenBy};
+use store::{About, Key, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::World;
 use world::ids::uuid::Uuid;
 
@@ -30,7 +30,8 @@ pub struct Segment {
 
 impl Record for Segment {
     const TABLE: &'static str = "segment/";
-    const ABOUT: About<Segment> = About::new("segment", WrittenBy::Both);
+    const ABOUT: About<Segment> =
+        About::new("segment", WrittenBy::Both, RecordLimit::Parent("one per network or router"));
     type Stored = pb::Segment;
 
     fn id(&self) -> String {

@@ -6,11 +6,11 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use proto::network::state::v1 as pb;
-use store::{Events, Reader, Record};
+use store::{Events, OwnerField, Reader, Record, RecordLimit};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
-use crate::kind::NetResourceKind;
+use crate::kind::{NetResourceKind, Resource};
 use crate::name::ProjectId;
 
 /// The placeholder project of resources without one. No real project has this id.
@@ -81,6 +81,14 @@ pub(crate) fn standard_in(stored: Option<pb::Standard>) -> Result<Standard, Stri
         revision: stored.revision,
         tags: stored.tags.into_iter().collect(),
     })
+}
+
+/// The project in the standard attributes of a stored resource.
+pub(crate) const OWNER: OwnerField = OwnerField::project(&[2, 3]);
+
+/// The limit of a resource whose quota has a finite default.
+pub(crate) const fn quota_limit(resource: Resource) -> RecordLimit {
+    RecordLimit::Quota { name: resource.name(), owner: OWNER, free_bytes: 1024 }
 }
 
 /// Neutron's notification events for a `kind`.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use placement::Node;
 use proto::compute::state::v1 as stored;
 use store::port::LIMITS;
-use store::{About, Key, Reader, Record, Revision, Txn, WrittenBy};
+use store::{About, Key, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 use telemetry::Cx;
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -50,7 +50,7 @@ impl Aggregate {
 
 impl Record for Aggregate {
     const TABLE: &'static str = "srv/aggregate/";
-    const ABOUT: About<Aggregate> = About::new("host aggregate", WrittenBy::Both);
+    const ABOUT: About<Aggregate> = About::new("host aggregate", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Aggregate;
 
     fn id(&self) -> String {

@@ -45,6 +45,7 @@ impl From<DecideError> for HostError {
                 tracing::warn!(%error, "a request could not be committed");
                 HostError::Busy(store::UNWRITABLE.into())
             }
+            DecideError::RecordLimit(text) => HostError::Invalid(text),
             DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "the outcome of a request's commit is unknown");
                 HostError::Busy(store::UNDECIDED.into())

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, KeyRange, Reader, Record, Txn, WrittenBy};
+use store::{About, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
 use crate::provider::{NAME_CHARS_MAX, is_custom};
@@ -130,7 +130,7 @@ pub struct CustomName {
 
 impl Record for CustomName {
     const TABLE: &'static str = "p/custom/";
-    const ABOUT: About<CustomName> = About::new("custom name", WrittenBy::Both);
+    const ABOUT: About<CustomName> = About::new("custom name", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::CustomName;
 
     fn id(&self) -> String {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, Txn, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
 use crate::inventory::Inventory;
@@ -137,7 +137,8 @@ pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
 
 impl Record for Claim {
     const TABLE: &'static str = "p/claim/";
-    const ABOUT: About<Claim> = About::new("claim of capacity", WrittenBy::Both);
+    const ABOUT: About<Claim> =
+        About::new("claim of capacity", WrittenBy::Both, RecordLimit::Parent("one per server or migration"));
     type Stored = stored::Claim;
 
     fn id(&self) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use proto::placement::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -92,7 +92,7 @@ impl Node {
 
 impl Record for Node {
     const TABLE: &'static str = "p/node/";
-    const ABOUT: About<Node> = About::new("node", WrittenBy::Both);
+    const ABOUT: About<Node> = About::new("node", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Node;
 
     fn id(&self) -> String {

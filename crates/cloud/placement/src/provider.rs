@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, Key, Reader, Record, WrittenBy};
+use store::{About, Key, Reader, Record, RecordLimit, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -168,7 +168,7 @@ pub(crate) fn bytes(uuid: &Uuid) -> Bytes {
 
 impl Record for Provider {
     const TABLE: &'static str = "p/provider/";
-    const ABOUT: About<Provider> = About::new("resource provider", WrittenBy::Both);
+    const ABOUT: About<Provider> = About::new("resource provider", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Provider;
 
     fn id(&self) -> String {

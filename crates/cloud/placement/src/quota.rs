@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, Reader, Record, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 
 /// Compute resources, by Nova's names, with their built-in default limits; negative: unlimited.
 pub const DEFAULTS: &[(&str, i64)] = &[
@@ -39,7 +39,7 @@ pub struct Limits {
 
 impl Record for Limits {
     const TABLE: &'static str = "quota/limits/";
-    const ABOUT: About<Limits> = About::new("quota", WrittenBy::Both);
+    const ABOUT: About<Limits> = About::new("quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::QuotaLimits;
 
     fn id(&self) -> String {
@@ -76,7 +76,7 @@ impl Defaults {
 
 impl Record for Defaults {
     const TABLE: &'static str = "quota/defaults/";
-    const ABOUT: About<Defaults> = About::new("default quota", WrittenBy::Both);
+    const ABOUT: About<Defaults> = About::new("default quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::QuotaDefaults;
 
     fn id(&self) -> String {

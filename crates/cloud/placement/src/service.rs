@@ -65,6 +65,7 @@ impl From<DecideError> for Refusal {
                 tracing::warn!(%error, "a change could not be committed");
                 Refusal::Busy(store::UNWRITABLE.into())
             }
+            DecideError::RecordLimit(text) => Refusal::Busy(text),
             DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "the outcome of a commit is unknown");
                 Refusal::Busy(store::UNDECIDED.into())

@@ -1,9 +1,11 @@
 //! Everything that a cell stores: the tables of all crates, and the indexes that a view of the whole cell needs.
 //!
-//! Each record declares its table's metadata ([`store::Record::ABOUT`]); this crate only collects it, so that events,
-//! audits and etcd permissions cover every table. A tidy check ensures that no crate with tables is missing.
+//! Each record declares its table's metadata ([`store::Record::ABOUT`]); this crate only collects it, so that limits,
+//! events, audits and etcd permissions cover every table. A tidy check ensures that no crate with tables is missing.
 
 mod format;
+#[cfg(test)]
+mod limit_tests;
 #[cfg(test)]
 mod unreadable_tests;
 
@@ -22,6 +24,7 @@ const CRATES: &[&[Table]] = &[
     identity::TABLES,
     identity::record::NAMES,
     images::TABLES,
+    images::TOMBSTONES,
     keypairs::TABLES,
     members::TABLES,
     networks::TABLES,

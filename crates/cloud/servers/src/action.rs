@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use coordinator::StepTime;
 use proto::compute::state::v1 as stored;
-use store::{About, Key, KeyRange, Record, WrittenBy};
+use store::{About, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, WrittenBy};
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
@@ -97,9 +97,27 @@ impl Action {
     }
 }
 
+/// The oldest actions of the server of the `new` action, beyond the `max` that are retained.
+fn surplus(reader: &Reader<'_>, new: &Key, _value: &[u8], max: usize) -> Vec<Key> {
+    let end = new.as_bytes().iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    let stored = || reader.range(KeyRange::prefix(&new.as_bytes()[..end]));
+    let excess = (stored().count() + 1).saturating_sub(max);
+    if excess == 0 {
+        return Vec::new();
+    }
+    let mut by_start: Vec<_> =
+        stored().filter_map(|(key, entry)| Some((Action::decode_entry(entry).ok()?.0.start, key))).collect();
+    by_start.sort_unstable();
+    by_start.into_iter().take(excess).map(|(_, key)| key.clone()).collect()
+}
+
 impl Record for Action {
     const TABLE: &'static str = "srv/action/";
-    const ABOUT: About<Action> = About::new("action", WrittenBy::Both);
+    const ABOUT: About<Action> = About::new(
+        "action",
+        WrittenBy::Both,
+        RecordLimit::History { setting: "limits.server_actions", owner: OwnerField::project(&[5]), surplus },
+    );
     type Stored = stored::Action;
 
     fn id(&self) -> String {

@@ -212,6 +212,7 @@ fn upload_error(error: IngestError) -> rpc::Error {
             | ImageError::Exists
             | ImageError::Protected
             | ImageError::OverLimit { .. }
+            | ImageError::RecordLimit(_)
             | ImageError::Change(_)
             | ImageError::Damaged(_),
         )

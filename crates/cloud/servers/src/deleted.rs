@@ -12,7 +12,7 @@ use auth::Caller;
 use bytes::Bytes;
 use images::DiskFormat;
 use proto::compute::state::v1 as stored;
-use store::{About, DecodeError, Index, Key, Reader, Record, Txn, WrittenBy};
+use store::{About, DecodeError, Index, Key, OwnerField, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
 use crate::action::{Action, ActionStep};
@@ -22,8 +22,8 @@ use crate::server::{Content, Hints, Server, ServerId};
 
 /// How long a tombstone is retained: all of last month's are available until the end of this month.
 pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
-/// Maximum number of tombstones: per project, and in total.
-const RETAINED_MAX: [usize; 2] = [10_000, 50_000];
+/// The cell retains as many tombstones as this many projects at their limit.
+const PROJECTS_AT_LIMIT: usize = 5;
 /// Records pruned for each one that is added.
 const PRUNED_PER_DELETE: usize = 2;
 /// Maximum size of a record without its actions. A larger one omits metadata, tags and extra specs.
@@ -47,7 +47,11 @@ pub struct DeletedServer(pub Server, pub Vec<Action>);
 
 impl Record for DeletedServer {
     const TABLE: &'static str = "srv/deleted/";
-    const ABOUT: About<DeletedServer> = About::new("deleted server", WrittenBy::Both);
+    const ABOUT: About<DeletedServer> = About::new(
+        "deleted server",
+        WrittenBy::Both,
+        RecordLimit::Pruned { setting: "limits.deleted_servers", owner: OwnerField::project(&[2]) },
+    );
     type Stored = stored::Server;
 
     fn id(&self) -> String {
@@ -114,7 +118,10 @@ pub(crate) fn record_requested_deletion(
     txn.put(record.key(), record.encode());
     // A process with a partial view leaves pruning to others.
     if reader.is_complete() {
-        for key in prunable(reader, |scope| oldest(reader, scope), server.project.as_str(), now, RETAINED_MAX) {
+        let of_project = config::source::cell_integer(reader, config::keys::LIMIT_DELETED_SERVERS.spec());
+        let of_project = usize::try_from(of_project).unwrap_or(usize::MAX);
+        let retained = [of_project, of_project.saturating_mul(PROJECTS_AT_LIMIT)];
+        for key in prunable(reader, |scope| oldest(reader, scope), server.project.as_str(), now, retained) {
             txn.delete(key);
         }
     }

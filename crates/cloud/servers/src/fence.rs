@@ -5,7 +5,7 @@
 
 use placement::Node;
 use proto::compute::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, Revision, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, WrittenBy};
 use world::Wall;
 
 /// The record that a node is powered off.
@@ -31,7 +31,7 @@ impl Fence {
 
 impl Record for Fence {
     const TABLE: &'static str = "srv/fence/";
-    const ABOUT: About<Fence> = About::new("fence", WrittenBy::Both);
+    const ABOUT: About<Fence> = About::new("fence", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Fence;
 
     fn id(&self) -> String {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::ProjectId;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use crate::fields::parsed;
 
@@ -62,7 +62,7 @@ impl Flavor {
 
 impl Record for Flavor {
     const TABLE: &'static str = "srv/flavor/";
-    const ABOUT: About<Flavor> = About::new("flavor", WrittenBy::Both);
+    const ABOUT: About<Flavor> = About::new("flavor", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Flavor;
 
     fn id(&self) -> String {

@@ -3,7 +3,7 @@
 use auth::{ProjectId, UserId};
 use placement::quota;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 
 use crate::fields::{bytes, parsed, uuid};
 
@@ -34,8 +34,12 @@ pub struct ServerGroup {
 
 impl Record for ServerGroup {
     const TABLE: &'static str = "srv/group/";
-    const ABOUT: About<ServerGroup> = About::new("server group", WrittenBy::Both)
-        .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)]);
+    const ABOUT: About<ServerGroup> = About::new(
+        "server group",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "server_groups", owner: OwnerField::project(&[2]), free_bytes: 1024 },
+    )
+    .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)]);
     const VERSION: u8 = 2;
     type Stored = stored::ServerGroup;
 

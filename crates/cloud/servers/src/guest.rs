@@ -87,7 +87,12 @@ fn user_data_of(reader: &Reader<'_>, server: &Server) -> Result<UserData, GuestE
     let is_stored = server.has_user_data || server.has_files;
     let entry = is_stored.then(|| reader.entry(&UserData::key_of(&server.id))).flatten();
     let found = entry.map(UserData::decode_entry).transpose()?.map(|(data, _)| data);
-    Ok(found.unwrap_or_else(|| UserData { server: server.id, content: Bytes::new(), files: Vec::new() }))
+    Ok(found.unwrap_or_else(|| UserData {
+        server: server.id,
+        project: server.project.to_string(),
+        content: Bytes::new(),
+        files: Vec::new(),
+    }))
 }
 
 fn spec(

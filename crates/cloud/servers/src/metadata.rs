@@ -204,7 +204,8 @@ mod tests {
         let server = server(|server| server.has_files = true);
         let files = vec![file("/etc/motd", b"hello"), file("/etc/none", b"")];
         let data = GuestMetadata::of(&server, &[], &files, &GuestNetworks::default());
-        let user_data = UserData { server: server.id, content: Vec::new().into(), files };
+        let user_data =
+            UserData { server: server.id, project: server.project.to_string(), content: Vec::new().into(), files };
         let documents = documents(&server, &[], &data, &user_data);
         let document: Value = serde_json::from_str(&data.meta_data).unwrap();
         let listed = json!([

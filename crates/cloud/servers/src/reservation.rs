@@ -4,7 +4,7 @@ use auth::ProjectId;
 use bytes::Bytes;
 use placement::ConsumerId;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, parsed, uuid};
@@ -38,7 +38,7 @@ pub struct Reservation {
 
 impl Record for Reservation {
     const TABLE: &'static str = "srv/reservation/";
-    const ABOUT: About<Reservation> = About::new("reservation", WrittenBy::Both);
+    const ABOUT: About<Reservation> = About::new("reservation", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Reservation;
 
     fn id(&self) -> String {

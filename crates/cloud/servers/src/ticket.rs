@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, uuid};
@@ -43,6 +43,8 @@ pub struct ConsoleTicket {
     pub expires: Wall,
     /// The token that requested it, without its signature. Empty in a ticket of the previous release.
     pub requester: Bytes,
+    /// The server's project. Empty in a ticket of the previous release.
+    pub project: String,
 }
 
 /// The stored digest of a secret.
@@ -52,7 +54,11 @@ pub(crate) fn digest(secret: &str) -> String {
 
 impl Record for ConsoleTicket {
     const TABLE: &'static str = "srv/console/";
-    const ABOUT: About<ConsoleTicket> = About::new("console ticket", WrittenBy::Both);
+    const ABOUT: About<ConsoleTicket> = About::new(
+        "console ticket",
+        WrittenBy::Both,
+        RecordLimit::Expiring { setting: "limits.console_tickets", owner: OwnerField::project(&[6]) },
+    );
     type Stored = stored::ConsoleTicket;
 
     fn id(&self) -> String {
@@ -66,6 +72,7 @@ impl Record for ConsoleTicket {
             serial: self.console_type == ConsoleType::Serial,
             expires_us: self.expires.as_micros(),
             requester: self.requester.clone(),
+            project: self.project.clone(),
         }
     }
 
@@ -76,6 +83,7 @@ impl Record for ConsoleTicket {
             console_type: if stored.serial { ConsoleType::Serial } else { ConsoleType::Screen },
             expires: Wall::from_micros(stored.expires_us),
             requester: stored.requester,
+            project: stored.project,
         })
     }
 }

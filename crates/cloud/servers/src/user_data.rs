@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 use world::ids::uuid::Uuid;
 
 use crate::server::ServerId;
@@ -12,6 +12,8 @@ use crate::server::ServerId;
 pub struct UserData {
     /// The server.
     pub server: ServerId,
+    /// The server's project. Empty in a record of the previous release.
+    pub project: String,
     /// The decoded user data.
     pub content: Bytes,
     /// The injected files.
@@ -29,7 +31,11 @@ pub struct File {
 
 impl Record for UserData {
     const TABLE: &'static str = "srv/user-data/";
-    const ABOUT: About<UserData> = About::new("user data", WrittenBy::Both);
+    const ABOUT: About<UserData> = About::new(
+        "user data",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "instances", owner: OwnerField::project(&[3]), free_bytes: 16 * 1024 },
+    );
     type Stored = stored::UserData;
 
     fn id(&self) -> String {
@@ -38,12 +44,18 @@ impl Record for UserData {
 
     fn to_stored(&self) -> stored::UserData {
         let file = |file: &File| stored::File { path: file.path.clone(), content: file.content.clone() };
-        stored::UserData { content: self.content.clone(), files: self.files.iter().map(file).collect() }
+        let files = self.files.iter().map(file).collect();
+        stored::UserData { content: self.content.clone(), files, project: self.project.clone() }
     }
 
     fn from_stored(stored: stored::UserData) -> Result<UserData, String> {
         let file = |file: stored::File| File { path: file.path, content: file.content };
         let files = stored.files.into_iter().map(file).collect();
-        Ok(UserData { server: ServerId::from_uuid(Uuid::nil()), content: stored.content, files })
+        Ok(UserData {
+            server: ServerId::from_uuid(Uuid::nil()),
+            project: stored.project,
+            content: stored.content,
+            files,
+        })
     }
 }

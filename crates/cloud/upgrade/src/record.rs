@@ -8,7 +8,7 @@ use images::Holder;
 use pki::Role;
 use proto::release::Format;
 use proto::upgrade::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, WrittenBy};
 
 /// Written by coordinators when a process starts. Removed by them after its member was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) struct ProcessRelease {
 
 impl Record for ProcessRelease {
     const TABLE: &'static str = "process/";
-    const ABOUT: About<ProcessRelease> = About::new("release of a process", WrittenBy::Cell);
+    const ABOUT: About<ProcessRelease> = About::new("release of a process", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::ProcessRelease;
 
     fn id(&self) -> String {

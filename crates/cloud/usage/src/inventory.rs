@@ -12,7 +12,7 @@ use prost::Message;
 use proto::audit::state::v1::InventoryBatch;
 use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
-use store::{About, Key, KeyRange, Reader, Record, Txn, View, WrittenBy};
+use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Txn, View, WrittenBy};
 use world::{Wall, World};
 
 use crate::month::Month;
@@ -44,7 +44,8 @@ impl Progress {
 
 impl Record for Progress {
     const TABLE: &'static str = "usage/";
-    const ABOUT: About<Progress> = About::new("progress of the usage inventory", WrittenBy::Cell);
+    const ABOUT: About<Progress> =
+        About::new("progress of the usage inventory", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = InventoryProgress;
 
     fn id(&self) -> String {

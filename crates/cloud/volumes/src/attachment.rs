@@ -4,7 +4,7 @@ use ::bytes::Bytes;
 use node_spec::{GuestId, VolumeId};
 use planted::Bug;
 use proto::volume::state::v1 as stored;
-use store::{About, Key, Reader, Record, WrittenBy};
+use store::{About, Key, Reader, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, non_empty, uuid};
@@ -71,7 +71,8 @@ pub struct VolumeExport {
 
 impl Record for Attachment {
     const TABLE: &'static str = "vol/attachment/";
-    const ABOUT: About<Attachment> = About::new("attachment of a volume", WrittenBy::Both);
+    const ABOUT: About<Attachment> =
+        About::new("attachment of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
     type Stored = stored::Attachment;
 
     fn id(&self) -> String {

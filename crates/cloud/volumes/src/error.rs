@@ -41,6 +41,9 @@ pub enum VolumeError {
         /// The limit.
         limit: u64,
     },
+    /// A limit on stored records would be exceeded.
+    #[error("{0}")]
+    RecordLimit(String),
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
@@ -63,6 +66,7 @@ impl From<DecideError> for VolumeError {
                 tracing::warn!(%error, "a change of a volume could not be committed");
                 VolumeError::Busy(store::UNWRITABLE.into())
             }
+            DecideError::RecordLimit(text) => VolumeError::RecordLimit(text),
             DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "a change of a volume could not be decided");
                 VolumeError::Busy(store::UNDECIDED.into())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proto::volume::state::v1 as stored;
-use store::{About, DecodeError, Events, Reader, Record, WrittenBy};
+use store::{About, DecodeError, Events, Reader, Record, RecordLimit, WrittenBy};
 
 use crate::fields::{bytes, uuid};
 use crate::volume::VolumeRecord;
@@ -74,11 +74,12 @@ impl Qos {
 
 impl Record for Qos {
     const TABLE: &'static str = "vol/qos/";
-    const ABOUT: About<Qos> = About::<Qos>::new("set of limits for volumes", WrittenBy::Both).with_events(Events {
-        kind: "qos_specs",
-        suffixes: ["create", "update", "delete"],
-        data: &[("name", |it| Some(it.name.clone()))],
-    });
+    const ABOUT: About<Qos> = About::<Qos>::new("set of limits for volumes", WrittenBy::Both, RecordLimit::Operators)
+        .with_events(Events {
+            kind: "qos_specs",
+            suffixes: ["create", "update", "delete"],
+            data: &[("name", |it| Some(it.name.clone()))],
+        });
     type Stored = stored::Qos;
 
     fn id(&self) -> String {

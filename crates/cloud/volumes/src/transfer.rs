@@ -3,7 +3,7 @@
 use ::bytes::Bytes;
 use node_spec::VolumeId;
 use proto::volume::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, uuid};
@@ -24,7 +24,8 @@ pub struct Transfer {
 
 impl Record for Transfer {
     const TABLE: &'static str = "vol/transfer/";
-    const ABOUT: About<Transfer> = About::new("transfer of a volume", WrittenBy::Both);
+    const ABOUT: About<Transfer> =
+        About::new("transfer of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
     type Stored = stored::Transfer;
 
     fn id(&self) -> String {

@@ -8,7 +8,7 @@ use images::{Content, DiskFormat, ImageId};
 use node_spec::VolumeId;
 use placement::quota;
 use proto::volume::state::v1 as stored;
-use store::{About, Events, Key, Record, WrittenBy};
+use store::{About, Events, Key, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::attachment::Attachment;
@@ -273,22 +273,26 @@ impl VolumeRecord {
 
 impl Record for VolumeRecord {
     const TABLE: &'static str = "vol/volume/";
-    const ABOUT: About<VolumeRecord> = About::<VolumeRecord>::new("volume", WrittenBy::Both)
-        .with_events(Events {
-            kind: "volume",
-            suffixes: ["create", "update", "delete"],
-            data: &[
-                ("project_id", |it| Some(it.project.to_string())),
-                ("name", |it| Some(it.name.clone())),
-                ("size", |it| Some(it.gib.to_string())),
-                ("snapshot_of", |it| it.snapshot_of().map(|volume| volume.to_string())),
-                ("backup_of", |it| it.backup_of().map(|volume| volume.to_string())),
-            ],
-        })
-        .counted(|it| {
-            let charges = it.charges().into_iter();
-            charges.map(|(resource, amount)| (quota::used_key(it.project.as_str(), &resource), amount)).collect()
-        });
+    const ABOUT: About<VolumeRecord> = About::<VolumeRecord>::new(
+        "volume",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "volumes, snapshots, backups", owner: OwnerField::project(&[2]), free_bytes: 2048 },
+    )
+    .with_events(Events {
+        kind: "volume",
+        suffixes: ["create", "update", "delete"],
+        data: &[
+            ("project_id", |it| Some(it.project.to_string())),
+            ("name", |it| Some(it.name.clone())),
+            ("size", |it| Some(it.gib.to_string())),
+            ("snapshot_of", |it| it.snapshot_of().map(|volume| volume.to_string())),
+            ("backup_of", |it| it.backup_of().map(|volume| volume.to_string())),
+        ],
+    })
+    .counted(|it| {
+        let charges = it.charges().into_iter();
+        charges.map(|(resource, amount)| (quota::used_key(it.project.as_str(), &resource), amount)).collect()
+    });
     type Stored = stored::Volume;
 
     fn id(&self) -> String {

@@ -10,7 +10,7 @@ use auth::{Caller, ProjectId};
 use config::pools::LOCAL;
 use node_spec::CEPH;
 use proto::volume::state::v1 as stored;
-use store::{About, DecodeError, Events, Reader, Record, Revision, WrittenBy};
+use store::{About, DecodeError, Events, Reader, Record, RecordLimit, Revision, WrittenBy};
 
 use crate::encryption::VolumeTypeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
@@ -125,11 +125,12 @@ fn spec_matches(spec_value: &str, value: &str) -> bool {
 
 impl Record for VolumeType {
     const TABLE: &'static str = "vol/type/";
-    const ABOUT: About<VolumeType> = About::<VolumeType>::new("volume type", WrittenBy::Both).with_events(Events {
-        kind: "volume_type",
-        suffixes: ["create", "update", "delete"],
-        data: &[("name", |it| Some(it.name.clone()))],
-    });
+    const ABOUT: About<VolumeType> = About::<VolumeType>::new("volume type", WrittenBy::Both, RecordLimit::Operators)
+        .with_events(Events {
+            kind: "volume_type",
+            suffixes: ["create", "update", "delete"],
+            data: &[("name", |it| Some(it.name.clone()))],
+        });
     type Stored = stored::VolumeType;
 
     fn id(&self) -> String {

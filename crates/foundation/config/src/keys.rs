@@ -41,8 +41,8 @@ macro_rules! table {
 }
 
 table! {
-    /// The maximum number of client connections of one API process. At the limit, the longest idle connection is
-    /// closed. Capped at half of the process's open file limit.
+    /// The maximum number of client connections of one API process. At the limit, the project or client address with
+    /// the most connections loses one. Capped at half of the process's open file limit.
     API_CONNECTIONS_MAX: u64 = "api.connections_max", integer("connections", 16, 1_000_000, 2048), schema 1, ZONES;
     /// Origins whose web pages may use the public API from a browser. Empty: none.
     API_ORIGINS: Arc<str> = "api.origins", origins(64), schema 1, ZONES;
@@ -65,7 +65,8 @@ table! {
     RESERVED_MEMORY: u64 = "compute.reserved_memory_mib", integer("MiB", 0, 16 << 20, 0), schema 1, NODES;
     /// The overcommit ratio for a node's CPUs. Most guests are idle most of the time.
     VCPU_RATIO: Ratio = "compute.vcpu_ratio", ratio(100, 64_000, 16_000), schema 1, NODES;
-    /// Operations that one coordinator runs at the same time. Others wait.
+    /// The most commands that one coordinator has in progress on nodes, and the most operations that it computes at the
+    /// same time. Others wait, in equal shares by project.
     OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
@@ -98,6 +99,69 @@ table! {
     /// How long an API process may be down before its images are replicated elsewhere.
     IMAGE_SETTLE: Duration = "image.settle_seconds",
         duration(Unit::Seconds, 1, 86_400, Duration::from_secs(60)), schema 1, CELL;
+    /// The maximum number of address scopes of a project whose quota address_scope is not set.
+    LIMIT_ADDRESS_SCOPES: u64 = "limits.address_scopes",
+        integer("address scopes", 0, 1_000_000_000, 1000), schema 1, CELL;
+    /// The maximum number of application credentials of a user.
+    LIMIT_APPLICATION_CREDENTIALS: u64 = "limits.application_credentials",
+        integer("credentials", 0, 1_000_000_000, 1000), schema 1, CELL;
+    /// The maximum number of unused console tickets of a project. The projects of a domain may have ten times as many
+    /// together.
+    LIMIT_CONSOLE_TICKETS: u64 = "limits.console_tickets",
+        integer("tickets", 1, 1_000_000_000, 5000), schema 1, CELL;
+    /// The maximum number of EC2, TOTP and other credentials of a user.
+    LIMIT_CREDENTIALS: u64 = "limits.credentials",
+        integer("credentials", 0, 1_000_000_000, 1000), schema 1, CELL;
+    /// How many ids of deleted images are retained per project. A retained id cannot be used for a new image.
+    LIMIT_DELETED_IMAGES: u64 = "limits.deleted_images",
+        integer("ids", 1, 1_000_000_000, 10_000), schema 1, CELL;
+    /// How many deleted servers are retained per project. The cell retains five times as many in total.
+    LIMIT_DELETED_SERVERS: u64 = "limits.deleted_servers",
+        integer("servers", 1, 1_000_000_000, 10_000), schema 1, CELL;
+    /// The maximum size of the records of a domain, with its projects and users. Resources of ordinary size that have a
+    /// quota do not count.
+    LIMIT_DOMAIN_MIB: u64 = "limits.domain_mib",
+        integer("MiB", 1, 1_000_000_000, 384), schema 1, CELL;
+    /// The maximum number of groups in a domain. It applies to the domain's managers, and not to administrators.
+    LIMIT_GROUPS: u64 = "limits.groups",
+        integer("groups", 0, 1_000_000_000, 5000), schema 1, CELL;
+    /// The size of a domain's server actions, or of its ids of deleted images, above which they are trimmed to 16 per
+    /// server or project.
+    LIMIT_HISTORY_MIB: u64 = "limits.history_mib",
+        integer("MiB", 1, 1_000_000_000, 100), schema 1, CELL;
+    /// The maximum size of a project's requests with an idempotency key of the last day. The projects of a domain may
+    /// have three times as much together.
+    LIMIT_IDEMPOTENCY_KIB: u64 = "limits.idempotency_kib",
+        integer("KiB", 1, 1_000_000_000, 100_000), schema 1, CELL;
+    /// The maximum number of images of a project whose quota image_count_total is not set.
+    LIMIT_IMAGES: u64 = "limits.images",
+        integer("images", 0, 1_000_000_000, 10_000), schema 1, CELL;
+    /// The maximum size of the records of a project. Resources of ordinary size that have a quota do not count.
+    LIMIT_PROJECT_MIB: u64 = "limits.project_mib",
+        integer("MiB", 1, 1_000_000_000, 64), schema 1, CELL;
+    /// The maximum number of projects in a domain. It applies to the domain's managers, and not to administrators.
+    LIMIT_PROJECTS: u64 = "limits.projects",
+        integer("projects", 0, 1_000_000_000, 500), schema 1, CELL;
+    /// How many revocations of single tokens are stored per user, and ten times as many per domain. Above that,
+    /// revoking a token also revokes the user's older tokens.
+    LIMIT_REVOKED_TOKENS: u64 = "limits.revoked_tokens",
+        integer("tokens", 1, 1_000_000_000, 50_000), schema 1, CELL;
+    /// How many actions are retained per server. A new action replaces the oldest.
+    LIMIT_SERVER_ACTIONS: u64 = "limits.server_actions",
+        integer("actions", 16, 1_000_000_000, 500), schema 1, CELL;
+    /// The maximum number of subnet pools of a project whose quota subnetpool is not set.
+    LIMIT_SUBNET_POOLS: u64 = "limits.subnet_pools",
+        integer("subnet pools", 0, 1_000_000_000, 1000), schema 1, CELL;
+    /// The maximum number of trusts of a trustor.
+    LIMIT_TRUSTS: u64 = "limits.trusts",
+        integer("trusts", 0, 1_000_000_000, 10_000), schema 1, CELL;
+    /// The maximum size of the records of a user or group: credentials, trusts, key pairs, role assignments and
+    /// memberships.
+    LIMIT_USER_MIB: u64 = "limits.user_mib",
+        integer("MiB", 1, 1_000_000_000, 16), schema 1, CELL;
+    /// The maximum number of users in a domain. It applies to the domain's managers, and not to administrators.
+    LIMIT_USERS: u64 = "limits.users",
+        integer("users", 0, 1_000_000_000, 10_000), schema 1, CELL;
     /// How long a process may take to reconnect before it counts as unreachable.
     LIVENESS_GRACE: Duration = "liveness.grace_ms",
         duration(Unit::Millis, 1000, 60_000, Duration::from_millis(3000)), schema 1, CELL;
@@ -136,6 +200,9 @@ table! {
     SHADOW_PROGRAM: Arc<str> = "scheduler.shadow_program", local(), schema 1, CELL;
     /// How much each weigher counts when suitable hosts are ranked. A zone's value applies to requests for that zone.
     WEIGHERS_OF_HOSTS: Weights = "scheduler.weighers", weights(WEIGHERS, "groups=2, spread=1"), schema 1, ZONES;
+    /// The size of all records from which creates are refused. A small disk or etcd quota lowers it. Each control process
+    /// holds all records in memory.
+    STORE_SIZE_LIMIT: u64 = "store.size_limit_mib", integer("MiB", 1, 1 << 20, 2048), schema 1, CELL;
     /// The default pool for new volumes whose type names no backend: one of `volume.pools`. Empty: the hosts' local
     /// disks.
     DEFAULT_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use store::{DecodeError, Reader, Record, Revision, View};
 
-use crate::document::{Document, understand};
-use crate::key::{FromValue, Key};
+use crate::document::{Document, Slot, understand};
+use crate::key::{FromValue, Key, Spec};
+use crate::scope::Scope;
 use crate::stored::{Change, Head, ValueRecord};
 
 /// All values and revoked keys in the state that `reader` shows. A record that this release cannot read is left out, and stays
@@ -30,6 +31,17 @@ pub fn values_anywhere<T: FromValue>(reader: &Reader<'_>, key: &Key<T>) -> Vec<T
     let of_key = values.iter().filter(|(slot, _)| slot.key == key.spec().name);
     let understood = of_key.filter_map(|(slot, configured)| understand(slot, configured).ok());
     understood.filter_map(|(_, value)| T::from_value(&value)).collect()
+}
+
+/// The value of an integer key that can only be set for the whole cell, in the state that `reader` shows. For limits that
+/// a transaction is checked against.
+///
+/// # Panics
+/// If the key is not an integer.
+pub fn cell_integer(reader: &Reader<'_>, spec: &Spec) -> u64 {
+    let found = reader.get::<ValueRecord>(&Slot { key: spec.name.to_owned(), scope: Scope::Cell }).ok().flatten();
+    let set = found.and_then(|(set, _)| spec.read(set.configured.schema, &set.configured.text));
+    u64::from_value(&set.unwrap_or_else(|| spec.default())).expect("the key is an integer")
 }
 
 /// The history, the oldest change first, each with its revision.

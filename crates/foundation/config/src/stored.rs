@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::config::state::v1 as stored;
-use store::{About, Entry, Key, Record, Revision, WrittenBy};
+use store::{About, Entry, Key, Record, RecordLimit, Revision, WrittenBy};
 use world::Wall;
 
 use crate::document::{Slot, StoredValue};
@@ -17,7 +17,7 @@ pub(crate) struct ValueRecord {
 
 impl Record for ValueRecord {
     const TABLE: &'static str = "config/value/";
-    const ABOUT: About<ValueRecord> = About::new("configuration value", WrittenBy::Cell);
+    const ABOUT: About<ValueRecord> = About::new("configuration value", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Value;
 
     fn id(&self) -> String {
@@ -56,7 +56,7 @@ impl Head {
 
 impl Record for Head {
     const TABLE: &'static str = "config/head/";
-    const ABOUT: About<Head> = About::new("configuration head", WrittenBy::Cell);
+    const ABOUT: About<Head> = About::new("configuration head", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Head;
 
     fn id(&self) -> String {
@@ -105,7 +105,7 @@ pub struct Change {
 
 impl Record for Change {
     const TABLE: &'static str = "config/change/";
-    const ABOUT: About<Change> = About::new("configuration change", WrittenBy::Cell);
+    const ABOUT: About<Change> = About::new("configuration change", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Change;
 
     fn id(&self) -> String {

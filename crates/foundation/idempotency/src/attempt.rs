@@ -15,9 +15,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{CommitError, CommitHook, Op, Precondition, Record, Revision, Store, Txn};
-use world::World;
 
-use crate::OWNER_KIB_MAX;
+use crate::Once;
 use crate::name::Name;
 use crate::record::IdempotencyRecord;
 
@@ -45,6 +44,8 @@ pub enum Outcome {
 pub struct Attempt {
     name: String,
     counter: store::Key,
+    /// The limit of that counter.
+    limit_kib: u64,
     deciding_table: Option<&'static str>,
     blank: IdempotencyRecord,
     state: Mutex<State>,
@@ -62,12 +63,13 @@ impl Attempt {
     /// An attempt at the request with this digest. The deciding transaction is the one that creates a record in
     /// `deciding_table`; if `None`, the first one.
     pub fn new(
-        world: &World,
+        once: &Once,
         name: &Name,
         digest: &[u8],
         request_id: &str,
         deciding_table: Option<&'static str>,
     ) -> Attempt {
+        let world = &once.world;
         let blank = IdempotencyRecord {
             name: name.to_string(),
             digest: Bytes::copy_from_slice(digest),
@@ -81,6 +83,7 @@ impl Attempt {
         Attempt {
             name: name.to_string(),
             counter: name.counter(),
+            limit_kib: once.limit_kib(name),
             deciding_table,
             blank,
             state: Mutex::new(State::Open),
@@ -96,7 +99,15 @@ impl Attempt {
     ) -> Attempt {
         let happened = IdempotencyRecord { name: name.to_string(), ..happened };
         let state = Mutex::new(State::Committed(Box::new(happened.clone()), revision));
-        Attempt { name: name.to_string(), counter: name.counter(), deciding_table, blank: happened, state }
+        // The record exists, so the limit is not checked again.
+        Attempt {
+            name: name.to_string(),
+            counter: name.counter(),
+            limit_kib: 0,
+            deciding_table,
+            blank: happened,
+            state,
+        }
     }
 
     /// The outcome so far.
@@ -137,7 +148,7 @@ impl Attempt {
         let key = IdempotencyRecord::key_of(&self.name);
         let before = self.state.lock().clone();
         let mut all = txn.clone();
-        record.create(self.counter.clone(), OWNER_KIB_MAX, &mut all);
+        record.create(self.counter.clone(), self.limit_kib, &mut all);
         match store.commit(all).await {
             Ok(revision) => Ok(self.set_committed(record, revision)),
             Err(error @ CommitError::Conflict { .. }) if conflicts_on(&error, &key) => {

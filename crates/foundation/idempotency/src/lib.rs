@@ -24,7 +24,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{CommitError, Index, Key, ReadError, Reader, Record, Revision, Txn, View};
+use store::limit::RESERVED_RECORDS;
+use store::{CommitError, Index, Key, OwnerKind, ReadError, Reader, Record, Revision, Txn, View};
 use world::{Wall, World};
 
 pub use answer::Answer;
@@ -34,9 +35,8 @@ pub use record::IdempotencyRecord;
 
 /// The minimum retention of a record. It is removed some time later, when space is needed.
 pub const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
-/// The limit on one project's records, in KiB; most take one. At the limit, new requests with a key are refused until
-/// the oldest records expire: removing them earlier would silently break idempotency.
-pub const OWNER_KIB_MAX: u64 = 100_000;
+/// A domain may have the records of this many owners at their limit.
+const OWNERS_PER_DOMAIN: u64 = 3;
 /// The largest answer that is stored. A larger one is reconstructed, because it would take the space of many others.
 pub const ANSWER_BYTES_MAX: usize = 4 * 1024;
 /// Expired records that one request removes: more than it adds.
@@ -72,6 +72,17 @@ impl Once {
     /// Over this view, which should have the indexes of [`indexes`]: without them nothing is removed.
     pub fn new(world: &World, view: &Arc<View>) -> Once {
         Once { world: world.clone(), view: Arc::clone(view) }
+    }
+
+    /// The limit on the records of the owner of `name`, in KiB; most take one. At the limit, new requests with a key are
+    /// refused until the oldest records expire: removing them earlier would silently break idempotency.
+    pub fn limit_kib(&self, name: &Name) -> u64 {
+        self.view.peek(|reader| {
+            let max = config::source::cell_integer(reader, config::keys::LIMIT_IDEMPOTENCY_KIB.spec());
+            let domain = reader.tally().map(|tally| tally.domain_account(OwnerKind::Project, &name.owner));
+            let domain_kib = domain.map_or(0, |domain| domain.in_table(IdempotencyRecord::TABLE).bytes / 1024);
+            if domain_kib < max * OWNERS_PER_DOMAIN { max } else { max.min(RESERVED_RECORDS) }
+        })
     }
 
     /// The record of `name`, and the revision at which it was written. Linearizable.

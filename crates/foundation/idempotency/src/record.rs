@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use proto::once::state::v1 as stored;
-use store::{About, Key, Record, Revision, Txn, WrittenBy};
+use store::{About, Key, OwnerField, OwnerKind, Record, RecordLimit, Revision, Txn, WrittenBy};
 use world::Wall;
 
 /// The unit of charges.
@@ -62,7 +62,11 @@ impl IdempotencyRecord {
 
 impl Record for IdempotencyRecord {
     const TABLE: &'static str = TABLE;
-    const ABOUT: About<IdempotencyRecord> = About::new("repeatable request", WrittenBy::Both);
+    const ABOUT: About<IdempotencyRecord> = About::new(
+        "repeatable request",
+        WrittenBy::Both,
+        RecordLimit::Counter { setting: "limits.idempotency_kib", owner: OwnerField::in_key(OwnerKind::Project, 0) },
+    );
     type Stored = stored::IdempotencyRecord;
 
     fn id(&self) -> String {

@@ -8,7 +8,10 @@ use bytes::Bytes;
 use store::{CommitError, CommitHook, Key, KeyRange, Record, Revision, Store, Txn, View};
 use world::{Wall, World};
 
-use crate::{Answer, Attempt, IdempotencyRecord, Name, OLDEST, OWNER_KIB_MAX, Once, Outcome, account_of};
+use crate::{Answer, Attempt, IdempotencyRecord, Name, OLDEST, Once, Outcome, account_of};
+
+/// The default of `limits.idempotency_kib`.
+const OWNER_KIB_MAX: u64 = 100_000;
 
 /// A store that can commit and lose the answer.
 struct LossyStore {
@@ -63,7 +66,7 @@ fn thing(name: &str) -> Txn {
 
 impl Cell {
     fn attempt(&self, key: &str) -> Arc<Attempt> {
-        Arc::new(Attempt::new(&self.world, &name(key), b"digest", "req-1", Some("thing/")))
+        Arc::new(Attempt::new(&self.once, &name(key), b"digest", "req-1", Some("thing/")))
     }
 
     async fn commit(&self, attempt: &Arc<Attempt>, txn: Txn) -> Result<Revision, CommitError> {
@@ -95,7 +98,7 @@ fn only_one_of_two_attempts_commits() {
         assert_eq!(cell.things().await, 1);
         // Another caller's key is another key.
         let name = Name::new("blue", "another user", b"key").unwrap();
-        let third = Arc::new(Attempt::new(&cell.world, &name, b"digest", "req-2", Some("thing/")));
+        let third = Arc::new(Attempt::new(&cell.once, &name, b"digest", "req-2", Some("thing/")));
         cell.commit(&third, thing("c")).await.unwrap();
         // Later creations are recorded as well.
         cell.commit(&first, thing("d")).await.unwrap();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pki::{KeyHash, Role};
 use proto::members::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TokenHash, Use};
@@ -18,7 +18,7 @@ fn hash(bytes: [u8; 32]) -> Bytes {
 
 impl Record for JoinToken {
     const TABLE: &'static str = "join-token/";
-    const ABOUT: About<JoinToken> = About::new("join token", WrittenBy::Cell);
+    const ABOUT: About<JoinToken> = About::new("join token", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::JoinToken;
 
     fn id(&self) -> String {
@@ -54,7 +54,7 @@ impl Record for JoinToken {
 
 impl Record for Member {
     const TABLE: &'static str = "member/";
-    const ABOUT: About<Member> = About::new("member", WrittenBy::Cell);
+    const ABOUT: About<Member> = About::new("member", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Member;
 
     fn id(&self) -> String {
@@ -84,7 +84,7 @@ impl Record for Member {
 
 impl Record for RemovedMember {
     const TABLE: &'static str = "removed/";
-    const ABOUT: About<RemovedMember> = About::new("removed member", WrittenBy::Cell);
+    const ABOUT: About<RemovedMember> = About::new("removed member", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::RemovedMember;
 
     fn id(&self) -> String {
@@ -114,7 +114,7 @@ impl Record for RemovedMember {
 
 impl Record for RemovedHead {
     const TABLE: &'static str = "removed-head/";
-    const ABOUT: About<RemovedHead> = About::new("head of removed members", WrittenBy::Cell);
+    const ABOUT: About<RemovedHead> = About::new("head of removed members", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::RemovedHead;
 
     fn id(&self) -> String {

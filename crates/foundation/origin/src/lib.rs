@@ -63,6 +63,8 @@ pub struct Origin {
     pub client: Option<IpAddr>,
     /// Set when the client has authenticated.
     pub actor: OnceLock<Actor>,
+    /// Set when a client of an HTTP API has authenticated, and only in the process that serves it.
+    pub api_caller: OnceLock<ApiCaller>,
     /// SHA-256 of the request's method, URI and body. Set when the body has been read.
     pub digest: OnceLock<[u8; 32]>,
     /// The action that the body selects, on routes that have several: `os-stop`.
@@ -75,6 +77,13 @@ pub struct Origin {
     pub login: Mutex<Option<Login>>,
     /// The audit log's state for this request.
     pub logged: Mutex<LoggedEntries>,
+}
+
+/// The caller of an HTTP API, for limits that depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApiCaller {
+    /// Whether it administers the cell.
+    pub is_admin: bool,
 }
 
 /// A login, or the start of a session.

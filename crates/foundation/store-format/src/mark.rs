@@ -10,7 +10,8 @@
 use proto::release::Format;
 use proto::store::state::v1 as stored;
 use store::{
-    About, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, Revision, Store, Txn, View, WrittenBy,
+    About, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, RecordLimit, Revision, Store, Txn,
+    View, WrittenBy,
 };
 use world::Wall;
 
@@ -59,7 +60,7 @@ impl Mark {
 
 impl Record for Mark {
     const TABLE: &'static str = "cell/";
-    const ABOUT: About<Mark> = About::new("mark of the cell", WrittenBy::Both);
+    const ABOUT: About<Mark> = About::new("mark of the cell", WrittenBy::Both, RecordLimit::Operators);
     const VERSION: u8 = 2;
     type Stored = stored::Mark;
 

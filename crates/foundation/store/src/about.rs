@@ -1,6 +1,9 @@
-//! Table metadata for the rest of the cell. Each record declares it once; events, audits and etcd permissions are
-//! derived from it.
+//! Table metadata for the rest of the cell. Each record declares it once; limits, events, audits and etcd permissions
+//! are derived from it.
 
+pub mod limit;
+
+use self::limit::RecordLimit;
 use crate::port::{Entry, Key};
 use crate::table::Record;
 
@@ -24,6 +27,8 @@ pub struct About<R: 'static> {
     pub name: &'static str,
     /// Which processes write it.
     pub written_by: WrittenBy,
+    /// The bound on its records.
+    pub limit: RecordLimit,
     /// The events that its changes emit.
     pub events: Option<Events<R>>,
     /// The counters that a record contributes to while it exists, with the amounts.
@@ -48,20 +53,20 @@ pub struct Events<R: 'static> {
 
 impl<R: 'static> About<R> {
     /// A table without events or counters.
-    pub const fn new(name: &'static str, written_by: WrittenBy) -> About<R> {
-        About { name, written_by, events: None, counted: None }
+    pub const fn new(name: &'static str, written_by: WrittenBy, limit: RecordLimit) -> About<R> {
+        About { name, written_by, limit, events: None, counted: None }
     }
 
     /// Makes its changes emit `events`.
     #[must_use]
     pub const fn with_events(self, events: Events<R>) -> About<R> {
-        About { name: self.name, written_by: self.written_by, events: Some(events), counted: self.counted }
+        About { events: Some(events), ..self }
     }
 
     /// Sets the counters that each record contributes to.
     #[must_use]
     pub const fn counted(self, counted: fn(&R) -> Counts) -> About<R> {
-        About { name: self.name, written_by: self.written_by, events: self.events, counted: Some(counted) }
+        About { counted: Some(counted), ..self }
     }
 }
 
@@ -73,6 +78,8 @@ pub struct Table {
     pub name: &'static str,
     /// Which processes write it.
     pub written_by: WrittenBy,
+    /// The bound on its records.
+    pub limit: RecordLimit,
     /// The prefix and the suffixes of its event types.
     pub events: Option<(&'static str, [&'static str; 3])>,
     /// The newest version of its records that this release reads.
@@ -91,11 +98,12 @@ pub struct Table {
 
 impl Table {
     /// A table of keys whose values are not records, such as claims on unique names.
-    pub const fn of_keys(prefix: &'static str, name: &'static str, written_by: WrittenBy) -> Table {
+    pub const fn of_keys(prefix: &'static str, name: &'static str, written_by: WrittenBy, limit: RecordLimit) -> Table {
         Table {
             prefix,
             name,
             written_by,
+            limit,
             events: None,
             version: 0,
             message: None,
@@ -112,6 +120,7 @@ impl Table {
             prefix: R::TABLE,
             name: R::ABOUT.name,
             written_by: R::ABOUT.written_by,
+            limit: R::ABOUT.limit,
             events: match R::ABOUT.events {
                 Some(Events { kind, suffixes, .. }) => Some((kind, suffixes)),
                 None => None,

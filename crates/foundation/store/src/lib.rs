@@ -7,6 +7,7 @@
 //! - [`core`]: preconditions, bounded adds, revisions and history as one pure state machine. An engine that has a log
 //!   to append to (SQLite, the simulator's disk) needs only [`engine::Journal`] and gets the rest from here.
 //! - [`table`]: typed records over keys. [`about`]: table metadata for the rest of the cell.
+//! - [`limit`]: the limit that each table declares. [`tally`]: the records and bytes of each owner.
 //! - [`view`]: all records of a process in memory, fed by one watch, with indexes and linearizable reads. [`View::decide`]: the
 //!   way to change them.
 //! - [`commit_hook`]: additions to transactions that another part of the process commits.
@@ -27,6 +28,7 @@ pub mod port;
 pub mod table;
 pub mod view;
 
+pub use about::limit::{self, Limiter, OwnerField, OwnerKind, RecordLimit};
 pub use about::{About, Events, Fact, Table, WrittenBy};
 pub use commit_hook::{CommitHook, Hookable};
 pub use port::{
@@ -36,5 +38,5 @@ pub use port::{
 pub use table::{DecodeError, Record};
 pub use view::{
     DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, Reader, Source, Staleness, State, View,
-    Writer, merged,
+    Writer, merged, tally,
 };

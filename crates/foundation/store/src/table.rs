@@ -126,7 +126,7 @@ mod tests {
 
     impl Record for OldRecord {
         const TABLE: &'static str = "thing/";
-        const ABOUT: About<OldRecord> = About::new("thing", WrittenBy::Both);
+        const ABOUT: About<OldRecord> = About::new("thing", WrittenBy::Both, crate::RecordLimit::Operators);
         type Stored = String;
 
         fn id(&self) -> String {
@@ -142,7 +142,7 @@ mod tests {
 
     impl Record for NewRecord {
         const TABLE: &'static str = "thing/";
-        const ABOUT: About<NewRecord> = About::new("thing", WrittenBy::Both);
+        const ABOUT: About<NewRecord> = About::new("thing", WrittenBy::Both, crate::RecordLimit::Operators);
         const VERSION: u8 = 2;
         type Stored = String;
 

@@ -21,6 +21,7 @@ mod pages;
 mod postings;
 mod relay;
 mod state;
+pub mod tally;
 mod unreadable;
 mod walk;
 
@@ -30,9 +31,11 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use planted::Bug;
+use throttle::RetryBudget;
 use tokio::sync::Notify;
 use world::{Mono, Wall, World};
 
+use crate::about::limit::Limiter;
 use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
 
@@ -57,6 +60,9 @@ pub struct View {
     /// The store, for other callers.
     observed: Arc<ObservedStore>,
     indexes: Arc<[Index]>,
+    limiter: OnceLock<Arc<dyn Limiter>>,
+    resends: RetryBudget,
+    conflicts: RetryBudget,
     inner: RwLock<State>,
     relay: Arc<Relay>,
     advanced: Notify,
@@ -113,6 +119,9 @@ impl View {
             observed,
             plain: store,
             indexes: indexes.clone().into(),
+            limiter: OnceLock::new(),
+            resends: RetryBudget::new(decide::RESENDS),
+            conflicts: RetryBudget::new(decide::CONFLICTS),
             inner: RwLock::new(state(indexes)),
             relay,
             advanced: Notify::new(),
@@ -261,6 +270,11 @@ impl View {
     /// accepted.
     pub fn set_commit_observer(&self, observer: Arc<dyn CommitObserver>) {
         let _first_stays = self.observed.observer.set(observer);
+    }
+
+    /// Passes the transaction of every later [decision](View::decide) to `limiter`. Only the first limiter is accepted.
+    pub fn set_limiter(&self, limiter: Arc<dyn Limiter>) {
+        let _first_stays = self.limiter.set(limiter);
     }
 
     /// The newest revision of the store, which must not be behind this view.

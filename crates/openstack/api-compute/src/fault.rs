@@ -21,7 +21,9 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
         }),
         AcceptError::Forbidden(_) => Fault::forbidden(message),
         AcceptError::Network(error) => network(error),
+        AcceptError::RecordLimit(text) => Fault::over_quota(text),
         AcceptError::Damaged(error) => error.into(),
+        AcceptError::Backlog(refusal) => Fault::too_many_requests(message, refusal.retry_after),
         AcceptError::Busy(reason) => Fault::unavailable(reason),
     }
 }
@@ -33,7 +35,7 @@ pub(crate) fn key_pair(error: KeyPairError) -> Fault {
         KeyPairError::NotFound(_) => Fault::not_found(message),
         KeyPairError::Invalid(_) => Fault::bad_request(message),
         KeyPairError::Exists(_) => Fault::conflict(message),
-        KeyPairError::OverQuota => Fault::over_quota(message),
+        KeyPairError::OverQuota | KeyPairError::RecordLimit(_) => Fault::over_quota(message),
         KeyPairError::Damaged(error) => error.into(),
         KeyPairError::Busy(reason) => Fault::unavailable(reason),
     }
@@ -65,7 +67,7 @@ pub(crate) fn network(error: NetError) -> Fault {
         | NetError::Pool(_)
         | NetError::Routing(_)
         | NetError::DefaultGroup(_) => Fault::bad_request(message),
-        NetError::Forbidden(_) | NetError::OverQuota(_) => Fault::forbidden(message),
+        NetError::Forbidden(_) | NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::forbidden(message),
         NetError::InUse { .. }
         | NetError::Changed { .. }
         | NetError::MacInUse(_)
@@ -109,7 +111,7 @@ pub(crate) fn image(error: ImageError) -> Fault {
     match error {
         ImageError::NotFound => Fault::not_found(message),
         ImageError::Exists => Fault::conflict(message),
-        ImageError::OverLimit { .. } => Fault::over_quota(message),
+        ImageError::OverLimit { .. } | ImageError::RecordLimit(_) => Fault::over_quota(message),
         ImageError::Protected
         | ImageError::Change(ChangeError::Forbidden | ChangeError::AdminOnly { .. } | ChangeError::TooMany { .. }) => {
             Fault::forbidden(message)

@@ -18,7 +18,7 @@ pub(crate) fn image(id: ImageId) -> impl Fn(ImageError) -> Fault {
         ImageError::NotFound => no_image(&id.to_string()),
         ImageError::Exists => Fault::conflict(format!("Image ID {id} already exists!")),
         ImageError::Protected => Fault::forbidden(format!("Image {id} is protected and cannot be deleted.")),
-        ImageError::OverLimit { .. } => Fault::too_large(error.to_string()),
+        ImageError::OverLimit { .. } | ImageError::RecordLimit(_) => Fault::too_large(error.to_string()),
         ImageError::Change(error) => change(error),
         ImageError::Damaged(_) | ImageError::Unavailable { .. } => store(error),
     }
@@ -39,7 +39,7 @@ pub(crate) fn deletion(id: ImageId) -> impl Fn(ImageError) -> Fault {
 pub(crate) fn store(error: ImageError) -> Fault {
     match error {
         ImageError::Change(error) => change(error),
-        ImageError::OverLimit { .. } => Fault::too_large(error.to_string()),
+        ImageError::OverLimit { .. } | ImageError::RecordLimit(_) => Fault::too_large(error.to_string()),
         ImageError::Unavailable { reason } => Fault::unavailable(reason),
         ImageError::NotFound | ImageError::Exists | ImageError::Protected | ImageError::Damaged(_) => {
             Fault::internal(error)

@@ -30,7 +30,7 @@ pub(crate) fn fault(error: NetError) -> Fault {
         NetError::Pool(error) => pool(&error, text),
         NetError::Routing(error) => routing(&error, text),
         NetError::AmbiguousNetwork => Fault::conflict(text).kind("NetworkAmbiguous"),
-        NetError::OverQuota(_) => Fault::over_quota(text).kind("OverQuota"),
+        NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::over_quota(text).kind("OverQuota"),
         NetError::Item { error, .. } => {
             let mut fault = fault(*error);
             fault.message = text;

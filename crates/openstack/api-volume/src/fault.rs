@@ -20,7 +20,7 @@ pub(crate) fn volume(error: VolumeError) -> Fault {
         VolumeError::Invalid(_) => Fault::bad_request(message),
         VolumeError::Forbidden(_) => Fault::forbidden(message),
         VolumeError::Changed => Fault::new(StatusCode::PRECONDITION_FAILED, message).kind("preconditionFailed"),
-        VolumeError::OverQuota { .. } => over_quota(message),
+        VolumeError::OverQuota { .. } | VolumeError::RecordLimit(_) => over_quota(message),
         VolumeError::Damaged(error) => error.into(),
         VolumeError::Busy(reason) => Fault::unavailable(reason),
     }
@@ -33,11 +33,12 @@ pub(crate) fn server(error: AcceptError) -> Fault {
         AcceptError::NotFound { .. } => Fault::not_found(message),
         AcceptError::Invalid(_) => Fault::bad_request(message),
         AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
-        AcceptError::OverQuota { .. } => over_quota(message),
+        AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_) => over_quota(message),
         AcceptError::Forbidden(_) => Fault::forbidden(message),
         // No volume request involves networks.
         AcceptError::Network(error) => Fault::internal(error),
         AcceptError::Damaged(error) => error.into(),
+        AcceptError::Backlog(refusal) => Fault::too_many_requests(message, refusal.retry_after),
         AcceptError::Busy(reason) => Fault::unavailable(reason),
     }
 }
@@ -48,7 +49,7 @@ pub(crate) fn image(error: ImageError) -> Fault {
     match error {
         ImageError::NotFound => Fault::not_found(message),
         ImageError::Exists => Fault::conflict(message),
-        ImageError::OverLimit { .. } => over_quota(message),
+        ImageError::OverLimit { .. } | ImageError::RecordLimit(_) => over_quota(message),
         ImageError::Protected | ImageError::Change(ChangeError::Forbidden | ChangeError::AdminOnly { .. }) => {
             Fault::forbidden(message)
         }

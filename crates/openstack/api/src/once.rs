@@ -165,7 +165,7 @@ impl KeyedRequest<'_> {
         }
         let deciding_table = self.route.repeatable.repeat.deciding_table;
         let attempt = Arc::new(Attempt::new(
-            &self.cx.platform.world,
+            &self.cx.platform.replays.once,
             &self.name,
             &self.digest,
             &self.cx.request_id,
@@ -295,8 +295,9 @@ impl KeyedRequest<'_> {
         let soon = self.cx.platform.replays.once.remove_expired(&self.name).await > 0;
         let text = format!(
             "This project's requests with an {KEY} of the last day fill the {} KiB reserved for them, and no \
-             more can be recorded. Nothing was done; retry without a key, or later.",
-            idempotency::OWNER_KIB_MAX
+             more can be recorded. Nothing was done; retry without a key, or later. The operator can raise the limit with \
+             `mainstay config set limits.idempotency_kib NUMBER`.",
+            self.cx.platform.replays.once.limit_kib(&self.name)
         );
         let wait = HeaderValue::from_static(if soon { "1" } else { "600" });
         Fault::new(StatusCode::TOO_MANY_REQUESTS, text).header(RETRY_AFTER, wait)

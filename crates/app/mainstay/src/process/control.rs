@@ -1,5 +1,6 @@
 //! Starts control roles in this process: for `mainstay serve`, and the control half of `mainstay dev`.
 
+mod admission;
 mod audit_archive;
 mod audit_calls;
 mod base;
@@ -221,20 +222,26 @@ const STORE_ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role:
 
 async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let world = &base.world;
-    let storage::OpenStore { store, engine, etcd, publishes } = storage::open(&base).await?;
+    let storage::OpenStore { store, engine, backend, publishes } = storage::open(&base).await?;
     store_check::admit(&base.plan.home, &*store).await?;
     // If several processes start on an empty store, each writer writes the mark first.
-    if engine.is_some() || (etcd.is_some() && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
+    let is_on_etcd = !base.plan.home.cell.store.is_embedded();
+    if engine.is_some() || (is_on_etcd && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
         store_check::mark_if_new(world, &*store).await?;
     }
     let own = base.membership.own.to_string();
     let recorder = audit_log::Recorder::new(world, Arc::clone(&store), &own, records::table_of, usage::changes);
     let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
+    let space = store_space::Monitor::new(world, backend, &base.report);
+    let guarded = store_space::Guard::new(Arc::new(guarded), &space);
     let view = View::opening(world, Arc::new(guarded), records::indexes());
+    let limits = record_limits::RecordLimits::install(world, &view, base.report.clone());
+    super::space::enforce(world, &space, &view, &base.settings, &limits);
     let audit = recorder.attach(&view);
     audit_calls::report(&base.server, &audit);
     let bus = publish::start(&base, &view)?;
     metrics::count_view(&base.metrics, &view);
+    super::overload::publish_store_size(&space, &view, &base.metrics);
     let shown = Arc::clone(&view);
     base.health.views(move || Views {
         loaded: shown.is_complete(),
@@ -266,7 +273,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let mut routes = key_services::add_services(&process, keyring, process.base.routes.clone());
     if engine.is_some() {
         let rights = super::write_rights::for_embedded_store(&process.base.settings);
-        routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights));
+        let file = plan.home.path(storage::FILE);
+        let disk = Box::new(move || super::space::disk_space(&file));
+        routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights, disk));
     }
     if plan.has(Role::Scheduler) {
         let scheduler = start_scheduler(&process);
@@ -292,7 +301,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         release: RELEASE,
         own: membership.own.clone(),
         view: Arc::clone(view),
-        etcd,
+        space,
         ring: Arc::clone(ring),
         peers: Arc::clone(&membership.peers),
         directory: Arc::clone(&membership.directory),
@@ -459,8 +468,9 @@ fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow:
     let Membership { peers, directory, .. } = membership;
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
-    let operations = coordinator.concurrency_limit().clone();
-    settings.follow(world, move |settings| operations.resize(operations_max(settings)));
+    coordinator.report_to(&process.base.report);
+    let limited = Arc::clone(&coordinator);
+    settings.follow(world, move |settings| limited.set_operations_max(operations_max(settings)));
     let others = CellMembers {
         own: process.base.plan.name.clone(),
         coordinators: process.owners().source(),

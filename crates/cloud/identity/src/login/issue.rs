@@ -81,7 +81,7 @@ impl Identity {
         let user = reader.get::<User>(&proven.user)?.map(|(user, _)| user);
         let valid_from = user.as_ref().map(|user| user.tokens_valid_from).unwrap_or_default();
         if proven.since.is_some_and(|since| since < valid_from) {
-            return Err(LoginError::Refused("its user's password was changed since"));
+            return Err(LoginError::Refused("its user's password was changed or its user's tokens were revoked since"));
         }
         // The process that changed the password may have a clock that is ahead of this one.
         let issued = now.max(valid_from).max(signed_from(reader, proven)?).max(devices_from(reader, proven)?);

@@ -18,8 +18,6 @@ use crate::{rights, trust};
 
 /// Maximum redelegation depth.
 const REDELEGATIONS_MAX: u32 = 3;
-/// Maximum trusts per trustor.
-const TRUSTS_MAX: usize = 10_000;
 
 /// A trust to create.
 #[derive(Clone, Debug)]
@@ -109,11 +107,6 @@ impl Identity {
             if let Some(from) = &from {
                 trust.expires = trust.expires.or(from.expires);
                 check_within_parent(from, &trust)?;
-            }
-            if reader.keys_by(TRUSTS, &TrustTerm::Trustor(&trust.trustor).text()).take(TRUSTS_MAX).count() == TRUSTS_MAX
-            {
-                let text = format!("A user has at most {TRUSTS_MAX} trusts: delete some that are not needed any more.");
-                return Err(Error::Refused(text));
             }
             txn.create(trust.key(), trust.encode());
             Decision::plain(txn, trust)

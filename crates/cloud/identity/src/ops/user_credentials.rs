@@ -9,7 +9,7 @@ use auth::{ProjectId, UserId};
 use bytes::Bytes;
 use secrets::Subject;
 use serde_json::{Value, json};
-use store::{Reader, Record, Txn};
+use store::{Record, Txn};
 use world::Wall;
 
 use super::{depend_on, set};
@@ -23,8 +23,6 @@ use crate::service::Identity;
 use crate::{check, totp};
 
 const KIND: &str = "credential";
-/// Maximum credentials per user.
-const PER_USER_MAX: usize = 1000;
 /// The members with which Keystone records an EC2 credential's dependencies in its blob.
 const DEPENDENCY_FIELDS: [&str; 3] = ["trust_id", "app_cred_id", "access_token_id"];
 
@@ -94,7 +92,6 @@ impl Identity {
             if reader.entry(&credential.key()).is_some() {
                 return Err(Error::duplicate(KIND, credential.id.as_str()));
             }
-            check_credential_limit(reader, &credential.user)?;
             let subject = Subject::Credential(&credential.id);
             let encrypted = self.vault.encrypt(&self.world, (reader, &mut txn), subject, &new.blob)?;
             let credential = UserCredential { encrypted, ..credential.clone() };
@@ -118,7 +115,6 @@ impl Identity {
             let mut txn = Txn::new();
             if let Some(user) = patch.user.as_ref().filter(|user| **user != credential.user) {
                 depend_on::<User>(reader, &mut txn, user)?;
-                check_credential_limit(reader, user)?;
             }
             if let Some(Some(project)) = &patch.project {
                 depend_on::<Project>(reader, &mut txn, project)?;
@@ -168,14 +164,6 @@ impl Identity {
     pub fn decrypt_user_credential(&self, credential: &UserCredential) -> Result<String, Error> {
         Ok(self.vault.decrypt(&credential.id, &credential.encrypted)?)
     }
-}
-
-fn check_credential_limit(reader: &Reader<'_>, user: &UserId) -> Result<(), Error> {
-    if reader.keys_by(SECRETS_BY_USER, user.as_str()).count() < PER_USER_MAX {
-        return Ok(());
-    }
-    let text = format!("Unable to create additional credentials, maximum of {PER_USER_MAX} already exceeded for user.");
-    Err(Error::Refused(text))
 }
 
 fn check(credential: &UserCredential, blob: &str) -> Result<(), Error> {

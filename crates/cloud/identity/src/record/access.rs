@@ -1,7 +1,7 @@
 //! Roles, role assignments and group memberships.
 
 use proto::identity::state::v1 as stored;
-use store::{About, KeyRange, Record, WrittenBy};
+use store::{About, KeyRange, OwnerField, OwnerKind, Record, RecordLimit, WrittenBy};
 
 use super::keystone_events;
 
@@ -36,7 +36,7 @@ impl Role {
 
 impl Record for Role {
     const TABLE: &'static str = "role/";
-    const ABOUT: About<Role> = About::new("role", WrittenBy::Api)
+    const ABOUT: About<Role> = About::new("role", WrittenBy::Api, RecordLimit::Operators)
         .with_events(keystone_events("identity.role", &[("name", |it| Some(it.name.clone()))]));
     type Stored = stored::Role;
 
@@ -73,7 +73,7 @@ impl Implication {
 
 impl Record for Implication {
     const TABLE: &'static str = "role-implies/";
-    const ABOUT: About<Implication> = About::new("implied role", WrittenBy::Api);
+    const ABOUT: About<Implication> = About::new("implied role", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Implication;
 
     fn id(&self) -> String {
@@ -176,7 +176,8 @@ pub struct Grant {
 
 impl Record for Grant {
     const TABLE: &'static str = "grant/";
-    const ABOUT: About<Grant> = About::new("role assignment", WrittenBy::Api);
+    const ABOUT: About<Grant> =
+        About::new("role assignment", WrittenBy::Api, RecordLimit::Bytes(OwnerField::in_key(OwnerKind::User, 1)));
     type Stored = stored::Grant;
 
     fn id(&self) -> String {
@@ -231,7 +232,8 @@ impl Membership {
 
 impl Record for Membership {
     const TABLE: &'static str = "membership/";
-    const ABOUT: About<Membership> = About::new("membership", WrittenBy::Api);
+    const ABOUT: About<Membership> =
+        About::new("membership", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
     type Stored = stored::Membership;
 
     fn id(&self) -> String {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 
 use super::id;
 use auth::{AccessRule, UserId};
@@ -35,7 +35,8 @@ pub struct AccessRules {
 
 impl Record for AccessRules {
     const TABLE: &'static str = "access-rules/";
-    const ABOUT: About<AccessRules> = About::new("list of access rules", WrittenBy::Api);
+    const ABOUT: About<AccessRules> =
+        About::new("list of access rules", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
     type Stored = stored::AccessRules;
 
     fn id(&self) -> String {

@@ -1,7 +1,7 @@
 //! Domains, projects, users and groups.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, OwnerKind, Record, RecordLimit, WrittenBy};
 
 use super::keystone_events;
 use world::Wall;
@@ -33,7 +33,7 @@ pub struct Domain {
 
 impl Record for Domain {
     const TABLE: &'static str = "domain/";
-    const ABOUT: About<Domain> = About::new("domain", WrittenBy::Api)
+    const ABOUT: About<Domain> = About::new("domain", WrittenBy::Api, RecordLimit::Operators)
         .with_events(keystone_events("identity.domain", &[("name", |it| Some(it.name.clone()))]));
     type Stored = stored::Domain;
 
@@ -86,7 +86,12 @@ impl Project {
 
 impl Record for Project {
     const TABLE: &'static str = "project/";
-    const ABOUT: About<Project> = About::new("project", WrittenBy::Api).with_events(keystone_events(
+    const ABOUT: About<Project> = About::new(
+        "project",
+        WrittenBy::Api,
+        RecordLimit::Owners { setting: "limits.projects", kind: OwnerKind::Project, domain: OwnerField::domain(&[2]) },
+    )
+    .with_events(keystone_events(
         "identity.project",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
     ));
@@ -161,7 +166,12 @@ impl std::fmt::Debug for User {
 
 impl Record for User {
     const TABLE: &'static str = "user/";
-    const ABOUT: About<User> = About::new("user", WrittenBy::Api).with_events(keystone_events(
+    const ABOUT: About<User> = About::new(
+        "user",
+        WrittenBy::Api,
+        RecordLimit::Owners { setting: "limits.users", kind: OwnerKind::User, domain: OwnerField::domain(&[2]) },
+    )
+    .with_events(keystone_events(
         "identity.user",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
     ));
@@ -240,7 +250,12 @@ pub struct Group {
 
 impl Record for Group {
     const TABLE: &'static str = "group/";
-    const ABOUT: About<Group> = About::new("group", WrittenBy::Api).with_events(keystone_events(
+    const ABOUT: About<Group> = About::new(
+        "group",
+        WrittenBy::Api,
+        RecordLimit::Owners { setting: "limits.groups", kind: OwnerKind::User, domain: OwnerField::domain(&[2]) },
+    )
+    .with_events(keystone_events(
         "identity.group",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
     ));

@@ -1,7 +1,7 @@
 //! The catalog's records: regions, services and endpoints.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, Record, RecordLimit, WrittenBy};
 
 use super::{Extra, long};
 
@@ -32,7 +32,7 @@ impl Region {
 
 impl Record for Region {
     const TABLE: &'static str = "region/";
-    const ABOUT: About<Region> = About::new("region", WrittenBy::Api);
+    const ABOUT: About<Region> = About::new("region", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Region;
 
     fn id(&self) -> String {
@@ -71,7 +71,7 @@ pub struct Service {
 
 impl Record for Service {
     const TABLE: &'static str = "service/";
-    const ABOUT: About<Service> = About::new("service", WrittenBy::Api);
+    const ABOUT: About<Service> = About::new("service", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Service;
 
     fn id(&self) -> String {
@@ -170,7 +170,7 @@ impl Endpoint {
 
 impl Record for Endpoint {
     const TABLE: &'static str = "endpoint/";
-    const ABOUT: About<Endpoint> = About::new("endpoint", WrittenBy::Api);
+    const ABOUT: About<Endpoint> = About::new("endpoint", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Endpoint;
 
     fn id(&self) -> String {

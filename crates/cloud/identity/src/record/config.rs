@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use super::id;
 use auth::DomainId;
@@ -22,7 +22,7 @@ pub struct DomainConfig {
 
 impl Record for DomainConfig {
     const TABLE: &'static str = "domain-config/";
-    const ABOUT: About<DomainConfig> = About::new("domain configuration", WrittenBy::Api);
+    const ABOUT: About<DomainConfig> = About::new("domain configuration", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::DomainConfig;
 
     fn id(&self) -> String {

@@ -1,7 +1,7 @@
 //! OAuth 1.0a consumers.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use super::Extra;
 
@@ -26,7 +26,7 @@ impl std::fmt::Debug for Consumer {
 
 impl Record for Consumer {
     const TABLE: &'static str = "oauth-consumer/";
-    const ABOUT: About<Consumer> = About::new("OAuth consumer", WrittenBy::Api);
+    const ABOUT: About<Consumer> = About::new("OAuth consumer", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Consumer;
 
     fn id(&self) -> String {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use super::{Extra, id, optional, text_of};
@@ -67,7 +67,11 @@ impl std::fmt::Debug for UserCredential {
 
 impl Record for UserCredential {
     const TABLE: &'static str = "user-credential/";
-    const ABOUT: About<UserCredential> = About::new("credential", WrittenBy::Api);
+    const ABOUT: About<UserCredential> = About::new(
+        "credential",
+        WrittenBy::Api,
+        RecordLimit::Count { setting: "limits.credentials", owner: OwnerField::user(&[2]), has_quota: None },
+    );
     type Stored = stored::UserCredential;
 
     fn id(&self) -> String {
@@ -117,7 +121,8 @@ pub struct FailedLogins {
 
 impl Record for FailedLogins {
     const TABLE: &'static str = "failed-logins/";
-    const ABOUT: About<FailedLogins> = About::new("count of failed logins", WrittenBy::Api);
+    const ABOUT: About<FailedLogins> =
+        About::new("count of failed logins", WrittenBy::Api, RecordLimit::Parent("one per user"));
     type Stored = stored::FailedLogins;
 
     fn id(&self) -> String {

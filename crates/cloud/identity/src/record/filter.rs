@@ -1,7 +1,7 @@
 //! Endpoint filters. A project's catalog has all endpoints by default, or only those associated with the project.
 
 use proto::identity::state::v1 as stored;
-use store::{About, KeyRange, Record, WrittenBy};
+use store::{About, KeyRange, Record, RecordLimit, WrittenBy};
 
 use super::catalog::{interface_from, interface_to};
 use super::{Endpoint, Interface, id};
@@ -47,7 +47,7 @@ impl EndpointFilter {
 
 impl Record for EndpointGroup {
     const TABLE: &'static str = "endpoint-group/";
-    const ABOUT: About<EndpointGroup> = About::new("endpoint group", WrittenBy::Api);
+    const ABOUT: About<EndpointGroup> = About::new("endpoint group", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::EndpointGroup;
 
     fn id(&self) -> String {
@@ -108,7 +108,7 @@ impl ProjectEndpoint {
 
 impl Record for ProjectEndpoint {
     const TABLE: &'static str = "project-endpoint/";
-    const ABOUT: About<ProjectEndpoint> = About::new("endpoint of a project", WrittenBy::Api);
+    const ABOUT: About<ProjectEndpoint> = About::new("endpoint of a project", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::ProjectEndpoint;
 
     fn id(&self) -> String {

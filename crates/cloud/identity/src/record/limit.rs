@@ -1,7 +1,7 @@
 //! Unified limits, which services read from identity.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, Record, RecordLimit, WrittenBy};
 
 use super::{NameOf, id};
 use auth::{DomainId, ProjectId};
@@ -45,7 +45,7 @@ pub struct RegisteredLimit {
 
 impl Record for RegisteredLimit {
     const TABLE: &'static str = "registered-limit/";
-    const ABOUT: About<RegisteredLimit> = About::new("registered limit", WrittenBy::Api);
+    const ABOUT: About<RegisteredLimit> = About::new("registered limit", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::RegisteredLimit;
 
     fn id(&self) -> String {
@@ -116,7 +116,8 @@ impl Limit {
 
 impl Record for Limit {
     const TABLE: &'static str = "limit/";
-    const ABOUT: About<Limit> = About::new("limit", WrittenBy::Api);
+    const ABOUT: About<Limit> =
+        About::new("limit", WrittenBy::Api, RecordLimit::Parent("one per project and resource"));
     type Stored = stored::Limit;
 
     fn id(&self) -> String {

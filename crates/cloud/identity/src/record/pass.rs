@@ -1,7 +1,7 @@
 //! Operator passes, which mark a browser login as an operator's.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 /// An unused ticket, or a login made with one.
@@ -24,7 +24,7 @@ impl OperatorPass {
 
 impl Record for OperatorPass {
     const TABLE: &'static str = "operator-pass/";
-    const ABOUT: About<OperatorPass> = About::new("operator's pass", WrittenBy::Api);
+    const ABOUT: About<OperatorPass> = About::new("operator's pass", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::OperatorPass;
 
     fn id(&self) -> String {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, WrittenBy};
+use store::{About, Key, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use super::id;
@@ -49,7 +49,15 @@ impl std::fmt::Debug for ApplicationCredential {
 
 impl Record for ApplicationCredential {
     const TABLE: &'static str = "application-credential/";
-    const ABOUT: About<ApplicationCredential> = About::new("application credential", WrittenBy::Api);
+    const ABOUT: About<ApplicationCredential> = About::new(
+        "application credential",
+        WrittenBy::Api,
+        RecordLimit::Count {
+            setting: "limits.application_credentials",
+            owner: OwnerField::user(&[2]),
+            has_quota: None,
+        },
+    );
     const VERSION: u8 = 3;
     type Stored = stored::ApplicationCredential;
 
@@ -126,7 +134,7 @@ impl TokenKey {
 
 impl Record for TokenKey {
     const TABLE: &'static str = "token-key/";
-    const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Api);
+    const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::TokenKey;
 
     fn id(&self) -> String {
@@ -170,7 +178,7 @@ impl TokenKeySet {
 
 impl Record for TokenKeySet {
     const TABLE: &'static str = "token-key-set/";
-    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api);
+    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::TokenKeySet;
 
     fn id(&self) -> String {
@@ -191,6 +199,8 @@ pub struct RevokedToken {
     pub audit_id: String,
     /// When the token expires, after which this record is obsolete.
     pub expires: Wall,
+    /// The id of the token's user. Empty in a record of the previous release.
+    pub user: String,
 }
 
 impl RevokedToken {
@@ -202,17 +212,29 @@ impl RevokedToken {
 
 impl Record for RevokedToken {
     const TABLE: &'static str = "token-revoked/";
-    const ABOUT: About<RevokedToken> = About::new("revoked token", WrittenBy::Api);
+    const ABOUT: About<RevokedToken> = About::new(
+        "revoked token",
+        WrittenBy::Api,
+        RecordLimit::Expiring { setting: "limits.revoked_tokens", owner: OwnerField::user(&[3]) },
+    );
     type Stored = stored::RevokedToken;
 
     fn id(&self) -> String {
         format!("{:010}-{}", self.expires.as_secs(), self.audit_id)
     }
     fn to_stored(&self) -> stored::RevokedToken {
-        stored::RevokedToken { audit_id: self.audit_id.clone(), expires_micros: self.expires.as_micros() }
+        stored::RevokedToken {
+            audit_id: self.audit_id.clone(),
+            expires_micros: self.expires.as_micros(),
+            user_id: self.user.clone(),
+        }
     }
     fn from_stored(stored: stored::RevokedToken) -> Result<RevokedToken, String> {
-        Ok(RevokedToken { audit_id: stored.audit_id, expires: Wall::from_micros(stored.expires_micros) })
+        Ok(RevokedToken {
+            audit_id: stored.audit_id,
+            expires: Wall::from_micros(stored.expires_micros),
+            user: stored.user_id,
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use super::id;
@@ -71,7 +71,11 @@ impl Trust {
 
 impl Record for Trust {
     const TABLE: &'static str = "trust/";
-    const ABOUT: About<Trust> = About::new("trust", WrittenBy::Api);
+    const ABOUT: About<Trust> = About::new(
+        "trust",
+        WrittenBy::Api,
+        RecordLimit::Count { setting: "limits.trusts", owner: OwnerField::user(&[2]), has_quota: None },
+    );
     type Stored = stored::Trust;
 
     fn id(&self) -> String {

@@ -1,7 +1,7 @@
 //! How metadata definitions are stored.
 
 use proto::image::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use crate::image::Project;
@@ -9,7 +9,8 @@ use crate::metadefs::{Namespace, Part, PartKind};
 
 impl Record for Namespace {
     const TABLE: &'static str = "metadef/";
-    const ABOUT: About<Namespace> = About::new("namespace of metadata definitions", WrittenBy::Api);
+    const ABOUT: About<Namespace> =
+        About::new("namespace of metadata definitions", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::MetadefNamespace;
 
     fn id(&self) -> String {

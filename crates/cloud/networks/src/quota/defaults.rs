@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::network::state::v1 as pb;
-use store::{About, DecodeError, Reader, Record, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 
 use super::{Quota, Resource};
 
@@ -49,7 +49,7 @@ impl DefaultQuota {
 
 impl Record for DefaultQuota {
     const TABLE: &'static str = "net-quota-default/";
-    const ABOUT: About<DefaultQuota> = About::new("default network quota", WrittenBy::Both);
+    const ABOUT: About<DefaultQuota> = About::new("default network quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = pb::DefaultQuota;
 
     fn id(&self) -> String {

@@ -8,7 +8,7 @@ use store::{About, Record, WrittenBy};
 use crate::keys;
 use crate::kind::Resource;
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId};
-use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
+use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// The association of a floating IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +55,9 @@ fn target_in(stored: pb::FloatingTarget) -> Result<Target, String> {
 
 impl Record for FloatingIp {
     const TABLE: &'static str = "floatingip/";
-    const ABOUT: About<FloatingIp> =
-        About::new("floating IP", WrittenBy::Both).with_events(events("floatingip")).counted(|it| {
+    const ABOUT: About<FloatingIp> = About::new("floating IP", WrittenBy::Both, quota_limit(Resource::FloatingIp))
+        .with_events(events("floatingip"))
+        .counted(|it| {
             let router_uses = it.target.iter().map(|target| (keys::floating_use(target.router), 1));
             [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
         });

@@ -9,7 +9,7 @@ use world::Wall;
 
 use crate::kind::Resource;
 use crate::name::{GroupId, RuleId};
-use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
+use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// A rule's direction, from the guest's point of view.
 pub type RuleDirection = node_spec::Direction;
@@ -131,11 +131,13 @@ fn rule_in(stored: pb::SecurityRule) -> Result<SecurityRule, String> {
 impl Record for SecurityGroup {
     const TABLE: &'static str = "sg/";
     const ABOUT: About<SecurityGroup> =
-        About::new("security group", WrittenBy::Both).with_events(events("security_group")).counted(|it| {
-            let project = &it.standard.project;
-            let rules = (Resource::SecurityRule.use_key(project), it.rules.len() as u64);
-            vec![(Resource::SecurityGroup.use_key(project), 1), rules]
-        });
+        About::new("security group", WrittenBy::Both, quota_limit(Resource::SecurityGroup))
+            .with_events(events("security_group"))
+            .counted(|it| {
+                let project = &it.standard.project;
+                let rules = (Resource::SecurityRule.use_key(project), it.rules.len() as u64);
+                vec![(Resource::SecurityGroup.use_key(project), 1), rules]
+            });
     type Stored = pb::SecurityGroup;
 
     fn id(&self) -> String {

@@ -8,7 +8,7 @@ use store::{About, Record, WrittenBy};
 use super::subnet::Subnet;
 use crate::kind::Resource;
 use crate::name::NetworkId;
-use crate::standard::{Standard, bits, events, optional, standard_in, standard_out, text, uuid};
+use crate::standard::{Standard, bits, events, optional, quota_limit, standard_in, standard_out, text, uuid};
 
 /// A layer 2 network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Network {
 
 impl Record for Network {
     const TABLE: &'static str = "net/";
-    const ABOUT: About<Network> = About::new("network", WrittenBy::Both)
+    const ABOUT: About<Network> = About::new("network", WrittenBy::Both, quota_limit(Resource::Network))
         .with_events(events("network"))
         .counted(|it| vec![(Resource::Network.use_key(&it.standard.project), 1)]);
     const VERSION: u8 = 2;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use proto::network::state::v1 as pb;
-use store::{About, Events, Record, WrittenBy};
+use store::{About, Events, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -107,9 +107,13 @@ const EVENTS: Events<Policy> = Events {
 
 impl Record for Policy {
     const TABLE: &'static str = "net-rbac/";
-    const ABOUT: About<Policy> = About::new("RBAC policy", WrittenBy::Both)
-        .with_events(EVENTS)
-        .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)]);
+    const ABOUT: About<Policy> = About::new(
+        "RBAC policy",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "rbac_policy", owner: OwnerField::project(&[2]), free_bytes: 512 },
+    )
+    .with_events(EVENTS)
+    .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)]);
     type Stored = pb::Policy;
 
     fn id(&self) -> String {

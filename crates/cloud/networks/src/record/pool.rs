@@ -2,12 +2,13 @@
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
 use crate::name::{AddressScopeId, SubnetPoolId};
-use crate::standard::{Standard, bits, events, optional_id, parsed, standard_in, standard_out, uuid};
+use crate::quota;
+use crate::standard::{OWNER, Standard, bits, events, optional_id, parsed, standard_in, standard_out, uuid};
 
 /// Prefixes from which subnets get their ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +46,21 @@ impl SubnetPool {
 
 impl Record for SubnetPool {
     const TABLE: &'static str = "subnetpool/";
-    const ABOUT: About<SubnetPool> =
-        About::new("subnet pool", WrittenBy::Both).with_events(events("subnetpool")).counted(|it| {
-            // It adds 0 to its own counter, so that a counter at 0 still has an owner.
-            let own = [(Resource::SubnetPool.use_key(&it.standard.project), 1), (keys::pool_use(it.id), 0)];
-            own.into_iter().chain(it.scope.map(|scope| (keys::scope_use(scope), 1))).collect()
-        });
+    const ABOUT: About<SubnetPool> = About::new(
+        "subnet pool",
+        WrittenBy::Both,
+        RecordLimit::Count {
+            setting: "limits.subnet_pools",
+            owner: OWNER,
+            has_quota: Some(|reader, project| quota::is_set(reader, project, Resource::SubnetPool)),
+        },
+    )
+    .with_events(events("subnetpool"))
+    .counted(|it| {
+        // It adds 0 to its own counter, so that a counter at 0 still has an owner.
+        let own = [(Resource::SubnetPool.use_key(&it.standard.project), 1), (keys::pool_use(it.id), 0)];
+        own.into_iter().chain(it.scope.map(|scope| (keys::scope_use(scope), 1))).collect()
+    });
     type Stored = pb::SubnetPool;
 
     fn id(&self) -> String {

@@ -9,8 +9,9 @@ use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use super::dhcp::{Dhcp, host_name_of, plain_domain};
+use crate::kind::Resource;
 use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, RouterId, SubnetId};
-use crate::standard::{Standard, bits, events, optional, parsed, standard_in, standard_out, text, uuid};
+use crate::standard::{Standard, bits, events, optional, parsed, quota_limit, standard_in, standard_out, text, uuid};
 
 /// The `device_owner` prefix of a server's port. The availability zone follows.
 pub(crate) const COMPUTE: &str = "compute:";
@@ -267,7 +268,8 @@ fn holder_in(stored: Option<pb::port::Holder>) -> Result<Holder, String> {
 
 impl Record for Port {
     const TABLE: &'static str = "port/";
-    const ABOUT: About<Port> = About::new("port", WrittenBy::Both).with_events(events("port"));
+    const ABOUT: About<Port> =
+        About::new("port", WrittenBy::Both, quota_limit(Resource::Port)).with_events(events("port"));
     const VERSION: u8 = 2;
     type Stored = pb::Port;
 

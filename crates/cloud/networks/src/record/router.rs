@@ -9,7 +9,7 @@ use store::{About, Record, WrittenBy};
 use crate::keys;
 use crate::kind::Resource;
 use crate::name::{NetworkId, RouterId};
-use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
+use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// Maximum routes per router, as in Neutron.
 pub const ROUTES_MAX: usize = 30;
@@ -42,7 +42,7 @@ pub struct Router {
 
 impl Record for Router {
     const TABLE: &'static str = "router/";
-    const ABOUT: About<Router> = About::new("router", WrittenBy::Both)
+    const ABOUT: About<Router> = About::new("router", WrittenBy::Both, quota_limit(Resource::Router))
         .with_events(events("router"))
         // It adds 0 to its own counter, so that a counter at 0 still has an owner.
         .counted(|it| vec![(Resource::Router.use_key(&it.standard.project), 1), (keys::floating_use(it.id), 0)]);

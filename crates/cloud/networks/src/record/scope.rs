@@ -1,11 +1,12 @@
 //! The stored record of an address scope.
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use crate::keys;
 use crate::name::AddressScopeId;
-use crate::standard::{Standard, bits, events, standard_in, standard_out, uuid};
+use crate::quota::{self, Resource};
+use crate::standard::{OWNER, Standard, bits, events, standard_in, standard_out, uuid};
 
 /// Subnet pools whose prefixes do not overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +30,18 @@ impl AddressScope {
 
 impl Record for AddressScope {
     const TABLE: &'static str = "addressscope/";
-    const ABOUT: About<AddressScope> = About::new("address scope", WrittenBy::Both)
-        .with_events(events("address_scope"))
-        // It adds 0, so that a counter at 0 still has an owner.
-        .counted(|it| vec![(keys::scope_use(it.id), 0)]);
+    const ABOUT: About<AddressScope> = About::new(
+        "address scope",
+        WrittenBy::Both,
+        RecordLimit::Count {
+            setting: "limits.address_scopes",
+            owner: OWNER,
+            has_quota: Some(|reader, project| quota::is_set(reader, project, Resource::AddressScope)),
+        },
+    )
+    .with_events(events("address_scope"))
+    // It adds 0, so that a counter at 0 still has an owner.
+    .counted(|it| vec![(keys::scope_use(it.id), 0)]);
     type Stored = pb::AddressScope;
 
     fn id(&self) -> String {

@@ -11,7 +11,9 @@ use crate::address::{self, Pool};
 use crate::keys;
 use crate::kind::Resource;
 use crate::name::{Mac, NetworkId, SubnetId, SubnetPoolId};
-use crate::standard::{Standard, bits, events, optional, optional_id, parsed, standard_in, standard_out, text, uuid};
+use crate::standard::{
+    Standard, bits, events, optional, optional_id, parsed, quota_limit, standard_in, standard_out, text, uuid,
+};
 
 /// How guests get IPv6 addresses from the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,10 +126,12 @@ fn mode_in(stored: i32) -> Result<Option<Ipv6Mode>, String> {
 
 impl Record for Subnet {
     const TABLE: &'static str = "subnet/";
-    const ABOUT: About<Subnet> = About::new("subnet", WrittenBy::Both).with_events(events("subnet")).counted(|it| {
-        let pool = it.subnet_pool.map(|pool| (keys::pool_use(pool), 1));
-        [(Resource::Subnet.use_key(&it.standard.project), 1)].into_iter().chain(pool).collect()
-    });
+    const ABOUT: About<Subnet> = About::new("subnet", WrittenBy::Both, quota_limit(Resource::Subnet))
+        .with_events(events("subnet"))
+        .counted(|it| {
+            let pool = it.subnet_pool.map(|pool| (keys::pool_use(pool), 1));
+            [(Resource::Subnet.use_key(&it.standard.project), 1)].into_iter().chain(pool).collect()
+        });
     const VERSION: u8 = 3;
     type Stored = pb::Subnet;
 

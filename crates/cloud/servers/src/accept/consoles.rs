@@ -17,6 +17,8 @@ use crate::ticket::{ConsoleTicket, ConsoleType, digest};
 const TICKET_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum expired tickets deleted when a new one is issued.
 const SWEEP_MAX: usize = 16;
+/// The tickets that are examined for that. They follow the new one in the table, so they are a random sample.
+const SAMPLE_MAX: usize = 64;
 
 impl Servers {
     /// Issues a ticket for a server's console. Returns its secret, which only the caller receives. `requester`
@@ -37,7 +39,10 @@ impl Servers {
             if server.node.is_none() {
                 return Err(AcceptError::Conflict(format!("Instance {id} is not ready")));
             }
-            let old = reader.all::<ConsoleTicket>().filter_map(Result::ok);
+            let new = ConsoleTicket::key_of(&digest(&secret));
+            let sides = [ConsoleTicket::all().after(&new), ConsoleTicket::all().between(None, Some(&new))];
+            let sample = sides.into_iter().flat_map(|side| reader.range(side)).take(SAMPLE_MAX);
+            let old = sample.filter_map(|(_, entry)| ConsoleTicket::decode_entry(entry).ok());
             for (old, revision) in old.filter(|(old, _)| old.expires <= now).take(SWEEP_MAX) {
                 txn.remove(old.key(), revision);
             }
@@ -47,6 +52,7 @@ impl Servers {
                 console_type,
                 expires: now + TICKET_LIFETIME,
                 requester: requester.clone(),
+                project: server.project.to_string(),
             };
             txn.create(ticket.key(), ticket.encode());
             Ok(())

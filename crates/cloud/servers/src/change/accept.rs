@@ -239,8 +239,12 @@ fn apply_rebuild_attributes(
     server.auto_disk_config = new.auto_disk_config.unwrap_or(server.auto_disk_config);
     server.password.clear();
     let previous = reader.get::<UserData>(&server.id)?.map(|(previous, _)| previous.content).unwrap_or_default();
-    let user_data =
-        UserData { server: server.id, content: new.user_data.map_or(previous, Into::into), files: new.files };
+    let user_data = UserData {
+        server: server.id,
+        project: server.project.to_string(),
+        content: new.user_data.map_or(previous, Into::into),
+        files: new.files,
+    };
     if user_data.content.len() > USER_DATA_BYTES_MAX {
         return Err(AcceptError::Invalid(format!("User data is too large: at most {USER_DATA_BYTES_MAX} bytes")));
     }

@@ -3,7 +3,7 @@
 use node_spec::{MigrationControl, Progress, VolumeId};
 use placement::{ConsumerId, quota};
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use super::{Migration, MigrationId, MigrationStage, MigrationType, StaleCopy};
@@ -18,9 +18,13 @@ pub(super) fn id(server: ServerId, number: u64) -> String {
 
 impl Record for Migration {
     const TABLE: &'static str = "srv/migration/";
-    const ABOUT: About<Migration> = About::<Migration>::new("migration", WrittenBy::Both).counted(|it| {
-        it.charges().map(|(resource, amount)| (quota::used_key(it.project.as_str(), resource), amount)).collect()
-    });
+    const ABOUT: About<Migration> =
+        About::<Migration>::new("migration", WrittenBy::Both, RecordLimit::Parent("the last 20 of each server"))
+            .counted(|it| {
+                it.charges()
+                    .map(|(resource, amount)| (quota::used_key(it.project.as_str(), resource), amount))
+                    .collect()
+            });
     type Stored = stored::Migration;
 
     fn id(&self) -> String {

@@ -3,7 +3,7 @@
 use images::DiskFormat;
 use networks::{NetworkId, PortId, PortRequest};
 use proto::compute::state::v1 as stored;
-use store::{About, Record, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
 use world::Wall;
 
 use super::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState};
@@ -12,7 +12,11 @@ use crate::flavor::Flavor;
 
 impl Record for Server {
     const TABLE: &'static str = "srv/server/";
-    const ABOUT: About<Server> = About::new("server", WrittenBy::Both);
+    const ABOUT: About<Server> = About::new(
+        "server",
+        WrittenBy::Both,
+        RecordLimit::Quota { name: "instances", owner: OwnerField::project(&[2]), free_bytes: 4096 },
+    );
     const VERSION: u8 = 3;
     type Stored = stored::Server;
 

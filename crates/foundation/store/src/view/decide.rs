@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
+use throttle::BudgetSettings;
 use world::Mono;
 
 use super::relay::watch;
@@ -23,6 +24,13 @@ const DECISIONS_MAX: usize = 32;
 /// The backoff before a transaction is resent: reconnecting to a store takes a moment.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LAST: Duration = Duration::from_millis(160);
+/// The budget for resends after an unknown outcome. They continue more slowly when it is empty.
+pub(super) const RESENDS: BudgetSettings =
+    BudgetSettings { slow: Duration::from_millis(320), ..BudgetSettings::DEFAULT };
+/// The budget for the retries of a decision after its first conflict. When it is empty, random pauses separate the
+/// competitors.
+pub(super) const CONFLICTS: BudgetSettings =
+    BudgetSettings { burst: 500, per_second: 500, percent: 0, slow: Duration::from_millis(20) };
 
 /// A decision that was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +53,10 @@ pub enum DecideError {
     /// The store refuses it: a limit is reached, it is too large, or the store is unavailable. Nothing was changed.
     #[error(transparent)]
     Refused(CommitError),
+    /// It would exceed the [limit](crate::limit) of a table or of the store. The text is for the tenant. Nothing was
+    /// changed.
+    #[error("{0}")]
+    RecordLimit(String),
     /// It may have been applied, or may still be.
     #[error("it is not known whether this has happened: {0}")]
     Unknown(String),
@@ -140,10 +152,15 @@ impl View {
         // Whether an earlier attempt may have been applied.
         let mut unresolved = false;
         let mut refusal = CommitError::NotNow { reason: "it was never tried".into() };
-        for _ in 0..DECISIONS_MAX {
+        for attempt in 0..DECISIONS_MAX {
+            if attempt > 1 {
+                self.pause_after_conflict().await;
+            }
             let planned = self.read(|reader| {
                 let mut txn = Txn::new();
-                decide(reader, &mut txn).map(|value| (value, txn, reader.revision()))
+                let value = decide(reader, &mut txn)?;
+                self.enforce_limits(reader, &mut txn)?;
+                Ok::<_, E>((value, txn, reader.revision()))
             });
             let (value, txn, seen) = match planned.await {
                 Ok(Ok(planned)) => planned,
@@ -174,6 +191,15 @@ impl View {
             | CommitError::Unknown { .. }
             | CommitError::Invalid(_)) => DecideError::Refused(other),
         }))
+    }
+
+    /// Boxed, so that it is compiled once.
+    fn pause_after_conflict(&self) -> world::BoxFuture<'_, ()> {
+        Box::pin(self.conflicts.wait(&self.world, Duration::ZERO))
+    }
+
+    fn enforce_limits(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecideError> {
+        self.limiter.get().map_or(Ok(()), |limiter| limiter.enforce(reader, txn)).map_err(DecideError::RecordLimit)
     }
 
     /// Compiled once, and not into each decision.
@@ -219,7 +245,7 @@ impl View {
                 return Err(DecideError::Unknown(unknown));
             }
             doubt = Some(unknown);
-            self.world.sleep(pause).await;
+            self.resends.wait(&self.world, pause).await;
             pause = (pause * 2).min(PAUSE_LAST);
         }
     }

@@ -188,7 +188,7 @@ async fn retry(world: &World, view: &Weak<View>, attempt: impl AsyncFn(Arc<View>
         match attempt(view).await {
             Ok(()) => return true,
             // Readers get the reason meanwhile.
-            Err(_) => world.sleep(RETRY_PAUSE).await,
+            Err(_) => world.sleep(throttle::jitter(world, RETRY_PAUSE)).await,
         }
     }
 }
@@ -208,7 +208,7 @@ async fn keep_up(view: Weak<View>) {
                 continue;
             }
         }
-        world.sleep(RETRY_PAUSE).await;
+        world.sleep(throttle::jitter(&world, RETRY_PAUSE)).await;
     }
 }
 

@@ -12,8 +12,9 @@ use bytes::Bytes;
 
 use super::pages::{MissingRanges, Pages};
 use super::postings::Postings;
+use super::tally::{Share, Tally, UsageChange};
 use super::unreadable::{self, TableOf, UnreadableRecord};
-use crate::port::{Batch, Entry, Key, KeyRange, Page, ReadError, Revision};
+use crate::port::{Batch, Entry, Key, KeyRange, Op, Page, ReadError, Revision, Txn};
 use crate::table::{DecodeError, Record};
 
 /// A way to find records of one table by something other than their key.
@@ -73,7 +74,8 @@ impl Index {
         Index { name, table, is_numbered: false, kind: IndexKind::Derived(make) }
     }
 
-    /// Tracks the records that cannot be decoded, in all tables. Reads that need one of them fail.
+    /// Tracks the records that cannot be decoded, in all tables. Reads that need one of them fail. It also
+    /// enables the [tally](Reader::tally).
     pub const fn of_unreadable(table_of: TableOf) -> Index {
         Index { name: "unreadable records", table: "", is_numbered: false, kind: IndexKind::Unreadable(table_of) }
     }
@@ -100,6 +102,7 @@ pub struct State {
     derived: Vec<(Index, Box<dyn Derived>)>,
     table_of: Option<TableOf>,
     unreadable: BTreeMap<Key, UnreadableRecord>,
+    tally: Tally,
     /// The known part of an incomplete state; `None`: it is complete.
     pages: Option<Pages>,
 }
@@ -121,7 +124,17 @@ impl State {
             IndexKind::Unreadable(table_of) => Some(table_of),
         });
         let (entries, postings, unreadable) = (BTreeMap::new(), Postings::default(), BTreeMap::new());
-        State { indexes, revision, entries, postings, derived, table_of, unreadable, pages: None }
+        State {
+            indexes,
+            revision,
+            entries,
+            postings,
+            derived,
+            table_of,
+            unreadable,
+            tally: Tally::default(),
+            pages: None,
+        }
     }
 
     /// The state at `revision`, of which nothing is known yet.
@@ -185,11 +198,13 @@ impl State {
 
     /// Sets one entry. The caller has to settle the entries before they are read.
     pub(super) fn set_entry(&mut self, key: Key, entry: Option<Entry>) {
-        let before = self.entries.get(&key).and_then(Entry::record);
+        let replaced = self.entries.get(&key);
+        let before = replaced.and_then(Entry::record);
         let after = entry.as_ref().and_then(Entry::record);
         let is_in = |table: &str| key.as_bytes().starts_with(table.as_bytes());
         let both = |terms: &dyn Fn(&Bytes) -> Vec<String>| [before, after].map(|it| it.map_or_else(Vec::new, terms));
         let table = self.table_of.and_then(|table_of| table_of(key.as_bytes()));
+        self.tally.replace(table, &key, [replaced, entry.as_ref()]);
         let was_unreadable = self.unreadable.remove(&key);
         let is_unreadable =
             table.zip(entry.as_ref()).and_then(|(table, entry)| UnreadableRecord::examine(table, entry));
@@ -291,6 +306,27 @@ impl<'a> Reader<'a> {
     /// Whether the view is fully loaded. Until then, unnecessary reads delay the reader.
     pub fn is_complete(&self) -> bool {
         self.state.pages.is_none()
+    }
+
+    /// The usage of all owners; `None`: the view is not loaded yet, or does not know the tables.
+    pub fn tally(&self) -> Option<&'a Tally> {
+        (self.is_complete() && self.state.table_of.is_some()).then_some(&self.state.tally)
+    }
+
+    /// The changes that `txn` would make to the [tally](Reader::tally).
+    pub fn usage_changes<'t>(&'t self, txn: &'t Txn) -> Vec<UsageChange<'t>> {
+        let change = |op: &'t Op| {
+            let (key, value) = match op {
+                Op::Put(key, value) => (key, Some(&value[..])),
+                Op::Delete(key) => (key, None),
+                Op::Add { .. } => return None,
+            };
+            let table = (self.state.table_of?)(key.as_bytes()).filter(|table| table.limit.owner().is_some())?;
+            let stored = self.state.entries.get(key).and_then(Entry::record).map(|stored| &stored[..]);
+            let [before, after] = [stored, value].map(|value| Share::of(table, key, value?));
+            Some(UsageChange { table, key, value, before, after })
+        };
+        txn.ops.iter().filter_map(change).collect()
     }
 
     /// The value of a counter; zero if it does not exist.

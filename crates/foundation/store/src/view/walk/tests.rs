@@ -25,7 +25,7 @@ crate::tables! {
 
 impl Record for Pet {
     const TABLE: &'static str = "pet/";
-    const ABOUT: About<Pet> = About::new("pet", WrittenBy::Both);
+    const ABOUT: About<Pet> = About::new("pet", WrittenBy::Both, crate::RecordLimit::Operators);
     type Stored = String;
 
     fn id(&self) -> String {

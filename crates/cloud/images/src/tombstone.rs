@@ -1,0 +1,55 @@
+//! The ids of deleted images. They cannot be reused, because servers and tenants' scripts still refer to them.
+//!
+//! Each project retains its newest ones. A value is `OWNER/TIME`; that of an earlier release has neither, and is retained
+//! for ever.
+
+use store::limit::OwnerLocation;
+use store::{Index, Key, OwnerField, OwnerKind, Reader, RecordLimit, Table, Txn, WrittenBy};
+use world::Wall;
+
+use crate::image::{Image, ImageId};
+
+const PREFIX: &str = "image-deleted/";
+/// The index of tombstones by their values: by owner, and then by age.
+const BY_AGE: &str = "deleted image by age";
+
+/// The table of deleted images' ids.
+pub const TOMBSTONES: &[Table] = &[Table::of_keys(
+    PREFIX,
+    "deleted image id",
+    WrittenBy::Both,
+    RecordLimit::History {
+        setting: "limits.deleted_images",
+        owner: OwnerField { kind: OwnerKind::Project, location: OwnerLocation::Value(owner_in) },
+        surplus,
+    },
+)];
+
+/// The index that finds a project's oldest tombstones.
+pub(crate) fn index() -> Index {
+    Index::new(BY_AGE, PREFIX, |_, value| {
+        owner_in(value).map(|_| String::from_utf8_lossy(value).into_owned()).into_iter().collect()
+    })
+}
+
+/// The key that prevents the reuse of `id`.
+pub(crate) fn key(id: ImageId) -> Key {
+    Key::from(format!("{PREFIX}{id}"))
+}
+
+/// Adds the tombstone of `image` to `txn`, which deletes it at `now`.
+pub(crate) fn add(image: &Image, now: Wall, txn: &mut Txn) {
+    txn.put(key(image.id), format!("{}/{:016x}", image.owner, now.as_micros()));
+}
+
+fn owner_in(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok()?.rsplit_once('/').map(|(owner, _)| owner)
+}
+
+/// The oldest tombstones of the owner of a new one, beyond the `max` that are retained.
+fn surplus(reader: &Reader<'_>, _new: &Key, value: &[u8], max: usize) -> Vec<Key> {
+    let Some((owner, tally)) = owner_in(value).zip(reader.tally()) else { return Vec::new() };
+    let stored = tally.account(OwnerKind::Project, owner).in_table(PREFIX).records;
+    let excess = usize::try_from(stored + 1).unwrap_or(usize::MAX).saturating_sub(max);
+    reader.terms_under(BY_AGE, &format!("{owner}/"), (None, None)).take(excess).map(|(_, key)| key.clone()).collect()
+}
