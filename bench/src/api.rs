@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::cell::Cell;
-use crate::http_client::{Connection, Endpoint};
+use crate::http_client::{Answer, Connection, Endpoint};
 
 /// The API's maximum page size.
 const PAGE: usize = 1000;
@@ -28,6 +28,14 @@ pub struct Admin {
     image: String,
 }
 
+/// A project, and the token of one of its members.
+pub struct Tenant {
+    /// The project's id.
+    pub project: String,
+    /// The member's token.
+    pub token: String,
+}
+
 impl Admin {
     /// Logs in.
     pub async fn of(cell: &Cell) -> anyhow::Result<Admin> {
@@ -40,7 +48,7 @@ impl Admin {
         let endpoint = Endpoint::new(address, &authority)?;
         let mut anonymous = endpoint.connect(None).await?;
         let answer = anonymous.ask(Method::POST, "/identity/v3/auth/tokens", login(home)?).await?.is(201)?;
-        let token = answer.headers.get("x-subject-token").context("the response has no token")?.to_str()?.to_owned();
+        let token = subject_token(&answer)?;
         let project = text(&answer.json()?, "/token/project/id")?;
         let mut connection = endpoint.connect(Some(&token)).await?;
         let images = connection.get("/image/v2/images?name=tiny").await?.is(200)?.json()?;
@@ -68,12 +76,51 @@ impl Admin {
 
     /// Lifts the project's quotas on servers and on the resources that they use.
     pub async fn lift_quotas(&mut self) -> anyhow::Result<()> {
-        let compute = format!("/compute/v2.1/os-quota-sets/{}", self.project);
+        self.lift_quotas_of(&self.project.clone()).await
+    }
+
+    async fn lift_quotas_of(&mut self, project: &str) -> anyhow::Result<()> {
+        let compute = format!("/compute/v2.1/os-quota-sets/{project}");
         let limits = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
         self.send(Method::PUT, &compute, &limits).await?;
-        let network = format!("/network/v2.0/quotas/{}", self.project);
+        let network = format!("/network/v2.0/quotas/{project}");
         self.send(Method::PUT, &network, &json!({ "quota": { "port": -1 } })).await?;
         Ok(())
+    }
+
+    /// Creates `count` projects without quotas on servers, and the user `name` as a member of all.
+    pub async fn tenants(&mut self, name: &str, count: usize) -> anyhow::Result<Vec<Tenant>> {
+        let role = text(&self.get("/identity/v3/roles?name=member").await?, "/roles/0/id")?;
+        let password = format!("password of {name}");
+        let user = json!({ "user": { "name": name, "password": password } });
+        let user = text(&self.send(Method::POST, "/identity/v3/users", &user).await?, "/user/id")?;
+        let mut identity =
+            json!({ "methods": ["password"], "password": { "user": { "id": user, "password": password } } });
+        let mut anonymous = self.endpoint.connect(None).await?;
+        let mut tenants = Vec::with_capacity(count);
+        for number in 1..=count {
+            let project = json!({ "project": { "name": format!("{name}-{number}") } });
+            let project = text(&self.send(Method::POST, "/identity/v3/projects", &project).await?, "/project/id")?;
+            let grant = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
+            self.connection.ask(Method::PUT, &grant, Bytes::new()).await?.is(204)?;
+            self.lift_quotas_of(&project).await?;
+            let login = json!({ "auth": { "identity": identity, "scope": { "project": { "id": project } } } });
+            let path = "/identity/v3/auth/tokens?nocatalog";
+            let answer = anonymous.ask(Method::POST, path, login.to_string().into()).await?.is(201)?;
+            let token = subject_token(&answer)?;
+            // Checking a password is slow, so the first token is exchanged for the others.
+            if number == 1 {
+                identity = json!({ "methods": ["token"], "token": { "id": token } });
+            }
+            tenants.push(Tenant { project, token });
+        }
+        Ok(tenants)
+    }
+
+    /// Shares a network with all projects.
+    pub async fn share_network(&mut self, id: &str) -> anyhow::Result<()> {
+        let path = format!("/network/v2.0/networks/{id}");
+        self.send(Method::PUT, &path, &json!({ "network": { "shared": true } })).await.map(drop)
     }
 
     /// Lifts the project's quotas of volumes.
@@ -155,6 +202,10 @@ impl Admin {
         let list = self.get("/compute/v2.1/servers/detail?status=ERROR&limit=1").await?;
         Ok(list["servers"][0]["fault"]["message"].to_string())
     }
+}
+
+fn subject_token(answer: &Answer) -> anyhow::Result<String> {
+    Ok(answer.headers.get("x-subject-token").context("the response has no token")?.to_str()?.to_owned())
 }
 
 /// The body of the administrator's request for a token.

@@ -91,6 +91,12 @@ impl Cell {
         self.address
     }
 
+    /// The address at which other processes reach its control process.
+    pub fn rpc_address(&self) -> anyhow::Result<String> {
+        let note: Value = serde_json::from_slice(&std::fs::read(self.home.join("run/control-main.json"))?)?;
+        Ok(note["endpoint"].as_str().context("the control process has no endpoint")?.to_owned())
+    }
+
     /// Its directory.
     pub fn home(&self) -> &Path {
         &self.home
@@ -130,18 +136,31 @@ impl Cell {
 
     /// Waits until all its nodes are connected.
     pub async fn nodes_up(&mut self) -> anyhow::Result<()> {
+        self.connected(self.plan.nodes).await?;
+        self.find_agents();
+        Ok(())
+    }
+
+    /// Updates the PIDs of the agents that `mainstay dev` has started.
+    pub fn find_agents(&mut self) {
+        if self.dev.is_some() {
+            self.agents = self.agents_noted();
+        }
+    }
+
+    /// Waits until this many nodes are connected, including those of other processes.
+    pub async fn connected(&self, count: usize) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
             let up = self
                 .operator(&["node", "list"])
                 .await
                 .map(|nodes| nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count());
-            if up.as_ref().is_ok_and(|up| *up == self.plan.nodes) {
-                self.agents = self.agents_noted();
+            if up.as_ref().is_ok_and(|up| *up == count) {
                 return Ok(());
             }
             if begun.elapsed() > NODES_WITHIN {
-                bail!("of {} nodes there are {up:?}: {}", self.plan.nodes, self.log_end());
+                bail!("of {count} nodes there are {up:?}: {}", self.log_end());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -255,9 +274,7 @@ impl Cell {
     }
 
     fn kill_now(&mut self) {
-        if self.dev.is_some() {
-            self.agents = self.agents_noted();
-        }
+        self.find_agents();
         // Kill the control process before the agents, or it would restart them.
         let mut dev = self.dev.take();
         if let Some(dev) = &mut dev {
@@ -327,7 +344,7 @@ fn runs(pid: u32) -> bool {
 }
 
 /// Sends a signal to a process that this run started. A process that has already exited is ignored.
-fn signal(pid: u32, signal: Signal) {
+pub fn signal(pid: u32, signal: Signal) {
     if let Some(pid) = pid_of(pid) {
         let _gone = kill_process(pid, signal);
     }

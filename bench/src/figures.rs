@@ -16,6 +16,7 @@ mod idle;
 mod lists;
 mod liveness;
 mod migrations;
+pub mod overload;
 mod packets;
 mod placement;
 mod ports;
@@ -40,6 +41,8 @@ use crate::table::Row;
 pub enum Figure {
     /// Concurrent server creates until ACTIVE: throughput, cost per server, and that none is lost.
     Creates,
+    /// Twenty times the capacity in creates: goodput, fairness, a quiet tenant's latency, memory and recovery.
+    Overload,
     /// One create at a time.
     Alone,
     /// Reads of one server and of server lists, compared with bare axum.
@@ -120,6 +123,7 @@ pub async fn all(settings: &Settings) -> anyhow::Result<(Vec<Row>, Vec<String>)>
 async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
     match figure {
         Figure::Creates => creates::measure(settings).await,
+        Figure::Overload => overload::measure(settings).await,
         Figure::Alone => alone::measure(settings).await,
         Figure::Reads => reads::measure(settings).await,
         Figure::Allocations => allocations::measure(settings).await,

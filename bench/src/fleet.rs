@@ -87,9 +87,19 @@ impl Fleet {
         begun
     }
 
+    /// The PID of the process `name`.
+    pub fn pid(&self, name: &str) -> anyhow::Result<u32> {
+        Ok(self.running.get(name).with_context(|| format!("{name} does not run"))?.id())
+    }
+
+    /// The PIDs of all its processes.
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
+        self.running.values().map(Child::id)
+    }
+
     /// The resource usage of the process `name`.
     pub fn used(&self, name: &str) -> anyhow::Result<Usage> {
-        probe::used(self.running.get(name).with_context(|| format!("{name} does not run"))?.id())
+        probe::used(self.pid(name)?)
     }
 
     /// The resource usage of all processes except the named ones.

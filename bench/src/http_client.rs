@@ -20,6 +20,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 /// An address and the CA to trust there. Clones share the byte counter.
 #[derive(Clone)]
@@ -74,6 +75,13 @@ impl Endpoint {
     /// TLS bytes sent and received over all its connections.
     pub fn traffic(&self) -> u64 {
         self.traffic.get()
+    }
+
+    /// A TLS stream without HTTP, whose bytes are not counted.
+    pub async fn stream(&self) -> anyhow::Result<TlsStream<TcpStream>> {
+        let socket = TcpStream::connect(self.address).await?;
+        socket.set_nodelay(true)?;
+        Ok(self.tls.connect(ServerName::from(self.address.ip()), socket).await?)
     }
 
     /// A connection, on which requests carry `token` if there is one.

@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: a cell's throughput and cost, compared with bare baselines (peers) under the same load.
 //!
 //! ```text
-//! cargo xtask bench                                   all figures, about twenty-five minutes
+//! cargo xtask bench                                   all figures, about half an hour
 //! cargo xtask bench --only creates --seconds 20       one of them, shorter
 //! cargo xtask bench --binary target/profiling/mainstay --only creates,alone
 //! ```
@@ -42,11 +42,14 @@ mod table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
 use figures::Figure;
+use figures::overload::Scenario;
 
 /// Benchmark Mainstay cells and their components.
 #[derive(Debug, Clone, Parser)]
@@ -55,9 +58,15 @@ pub struct Settings {
     /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Figure>,
-    /// How long to create servers, in seconds.
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    /// How long to create servers, in seconds [default: 60; 8 for each run of `overload`].
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// Run only these scenarios of `overload`.
+    #[arg(long, value_delimiter = ',')]
+    scenario: Vec<Scenario>,
+    /// Number of clients that flood the cell in `overload`, each with its own connection.
+    #[arg(long, default_value_t = 1900)]
+    flood_clients: usize,
     /// The binary to measure.
     #[arg(long)]
     binary: PathBuf,
@@ -94,6 +103,13 @@ pub struct Settings {
     /// Set if this process is already in its own network namespace.
     #[arg(long, hide = true)]
     inside: bool,
+}
+
+impl Settings {
+    /// How long to create servers.
+    fn span(&self) -> Duration {
+        Duration::from_secs(self.seconds.unwrap_or(60))
+    }
 }
 
 /// The store backend of a cell.
@@ -133,6 +149,9 @@ fn main() -> ExitCode {
 
 fn run(settings: &Settings) -> anyhow::Result<()> {
     std::fs::create_dir_all(&settings.dir)?;
+    // A flood has more connections than the usual soft limit allows.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     // One thread, because the generator competes for the same CPUs as the system under test.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let measured = async {

@@ -47,7 +47,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         load::each(&mut connections, span, one).await
     };
     run_load(WARM_UP, &|client| client).await?;
-    let round = Duration::from_secs(settings.seconds) / (2 * ROUNDS);
+    let round = settings.span() / (2 * ROUNDS);
     let (mut own, mut hot) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         own.push(run_load(round, &|client| client).await?);

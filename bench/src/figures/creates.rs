@@ -66,7 +66,7 @@ async fn within(cell: &mut Cell, settings: &Settings) -> anyhow::Result<Vec<Row>
     let tracing = Syncs::of(cell.control()?).zip(cell.agents().first().and_then(|pid| Syncs::of(*pid)));
     let before = counts(cell, &admin, &tracing)?;
     let begun = Instant::now();
-    let span = Duration::from_secs(settings.seconds);
+    let span = settings.span();
     let (load, created) = load::create(&mut connections, span, &body).await?;
     let sent = counts(cell, &admin, &tracing)?;
     drain(&mut admin).await?;
@@ -150,7 +150,7 @@ fn pace(load: &Load, seconds: f64, settings: &Settings) -> Vec<Row> {
         "{} clients for {} s, {} fake nodes, {count} servers; accepted {:.0}/s (first {slice:.0} s {first:.0}/s, last \
          {last:.0}/s), the last one ACTIVE {:.1} s after the last request",
         settings.clients,
-        settings.seconds,
+        settings.span().as_secs(),
         settings.nodes,
         load.rate(),
         seconds - load.seconds,

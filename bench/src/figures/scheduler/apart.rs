@@ -44,7 +44,7 @@ async fn with(settings: &Settings, schedulers: usize) -> anyhow::Result<Row> {
     load::create(&mut connections, WARM_UP, &body).await?;
     drain(&mut admin).await?;
     let begun = Instant::now();
-    let span = Duration::from_secs(settings.seconds) / SCHEDULERS.len() as u32;
+    let span = settings.span() / SCHEDULERS.len() as u32;
     let (load, _) = load::create(&mut connections, span, &body).await?;
     drain(&mut admin).await?;
     let rate = load.took_ms.len() as f64 / begun.elapsed().as_secs_f64();

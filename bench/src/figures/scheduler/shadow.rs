@@ -23,7 +23,7 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let network = admin.large_network().await?;
     let body = admin.server(&network);
     let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
-    let span = Duration::from_secs(settings.seconds) / (2 * ROUNDS as u32);
+    let span = settings.span() / (2 * ROUNDS as u32);
     let (mut plain, mut tried) = (Vec::new(), Vec::new());
     for round in 0..=2 * ROUNDS {
         // Each variant comes first equally often.
