@@ -55,6 +55,17 @@ pub(crate) async fn ask_owners(context: &Context, operations: &mut [wire::Operat
     }
 }
 
+/// The operation that runs on `subject`.
+pub(crate) fn running(context: &Context, reader: &Reader<'_>, subject: &str) -> Option<wire::Operation> {
+    coordinator::record::running(reader, subject).map(|(operation, _)| describe(context, reader, &operation))
+}
+
+/// The owner of `operation` if it waits for its turn there, or else an empty string.
+pub(crate) async fn queued_at(context: &Context, mut operation: Option<wire::Operation>) -> String {
+    ask_owners(context, operation.as_mut_slice()).await;
+    operation.filter(|operation| operation.queued).map(|operation| operation.owner).unwrap_or_default()
+}
+
 fn describe(context: &Context, reader: &Reader<'_>, operation: &Operation) -> wire::Operation {
     let attempt =
         context.coordinator.get().and_then(|coordinator| coordinator.attempt(operation.id)).unwrap_or_default();
@@ -73,6 +84,7 @@ fn describe(context: &Context, reader: &Reader<'_>, operation: &Operation) -> wi
         error: attempt.error.unwrap_or_default(),
         abort: operation.abort.clone().unwrap_or_default(),
         waiting: !runs,
+        queued: attempt.queued,
         taken_from: operation.taken_from.clone().unwrap_or_default(),
     }
 }

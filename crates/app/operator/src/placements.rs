@@ -24,7 +24,7 @@ use world::{BoxFuture, World};
 
 use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context, Operator, unavailable};
 use crate::lookup::{damaged, named, server};
-use crate::volumes;
+use crate::{operations, volumes};
 
 /// How many alternative hosts are shown beside the requested one.
 const BETTER_SHOWN: u32 = 4;
@@ -50,9 +50,11 @@ impl PlacementsService for Operator {
             let reservation = server.capacity_reservation.as_ref().and_then(|id| id.parse::<ReservationId>().ok());
             let chosen_for = reservation.as_ref().map_or(server.id.as_uuid(), ReservationId::as_uuid);
             let subject = Bytes::copy_from_slice(chosen_for.as_bytes());
-            Ok::<_, Status>((subject, recorded_placement(reader, &server).map_err(damaged)?))
+            let operation = operations::running(&self.0, reader, &server.id.to_string());
+            Ok::<_, Status>((subject, operation, recorded_placement(reader, &server).map_err(damaged)?))
         });
-        let (subject, placement) = read.await.map_err(unavailable)??;
+        let (subject, operation, placement) = read.await.map_err(unavailable)??;
+        let queued_at = operations::queued_at(&self.0, operation).await;
         let (responses, silent) = schedulers(&self.0, |mut client: Client| {
             let request = scheduler::ListDecisionsRequest { subject: subject.clone() };
             Box::pin(async move { Ok(client.list_decisions(request).await?.into_inner().decisions) })
@@ -60,7 +62,7 @@ impl PlacementsService for Operator {
         .await;
         let mut decisions: Vec<_> = responses.into_values().flatten().collect();
         decisions.sort_by_key(|decision| decision.at_us);
-        Ok(Response::new(wire::ExplainPlacementResponse { decisions, silent, ..placement }))
+        Ok(Response::new(wire::ExplainPlacementResponse { decisions, silent, queued_at, ..placement }))
     }
 
     async fn explain_volume(

@@ -20,6 +20,7 @@ use world::os::OsHost;
 use super::args::{Audit, ClientArgs, Output};
 use super::client::{Operator, call_error, coordinator};
 use super::colours::Colours;
+use super::overload;
 use super::request::Request;
 use super::stdout;
 use super::table;
@@ -85,7 +86,10 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
     Ok(match request {
         Request::Status => {
             let status = client.get_status(wire::GetStatusRequest {}).await.map_err(failed)?.into_inner();
-            (table::status(&status, world.wall(), colours), status_json(&status))
+            (
+                table::status(&status, world.wall(), colours) + &overload::tables(&status, world.wall()),
+                status_json(&status),
+            )
         }
         Request::Operations => {
             let wire::ListWorkResponse { works: operations, as_of_us } =
@@ -176,6 +180,7 @@ fn status_json(status: &wire::GetStatusResponse) -> Value {
         "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
         "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
         "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
+        "store": status.store, "limited": status.limited,
         "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
     })
 }
@@ -185,7 +190,7 @@ fn operation_json(operation: &wire::Operation) -> Value {
         "id": operation.id, "kind": operation.kind, "subject": operation.subject, "owner": operation.owner, "epoch": operation.epoch,
         "accepted_us": operation.accepted_us, "request_id": operation.request_id, "step": operation.step, "undoing": operation.undoing,
         "failures": operation.failures, "error": operation.error, "abort": operation.abort, "waiting": operation.waiting,
-        "taken_from": operation.taken_from,
+        "queued": operation.queued, "taken_from": operation.taken_from,
     })
 }
 

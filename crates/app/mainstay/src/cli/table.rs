@@ -84,7 +84,7 @@ pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
 /// The cell's state.
 pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
     let mut out = format!(
-        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing)\n\n",
+        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n\n",
         status.cell,
         status.release,
         proto::release::Format::new(status.format),
@@ -95,7 +95,12 @@ pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colou
         status.nodes_up,
         status.nodes,
         status.works,
-        status.works_failing
+        status.works_failing,
+        status.store.as_ref().map_or_else(String::new, |store| format!(
+            "  store {} of {} MiB",
+            store.bytes >> 20,
+            store.limit_bytes >> 20
+        ))
     );
     out.push_str(&as_of(status.as_of_us, now));
     for problem in &status.troubles {
@@ -223,10 +228,14 @@ fn state(operation: &wire::Operation) -> String {
     if operation.waiting {
         return "waits for another operation".to_owned();
     }
+    if operation.queued && operation.step.is_empty() {
+        return "waits for its turn".to_owned();
+    }
     let step = if operation.step.is_empty() { "in progress" } else { &operation.step };
     let undoing = if operation.undoing { "undoing " } else { "" };
     let failed = if operation.failures > 0 { format!(", failed {} times", operation.failures) } else { String::new() };
-    format!("{undoing}{step}{failed}")
+    let queued = if operation.queued { ", waits for its turn" } else { "" };
+    format!("{undoing}{step}{failed}{queued}")
 }
 
 /// One operation.
@@ -309,6 +318,12 @@ pub(super) fn evidence(text: &str, since_us: u64, now: Wall) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn queued_operation_says_so() {
+        let queued = |step: &str| state(&wire::Operation { step: step.into(), queued: true, ..<_>::default() });
+        assert_eq!([queued(""), queued("build on node")], ["waits for its turn", "build on node, waits for its turn"]);
+    }
 
     #[test]
     fn failing_operation_says_where_and_why() {

@@ -77,6 +77,9 @@ fn why(placement: &wire::ExplainPlacementResponse, now: Wall) -> String {
     line("server", &format!("{} {} {}", placement.id, placement.name, placement.status));
     line("node", or_dash(&placement.node));
     line("fault", &placement.fault);
+    if !placement.queued_at.is_empty() {
+        line("queued", &format!("its operation waits for its turn at the coordinator {}", placement.queued_at));
+    }
     line("held by", &or_dash(&placement.holder).replace("work ", "operation "));
     if !placement.reservation.is_empty() {
         line("before", &format!("held by the reservation {}", placement.reservation));
@@ -317,6 +320,7 @@ fn why_json(placement: &wire::ExplainPlacementResponse) -> Value {
         "fault": placement.fault, "reservation": placement.reservation, "taken": placement.taken.iter().map(taken).collect::<Vec<_>>(),
         "ports": placement.ports.iter().map(port).collect::<Vec<_>>(), "required_traits": placement.required_traits,
         "forbidden_traits": placement.forbidden_traits, "hints": placement.hints, "silent": placement.silent,
+        "queued_at": placement.queued_at,
         "decisions": placement.decisions.iter().map(decision).collect::<Vec<_>>(),
     })
 }
