@@ -13,7 +13,8 @@ use crate::{Client, Partition, SeededRng, Signal, pause, until};
 const RESUMES_WITHIN: Duration = Duration::from_secs(60);
 /// Longer than one attempt of an operation plus the longest backoff.
 const SETTLES_WITHIN: Duration = Duration::from_secs(150);
-const TENANTS: u64 = 6;
+/// Tenants that call random hosts. Each control host has one more of its own.
+const TENANTS: u64 = 3;
 /// Share of a core that an agent exceeds by itself if it retries without backoff.
 const SPINS: f64 = 0.5;
 
@@ -45,6 +46,10 @@ pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
             let load = &load;
             scope.spawn(move || load.run_tenant(schedule.seed.wrapping_add(seed)));
         }
+        for (host, seed) in (0..clients.len()).zip(TENANTS + 1..) {
+            let load = &load;
+            scope.spawn(move || load.run_tenant_at(schedule.seed.wrapping_add(seed), host));
+        }
         let mut losses = FailureRun { rig, load: &load, schedule };
         losses.begin();
         losses.processes();
@@ -64,7 +69,7 @@ pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
 }
 
 /// Waits until every operation has finished and nothing is left of the deleted servers.
-fn wait_idle(rig: &Rig, admin: &Client) {
+pub(super) fn wait_idle(rig: &Rig, admin: &Client) {
     let first = rig.control()[0].clone();
     until("every operation finishes and every server is gone", SETTLES_WITHIN, || {
         let operations = rig.operator(&first, &["work", "list"])?;

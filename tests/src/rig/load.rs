@@ -1,6 +1,6 @@
 //! Tenant load for a multi-host cell, with the retry behaviour that the documentation recommends.
 //!
-//! Each tenant calls a random control host, and fails over at once if the connection is refused. A call without a
+//! Each tenant calls a random control host or its own, and fails over at once if the connection is refused. A call without a
 //! response is retried on another host with the same `Idempotency-Key` until its outcome is known. Server names are
 //! unique, so that duplicates are detected. An acknowledged request must stay in effect; contradictions are recorded.
 
@@ -60,6 +60,13 @@ impl fmt::Display for Tally {
 struct WriteGap {
     last: Instant,
     longest: Duration,
+}
+
+/// A tenant's choices.
+struct Tenant {
+    rng: SeededRng,
+    /// The host that it calls first; `None`: a random one for each call.
+    host: Option<usize>,
 }
 
 /// Tenants that send requests until they are stopped.
@@ -143,7 +150,7 @@ impl<'a> TenantLoad<'a> {
     /// Retries one call until its outcome is known.
     fn call(
         &self,
-        rng: &mut SeededRng,
+        tenant: &mut Tenant,
         kind: &'static str,
         method: &str,
         path: &str,
@@ -152,7 +159,7 @@ impl<'a> TenantLoad<'a> {
         let key = format!("{kind}-{}-{}", std::process::id(), self.number.fetch_add(1, Ordering::Relaxed));
         let bytes = body.map(|body| serde_json::to_vec(body).expect("JSON is encodable"));
         let headers: &[(&str, &str)] = if method == "POST" { &[("idempotency-key", &key)] } else { &[] };
-        let mut at = rng.below(self.hosts.len());
+        let mut at = tenant.host.unwrap_or_else(|| tenant.rng.below(self.hosts.len()));
         let begun = Instant::now();
         loop {
             match self.hosts[at].send(method, path, headers, bytes.as_deref()) {
@@ -179,26 +186,34 @@ impl<'a> TenantLoad<'a> {
 
     /// Runs one tenant: creates, lists and deletes until stopped, then deletes its servers.
     pub fn run_tenant(&self, seed: u64) {
-        let mut rng = SeededRng::new(seed);
+        self.run(Tenant { rng: SeededRng::new(seed), host: None });
+    }
+
+    /// The same for a tenant that calls `host` first. The loss of another host does not block it until its own timeout.
+    pub fn run_tenant_at(&self, seed: u64, host: usize) {
+        self.run(Tenant { rng: SeededRng::new(seed), host: Some(host) });
+    }
+
+    fn run(&self, mut tenant: Tenant) {
         let mut servers: BTreeMap<String, (String, Instant)> = BTreeMap::new();
         while !self.over.load(Ordering::Relaxed) {
-            match rng.below(4) {
-                0 | 1 if servers.len() < SERVERS_PER_TENANT => self.create(&mut rng, &mut servers),
-                0 | 1 => self.delete(&mut rng, &mut servers),
-                2 => self.list(&mut rng, &servers),
-                _ => self.show(&mut rng, &servers),
+            match tenant.rng.below(4) {
+                0 | 1 if servers.len() < SERVERS_PER_TENANT => self.create(&mut tenant, &mut servers),
+                0 | 1 => self.delete(&mut tenant, &mut servers),
+                2 => self.list(&mut tenant, &servers),
+                _ => self.show(&mut tenant, &servers),
             }
         }
         while !servers.is_empty() {
-            self.delete(&mut rng, &mut servers);
+            self.delete(&mut tenant, &mut servers);
         }
     }
 
-    fn create(&self, rng: &mut SeededRng, servers: &mut BTreeMap<String, (String, Instant)>) {
+    fn create(&self, tenant: &mut Tenant, servers: &mut BTreeMap<String, (String, Instant)>) {
         let name = format!("crowd-{}", self.number.fetch_add(1, Ordering::Relaxed));
         let mut body = self.body.clone();
         body["server"]["name"] = Value::String(name.clone());
-        let Some(answer) = self.call(rng, "create", "POST", "/compute/v2.1/servers", Some(&body)) else { return };
+        let Some(answer) = self.call(tenant, "create", "POST", "/compute/v2.1/servers", Some(&body)) else { return };
         if answer.status != 202 {
             return self.report_violation(format!("{name} was refused: {} {}", answer.status, answer.body));
         }
@@ -207,10 +222,10 @@ impl<'a> TenantLoad<'a> {
         servers.insert(name, (answer.text("/server/id"), Instant::now()));
     }
 
-    fn delete(&self, rng: &mut SeededRng, servers: &mut BTreeMap<String, (String, Instant)>) {
-        let Some(name) = servers.keys().nth(rng.below(servers.len().max(1))).cloned() else { return };
+    fn delete(&self, tenant: &mut Tenant, servers: &mut BTreeMap<String, (String, Instant)>) {
+        let Some(name) = servers.keys().nth(tenant.rng.below(servers.len().max(1))).cloned() else { return };
         let Some((id, _)) = servers.remove(&name) else { return };
-        let Some(answer) = self.call(rng, "delete", "DELETE", &format!("/compute/v2.1/servers/{id}"), None) else {
+        let Some(answer) = self.call(tenant, "delete", "DELETE", &format!("/compute/v2.1/servers/{id}"), None) else {
             return;
         };
         // 404 means that an earlier attempt of the same call succeeded.
@@ -222,8 +237,8 @@ impl<'a> TenantLoad<'a> {
         self.note(|tally| *tally.done.entry("delete").or_default() += 1);
     }
 
-    fn list(&self, rng: &mut SeededRng, servers: &BTreeMap<String, (String, Instant)>) {
-        let Some(answer) = self.call(rng, "list", "GET", "/compute/v2.1/servers", None) else { return };
+    fn list(&self, tenant: &mut Tenant, servers: &BTreeMap<String, (String, Instant)>) {
+        let Some(answer) = self.call(tenant, "list", "GET", "/compute/v2.1/servers", None) else { return };
         self.note(|tally| *tally.done.entry("list").or_default() += 1);
         let listed = answer.body["servers"].as_array().cloned().unwrap_or_default();
         let listed: BTreeSet<&str> = listed.iter().filter_map(|server| server["name"].as_str()).collect();
@@ -232,9 +247,11 @@ impl<'a> TenantLoad<'a> {
         lost.for_each(|name| self.report_violation(format!("{name} was acknowledged and is not listed")));
     }
 
-    fn show(&self, rng: &mut SeededRng, servers: &BTreeMap<String, (String, Instant)>) {
-        let Some((name, (id, since))) = servers.iter().nth(rng.below(servers.len().max(1))) else { return };
-        let Some(answer) = self.call(rng, "show", "GET", &format!("/compute/v2.1/servers/{id}"), None) else { return };
+    fn show(&self, tenant: &mut Tenant, servers: &BTreeMap<String, (String, Instant)>) {
+        let Some((name, (id, since))) = servers.iter().nth(tenant.rng.below(servers.len().max(1))) else { return };
+        let Some(answer) = self.call(tenant, "show", "GET", &format!("/compute/v2.1/servers/{id}"), None) else {
+            return;
+        };
         self.note(|tally| *tally.done.entry("show").or_default() += 1);
         let status = answer.body["server"]["status"].as_str().unwrap_or_default();
         match (answer.status, status) {

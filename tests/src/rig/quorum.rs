@@ -26,6 +26,12 @@ impl Rig {
         })
     }
 
+    /// Succeeds if the member on a host follows the current leader, or is the leader.
+    pub(super) fn has_leader(&self, host: &Host) -> Result<(), String> {
+        let (leader, followed) = (self.member(&self.leader())?.0, self.member(host)?.1);
+        if leader == followed { Ok(()) } else { Err(format!("{} follows {followed:x}, not {leader:x}", host.name())) }
+    }
+
     /// The id of the member on a host, and the id of the leader according to that member.
     fn member(&self, host: &Host) -> Result<(u64, u64), String> {
         let pki = |name: &str| self.host_dir(host).join("quorum").join(name);

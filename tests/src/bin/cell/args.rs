@@ -43,6 +43,16 @@ pub(crate) enum Verb {
         #[arg(long)]
         dir: PathBuf,
     },
+    /// Create a temporary cell, repeatedly lose the host of etcd's leader, and report how long writes and builds stopped
+    /// on the other hosts.
+    Failover {
+        /// Trials of each kind of loss.
+        #[arg(long, default_value = "5", value_parser = clap::value_parser!(u8).range(1..))]
+        trials: u8,
+        /// State directory of the hosts; existing contents are replaced.
+        #[arg(long)]
+        dir: PathBuf,
+    },
     /// Create a temporary cell with one instance per role, kill each and restart it on another host, and report which
     /// API calls were unavailable and for how long.
     Roles {

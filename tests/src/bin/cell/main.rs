@@ -9,7 +9,7 @@ use std::time::Duration;
 use cell_tests::chaos::any_seed;
 use cell_tests::rig::booted::BootedHost;
 use cell_tests::rig::site::{Package, Release, Site, commands};
-use cell_tests::rig::{FaultSchedule, Net, Rig, Shape, failures, roles, store_migration};
+use cell_tests::rig::{FaultSchedule, Net, Rig, Shape, failover, failures, roles, store_migration};
 use clap::Parser;
 
 use self::args::{Args, Driver, Verb};
@@ -26,6 +26,11 @@ fn main() -> ExitCode {
         }
         Verb::In { host, command, dir } => return enter(&dir, &host, &command),
         Verb::Storm { minutes, seed, dir } => storm(&dir, minutes, seed.unwrap_or_else(any_seed)),
+        Verb::Failover { trials, dir } => {
+            down(&dir);
+            let shape = Shape { control: 3, nodes: 2, real: false, small_disks: false };
+            failover::measure(&mut Rig::build(NUMBER, &dir, shape, &mut |line| println!("{line}")), trials);
+        }
         Verb::Roles { dir } => {
             down(&dir);
             let shape = Shape { control: 3, nodes: 2, real: false, small_disks: false };
