@@ -35,7 +35,7 @@ const CHANGES: LimitSettings = LimitSettings {
     tolerance: 1.5,
     window: Duration::from_millis(100),
     samples: 8,
-    probe_every: 50,
+    probe_every: 30,
 };
 
 /// Passwords are hashed on a fixed number of threads. The slots keep those busy, and their own queue short.
