@@ -14,7 +14,7 @@ use throttle::{Report, Subject};
 use tokio::sync::oneshot;
 use world::{Mono, World};
 
-use crate::policy::{Assessment, Capacity, size_of};
+use crate::policy::{Assessment, Capacity, Written, size_of};
 
 /// The minimum time between two measurements. etcd updates its sizes every 100 ms.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -64,9 +64,9 @@ struct State {
     is_short: bool,
     /// The bytes that this process has sent to the store: in all, before the last measurement began, and certainly included in
     /// `capacity`.
-    written: u64,
-    written_before: u64,
-    written_measured: u64,
+    written: Written,
+    written_before: Written,
+    written_measured: Written,
     compaction: Compaction,
 }
 
@@ -164,13 +164,13 @@ impl Monitor {
     /// Counts a write of `bytes`, or refuses it. `may_refuse` is called only if space is short.
     pub(crate) fn admit_write(&self, bytes: u64, may_refuse: impl FnOnce() -> bool) -> bool {
         let mut state = self.state.lock();
-        let unmeasured = state.written - state.written_measured;
+        let unmeasured = state.written.since(state.written_measured);
         if state.capacity.quota().is_some_and(|quota| quota.refuses_write(bytes, unmeasured)) && may_refuse() {
             drop(state);
             self.count_refusal(HISTORY_LIMIT);
             return false;
         }
-        state.written += bytes;
+        state.written.add(bytes);
         true
     }
 
@@ -198,7 +198,7 @@ impl Monitor {
     }
 
     /// Applies a measurement that has the first `included` written bytes. Returns whether a compaction must follow.
-    fn record(&self, capacity: Option<Capacity>, included: u64) -> bool {
+    fn record(&self, capacity: Option<Capacity>, included: Written) -> bool {
         let size = self.size();
         let mut state = self.state.lock();
         // Also after a failure: an engine that cannot be measured must not appear to fill up.

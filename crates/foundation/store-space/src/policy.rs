@@ -36,6 +36,25 @@ pub fn size_of(usage: Usage) -> u64 {
     usage.bytes + usage.records * ENTRY_OVERHEAD_BYTES
 }
 
+/// The bytes that a process has sent to the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Written {
+    all: u64,
+    /// The part that was in small writes.
+    small: u64,
+}
+
+impl Written {
+    pub(crate) fn add(&mut self, bytes: u64) {
+        self.all += bytes;
+        self.small += if bytes > LARGE_WRITE_BYTES { 0 } else { bytes };
+    }
+
+    pub(crate) fn since(self, earlier: Written) -> Written {
+        Written { all: self.all - earlier.all, small: self.small - earlier.small }
+    }
+}
+
 /// A measurement of an engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Capacity {
@@ -78,16 +97,17 @@ impl Quota {
     }
 
     /// Whether a user's write of `bytes` must be refused, after `unmeasured` bytes that this measurement may lack.
-    pub(crate) fn refuses_write(&self, bytes: u64, unmeasured: u64) -> bool {
-        let (in_use_max, file_max) = match bytes > LARGE_WRITE_BYTES {
-            true => (IN_USE_LARGE_PERCENT, FILE_LARGE_PERCENT),
-            false => (IN_USE_ALL_PERCENT, FILE_ALL_PERCENT),
+    pub(crate) fn refuses_write(&self, bytes: u64, unmeasured: Written) -> bool {
+        // The estimate is high, so a burst of large writes counts against small ones only once it is measured.
+        let (unmeasured, in_use_max, file_max) = match bytes > LARGE_WRITE_BYTES {
+            true => (unmeasured.all, IN_USE_LARGE_PERCENT, FILE_LARGE_PERCENT),
+            false => (unmeasured.small, IN_USE_ALL_PERCENT, FILE_ALL_PERCENT),
         };
         self.in_use + unmeasured * UNMEASURED_WEIGHT >= self.share(in_use_max) || self.file >= self.share(file_max)
     }
 
     pub(crate) fn refuses_large_writes(&self) -> bool {
-        self.refuses_write(u64::MAX, 0)
+        self.refuses_write(u64::MAX, Written::default())
     }
 
     /// Whether the file is so large that only a defragmentation ends the refusals.
@@ -191,7 +211,8 @@ mod tests {
     fn etcd_refuses_large_writes_then_creates_then_all() {
         let refused = |in_use: u64, file: u64| {
             let quota = Quota { limit: 100 * MIB, file: file * MIB, in_use: in_use * MIB, alarms: Vec::new() };
-            let (large, small) = (quota.refuses_write(MIB, 0), quota.refuses_write(1000, 0));
+            let (large, small) =
+                (quota.refuses_write(MIB, Written::default()), quota.refuses_write(1000, Written::default()));
             [large, Capacity::Quota(quota).is_full(MIB, u64::MAX), small]
         };
         assert_eq!(refused(50, 80), [false, false, false]);
