@@ -3,7 +3,7 @@
 //! More concurrency than the store can commit adds only latency, to every step of every project. So the number of turns
 //! follows their measured duration. Waiting operations are in three lanes, each shared equally among flows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use throttle::{AdaptiveLimit, FairQueue, LimitSettings, Load, Ticket};
@@ -13,6 +13,10 @@ use super::Flow;
 
 /// A turn that has lasted this long waits for a peer that hangs, and no longer counts against the adaptive limit.
 const OVERDUE: Duration = Duration::from_secs(1);
+/// If all turns are slow, as with a slow store, replacing them would only lengthen its queue. A turn may therefore last this
+/// many times the mean, up to [`OVERDUE_MAX`].
+const OVERDUE_FACTOR: u32 = 4;
+const OVERDUE_MAX: Duration = Duration::from_secs(8);
 
 const LIMIT: LimitSettings = LimitSettings {
     min: 16,
@@ -56,7 +60,7 @@ pub(super) struct Turns<W> {
     cursor: usize,
     /// The start of each turn that counts against the limit.
     running: BTreeMap<u64, Mono>,
-    overdue: BTreeSet<u64>,
+    overdue: BTreeMap<u64, Mono>,
     numbers: u64,
 }
 
@@ -68,7 +72,7 @@ impl<W> Turns<W> {
             lanes: Default::default(),
             cursor: 0,
             running: BTreeMap::new(),
-            overdue: BTreeSet::new(),
+            overdue: BTreeMap::new(),
             numbers: 0,
         }
     }
@@ -114,8 +118,8 @@ impl<W> Turns<W> {
         let in_flight = self.running.len();
         if let Some(since) = self.running.remove(&id.number) {
             self.limit.record(now, now.since(since), in_flight);
-        } else if self.overdue.remove(&id.number) {
-            self.limit.record(now, OVERDUE, in_flight + 1);
+        } else if let Some(since) = self.overdue.remove(&id.number) {
+            self.limit.record(now, now.since(since).min(OVERDUE_MAX), in_flight + 1);
         } else if let Some((lane, ticket)) = id.queued {
             self.lanes[lane as usize].remove(ticket);
         }
@@ -126,9 +130,9 @@ impl<W> Turns<W> {
         if self.lanes.iter().all(FairQueue::is_empty) {
             return None;
         }
-        let overdue = self.running.extract_if(.., |_, since| *since + OVERDUE <= now);
-        self.overdue.extend(overdue.map(|(number, _)| number));
-        Some(self.running.values().min().copied().unwrap_or(now) + OVERDUE)
+        let allowed = self.limit.latency().saturating_mul(OVERDUE_FACTOR).clamp(OVERDUE, OVERDUE_MAX);
+        self.overdue.extend(self.running.extract_if(.., |_, since| *since + allowed <= now));
+        Some(self.running.values().min().copied().unwrap_or(now) + allowed)
     }
 
     /// Overdue turns count against the ceiling, but never block urgent work.
@@ -169,6 +173,18 @@ mod tests {
         assert_eq!(turns.grant(Mono::START), None);
         turns.release(Mono::START, running);
         assert_eq!(turns.grant(Mono::START), Some("next"));
+    }
+
+    #[test]
+    fn uniformly_slow_turns_are_not_replaced() {
+        let (mut turns, later) = (Turns::new(100), Mono::START + 3 * OVERDUE);
+        let running: Vec<TurnId> = std::iter::from_fn(|| turns.try_start(Mono::START, Lane::Normal)).collect();
+        for _ in 0..50 {
+            turns.enqueue(Lane::Normal, flow("a"), ());
+        }
+        turns.release(later, running[0]);
+        turns.mark_overdue(later);
+        assert_eq!(std::iter::from_fn(|| turns.grant(later)).count(), 1);
     }
 
     #[test]
