@@ -46,11 +46,14 @@ pub(crate) const POOLS: usize = 3;
 /// Their names in reports.
 pub(crate) const NAMES: [&str; POOLS] = ["api-reads", "api-changes", "api-logins"];
 
+/// The index of the pool whose requests commit to the store.
+pub(crate) const CHANGE_POOL: usize = 1;
+
 /// The index in [`Pool::all`] of the pool that serves `class`.
 pub(crate) fn index_of(class: Class) -> usize {
     match class {
         Class::Read | Class::Transfer => 0,
-        Class::Delete | Class::Create | Class::Change => 1,
+        Class::Delete | Class::Create | Class::Change => CHANGE_POOL,
         Class::Login => 2,
     }
 }
@@ -63,6 +66,10 @@ pub(crate) struct Pool {
     pub(crate) running: usize,
     /// The reserve slots in use.
     pub(crate) reserved: usize,
+    /// The slots that stay blocked, because their changes are overdue or abandoned and may still be queued in the store.
+    /// Otherwise a slow store would receive new commits faster than it completes them.
+    pub(crate) unanswered: usize,
+    last_probe: Mono,
     /// When a request last ended without a failure of the cell.
     pub(crate) last_progress: Mono,
 }
@@ -74,12 +81,22 @@ impl Pool {
             queue: FairQueue::default(),
             running: 0,
             reserved: 0,
+            unanswered: 0,
+            last_probe: Mono::START,
             last_progress: Mono::START,
         })
     }
 
     pub(crate) fn has_slot(&self) -> bool {
-        self.running < self.limit.limit()
+        self.running + self.unanswered < self.limit.limit()
+    }
+
+    /// Unblocks one slot now and then. If its request succeeds, the store is not what the others wait for.
+    pub(crate) fn probe(&mut self, now: Mono) {
+        if self.unanswered > 0 && now.since(self.last_probe) >= self.overdue_after() {
+            self.unanswered = self.unanswered.min(self.limit.limit()) - 1;
+            self.last_probe = now;
+        }
     }
 
     pub(crate) fn load(&self) -> Load {

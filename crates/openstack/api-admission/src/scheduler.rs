@@ -13,13 +13,15 @@ use crate::backlog::Backlog;
 use crate::cost::{self, Usage};
 use crate::flow::Class;
 use crate::lane::{BURST_MAX, Lane, LaneKey, QUEUED_MAX};
-use crate::pool::{self, POOLS, Pool, RESERVE_SLOTS};
+use crate::pool::{self, CHANGE_POOL, POOLS, Pool, RESERVE_SLOTS};
 use crate::refusal::Cause;
 
 /// The longest wait in the queue. It leaves a request a third of its deadline.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(40);
 /// A pool that completes nothing for this long while requests wait has stalled.
 const STALL_SPAN: Duration = Duration::from_secs(2);
+/// A change that fails or is abandoned after this long has probably left a commit in the store's queue.
+const UNANSWERED_MIN: Duration = Duration::from_millis(250);
 /// The queue's size if there are very few connections, which HTTP/2 clients share.
 const CAPACITY_MIN: usize = 32;
 /// The detached requests of one lane, while all lanes together have more than half the queue's size.
@@ -173,10 +175,18 @@ impl<W> Scheduler<W> {
         if let Some(since) = timed_since.filter(|_| usage.succeeded && key.class != Class::Transfer) {
             pool.record(now, now.since(since));
         }
-        if let State::Running { is_reserve, .. } = state {
+        if let State::Running { since, is_reserve } = state {
+            if usage.succeeded {
+                pool.unanswered = 0;
+            } else if index == CHANGE_POOL && !usage.rejected && now.since(since) >= UNANSWERED_MIN {
+                pool.unanswered += 1;
+            }
             lane.running -= 1;
             *(if is_reserve { &mut pool.reserved } else { &mut pool.running }) -= 1;
         } else {
+            if timed_since.is_some() && (usage.succeeded || usage.rejected) {
+                pool.unanswered = pool.unanswered.saturating_sub(1);
+            }
             lane.detached -= 1;
             self.gate.detached -= 1;
         }
@@ -187,7 +197,7 @@ impl<W> Scheduler<W> {
 
     /// Starts the requests that have waited for the backlog.
     pub(crate) fn backlog_changed(&mut self, now: Mono) {
-        self.dispatch(now, pool::index_of(Class::Create));
+        self.dispatch(now, CHANGE_POOL);
     }
 
     /// Applies the passage of time. It is needed only while requests are queued.
@@ -195,12 +205,14 @@ impl<W> Scheduler<W> {
         let overdue = self.requests.iter().filter(|(_, Request { key, state })| {
             let after = self.pools[pool::index_of(key.class)].overdue_after();
             // More password checks at once would only overflow the queue of the threads that hash.
-            key.class != Class::Login && matches!(state, State::Running { since, .. } if now.since(*since) >= after)
+            key.class != Class::Login
+                && matches!(state, State::Running { since, is_reserve: false } if now.since(*since) >= after)
         });
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.detach(id, true);
         }
         for index in 0..POOLS {
+            self.pools[index].probe(now);
             self.dispatch(now, index);
         }
         for id in self.lanes.values().flat_map(|lane| lane.expired(now, WAIT_MAX)).collect::<Vec<_>>() {
@@ -217,6 +229,7 @@ impl<W> Scheduler<W> {
         request.state = State::Detached { timed_since: is_timed.then_some(since) };
         *(if is_reserve { &mut pool.reserved } else { &mut pool.running }) -= 1;
         lane.running -= 1;
+        pool.unanswered += usize::from(is_timed && index == CHANGE_POOL);
         lane.detached += 1;
         self.gate.detached += 1;
         Some(index)

@@ -129,12 +129,19 @@ fn released_requests_are_bounded_per_flow() {
 }
 
 #[test]
-fn hanging_request_loses_its_slot() {
+fn hanging_changes_are_followed_by_one_probe() {
     world_sim::run(async {
         let (admission, world, flow) = (admission(None), world_sim::world(), project("a"));
-        let (_hanging, start) = (take_slots(&admission, &flow, Class::Change, false), world.now());
-        admission.admit(&flow, Class::Change, None).await.unwrap();
+        let (hanging, start) = (take_slots(&admission, &flow, Class::Change, false), world.now());
+        let probe = admission.admit(&flow, Class::Change, None).await.unwrap();
         assert_eq!(world.now().since(start).as_secs(), 1);
+        drop(hanging);
+        assert!(
+            take_slots(&admission, &flow, Class::Change, false).is_empty(),
+            "the store may still have their commits"
+        );
+        probe.finish(Usage { succeeded: true, ..Usage::default() });
+        assert!(take_slots(&admission, &flow, Class::Change, false).len() > 8);
     });
 }
 
