@@ -91,10 +91,15 @@ pub(crate) fn store_size(reader: &Reader<'_>, store: &Assessment) -> wire::Store
 
 /// The problems of a store that is short of space.
 pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<String> {
-    let largest = size.largest.iter().take(OWNERS_NAMED_MAX).map(|owner| {
-        let name = if owner.name.is_empty() { &owner.id } else { &owner.name };
-        format!("{} {name:?} ({:.1} MiB)", owner.kind, owner.bytes as f64 / f64::from(1 << 20))
-    });
+    // Owners with less than a tenth of the largest are noise.
+    let least = size.largest.first().map_or(0, |owner| owner.bytes / 10);
+    let largest =
+        size.largest.iter().filter(|owner| owner.kind != "domain" && owner.bytes >= least).take(OWNERS_NAMED_MAX).map(
+            |owner| {
+                let name = if owner.name.is_empty() { &owner.id } else { &owner.name };
+                format!("{} {name:?} ({:.1} MiB)", owner.kind, owner.bytes as f64 / f64::from(1 << 20))
+            },
+        );
     store.problems(&largest.collect::<Vec<_>>().join(", "))
 }
 
