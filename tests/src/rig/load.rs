@@ -25,6 +25,9 @@ const VIOLATIONS_MAX: usize = 12;
 /// A server that is still building after this long is stuck.
 const BUILDS_WITHIN: Duration = Duration::from_secs(60);
 
+/// Numbers the idempotency keys of all loads, so that a later load on the same cell gets no replays of an earlier one.
+static CALLS: AtomicUsize = AtomicUsize::new(0);
+
 /// Statistics of call outcomes.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
@@ -156,7 +159,7 @@ impl<'a> TenantLoad<'a> {
         path: &str,
         body: Option<&Value>,
     ) -> Option<Answer> {
-        let key = format!("{kind}-{}-{}", std::process::id(), self.number.fetch_add(1, Ordering::Relaxed));
+        let key = format!("{kind}-{}-{}", std::process::id(), CALLS.fetch_add(1, Ordering::Relaxed));
         let bytes = body.map(|body| serde_json::to_vec(body).expect("JSON is encodable"));
         let headers: &[(&str, &str)] = if method == "POST" { &[("idempotency-key", &key)] } else { &[] };
         let mut at = tenant.host.unwrap_or_else(|| tenant.rng.below(self.hosts.len()));
