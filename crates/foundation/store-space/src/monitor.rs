@@ -14,7 +14,7 @@ use throttle::{Report, Subject};
 use tokio::sync::oneshot;
 use world::{Mono, World};
 
-use crate::policy::{Assessment, Capacity, Written, size_of};
+use crate::policy::{Assessment, Capacity, WriteTotals, size_of};
 
 /// The minimum time between two measurements. etcd updates its sizes every 100 ms.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -64,9 +64,9 @@ struct State {
     is_short: bool,
     /// The bytes that this process has sent to the store: in all, before the last measurement began, and certainly included in
     /// `capacity`.
-    written: Written,
-    written_before: Written,
-    written_measured: Written,
+    written: WriteTotals,
+    written_before: WriteTotals,
+    written_measured: WriteTotals,
     compaction: Compaction,
 }
 
@@ -198,7 +198,7 @@ impl Monitor {
     }
 
     /// Applies a measurement that has the first `included` written bytes. Returns whether a compaction must follow.
-    fn record(&self, capacity: Option<Capacity>, included: Written) -> bool {
+    fn record(&self, capacity: Option<Capacity>, included: WriteTotals) -> bool {
         let size = self.size();
         let mut state = self.state.lock();
         // Also after a failure: an engine that cannot be measured must not appear to fill up.

@@ -38,20 +38,20 @@ pub fn size_of(usage: Usage) -> u64 {
 
 /// The bytes that a process has sent to the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Written {
+pub(crate) struct WriteTotals {
     all: u64,
     /// The part that was in small writes.
     small: u64,
 }
 
-impl Written {
+impl WriteTotals {
     pub(crate) fn add(&mut self, bytes: u64) {
         self.all += bytes;
         self.small += if bytes > LARGE_WRITE_BYTES { 0 } else { bytes };
     }
 
-    pub(crate) fn since(self, earlier: Written) -> Written {
-        Written { all: self.all - earlier.all, small: self.small - earlier.small }
+    pub(crate) fn since(self, earlier: WriteTotals) -> WriteTotals {
+        WriteTotals { all: self.all - earlier.all, small: self.small - earlier.small }
     }
 }
 
@@ -97,7 +97,7 @@ impl Quota {
     }
 
     /// Whether a user's write of `bytes` must be refused, after `unmeasured` bytes that this measurement may lack.
-    pub(crate) fn refuses_write(&self, bytes: u64, unmeasured: Written) -> bool {
+    pub(crate) fn refuses_write(&self, bytes: u64, unmeasured: WriteTotals) -> bool {
         // The estimate is high, so a burst of large writes counts against small ones only once it is measured.
         let (unmeasured, in_use_max, file_max) = match bytes > LARGE_WRITE_BYTES {
             true => (unmeasured.all, IN_USE_LARGE_PERCENT, FILE_LARGE_PERCENT),
@@ -107,7 +107,7 @@ impl Quota {
     }
 
     pub(crate) fn refuses_large_writes(&self) -> bool {
-        self.refuses_write(u64::MAX, Written::default())
+        self.refuses_write(u64::MAX, WriteTotals::default())
     }
 
     /// Whether the file is so large that only a defragmentation ends the refusals.
@@ -212,7 +212,7 @@ mod tests {
         let refused = |in_use: u64, file: u64| {
             let quota = Quota { limit: 100 * MIB, file: file * MIB, in_use: in_use * MIB, alarms: Vec::new() };
             let (large, small) =
-                (quota.refuses_write(MIB, Written::default()), quota.refuses_write(1000, Written::default()));
+                (quota.refuses_write(MIB, WriteTotals::default()), quota.refuses_write(1000, WriteTotals::default()));
             [large, Capacity::Quota(quota).is_full(MIB, u64::MAX), small]
         };
         assert_eq!(refused(50, 80), [false, false, false]);
