@@ -23,7 +23,7 @@ use super::Plan;
 use crate::process::certificates::Certificates;
 use crate::process::join::{self, JoinServer};
 use crate::process::membership::{self, JoinOptions, Membership};
-use crate::process::{RELEASE, format, metrics, otlp, renew};
+use crate::process::{RELEASE, format, metrics, otlp, overload, renew};
 
 /// A control process that has joined the cell but has not started its roles.
 pub(super) struct Base {
@@ -33,6 +33,8 @@ pub(super) struct Base {
     pub(super) target: Target,
     pub(super) ring: Arc<Ring>,
     pub(super) metrics: Metrics,
+    /// The clients that its limits have refused or delayed.
+    pub(super) report: throttle::Report,
     pub(super) outbox: Option<Outbox>,
     pub(super) health: Health,
     pub(super) settings: Arc<Settings>,
@@ -63,6 +65,7 @@ impl Base {
         let own = plan.home.identity(role, &plan.name);
         let ring = Ring::new(world, own.to_string());
         let metrics = Metrics::default();
+        let report = throttle::Report::default();
         ring.measure(&metrics);
         let outbox = otlp::start(world, &metrics, &plan.telemetry)?;
         outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
@@ -72,6 +75,7 @@ impl Base {
         let health = Health::new(world, RELEASE, plan.parts().map(|role| role.to_string()).collect());
         let metrics_at = metrics::serve(world, &metrics, plan.telemetry.metrics_listen).await?.to_string();
         health.metrics_at(metrics_at.clone());
+        overload::publish_limits(world, &report, &health, &metrics);
         let settings = Settings::new(plan.config_scopes());
         plan.logs.follow(world, &settings);
         metrics::describe_release(&metrics, &settings);
@@ -81,6 +85,7 @@ impl Base {
         let routes = routes.add_service(certificates.service());
         let routes = instance.iter().fold(routes, |routes, instance| routes.add_service(instance.service()));
         let server = Server::starting(&ring, &metrics, rpc::Limits::default(), routes.clone().prepare());
+        server.calls().report_to(&report);
         membership::bound_calls(world, &settings, &server);
         membership::stamp(&server, &settings);
         let listener = Listener::bind(plan.rpc_listen).await?;
@@ -125,6 +130,7 @@ impl Base {
             target,
             ring,
             metrics,
+            report,
             outbox,
             health,
             settings,
