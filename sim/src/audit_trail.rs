@@ -39,9 +39,13 @@ struct Trail {
 impl AuditTrail {
     /// The origin of a new request of a client.
     pub fn next_origin(&self) -> Arc<Origin> {
+        self.origin_of(crate::cell::caller())
+    }
+
+    /// The origin of a new request of `caller`.
+    pub fn origin_of(&self, caller: auth::Caller) -> Arc<Origin> {
         let trail = &mut *self.0.lock();
         trail.requests += 1;
-        let caller = crate::cell::caller();
         let actor = Actor {
             actor_type: ActorType::User,
             id: caller.user_id.to_string(),

@@ -6,6 +6,7 @@
 //! its state; the others eventually consider it dead, and one that holds no locked file may be replaced by another of
 //! its name meanwhile: when it resumes it is a stale owner.
 
+mod admission;
 mod blobs;
 mod bootstrap;
 mod control;
@@ -39,9 +40,10 @@ use bootstrap::IMAGE_BYTES;
 
 pub use blobs::{BLOBS, ImageDirs};
 pub(crate) use bootstrap::sha256;
-pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, LARGER, PROJECT, caller};
+pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, LARGER, PROJECT, caller, member_of};
 pub use control::{Control, SnapshotError, create_image, tenant};
 pub(crate) use control::{indexes, workflows};
+pub use faulty_driver::StartTimes;
 pub use layout::{Daemon, Shape, Size};
 pub(crate) use power::NoFencer;
 pub use scratch::Scratch;
@@ -111,6 +113,8 @@ pub struct Cell {
     pub net: Arc<Net>,
     /// The fake machine under the agents.
     pub machine: Arc<FakeMachine>,
+    /// The limits on the rate at which nodes start guests.
+    pub start_times: StartTimes,
     /// Exported disks, on the machines.
     pub scratch: Arc<Scratch>,
     /// The directories of the image services.
@@ -175,6 +179,7 @@ impl Cell {
             blobs: ImageDirs::new(exec.seed(), (first, &sha256(IMAGE_BYTES).to_string(), IMAGE_BYTES), size.bucket),
             store: StoreDisk::new(exec),
             doubts: Arc::default(),
+            start_times: StartTimes::default(),
             machines: Mutex::new(machines.collect()),
             damage: Mutex::default(),
             table: Mutex::default(),

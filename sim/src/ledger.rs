@@ -12,18 +12,25 @@ pub struct Ledger {
     exec: Exec,
     state: State,
     first: Option<String>,
+    /// Only revisions that are multiples of this are audited.
+    stride: u64,
 }
 
 impl Ledger {
     /// The ledger of an empty store.
     pub fn new(exec: &Exec) -> Ledger {
-        Ledger { exec: exec.clone(), state: State::new(Vec::new()), first: None }
+        Ledger { exec: exec.clone(), state: State::new(Vec::new()), first: None, stride: 1 }
+    }
+
+    /// Audits only one in `stride` commits from now on: an audit reads the whole cell.
+    pub fn sample(&mut self, stride: u64) {
+        self.stride = stride;
     }
 
     /// Processes one durable commit.
     pub fn follow(&mut self, batch: &Batch) {
         self.state.apply(batch);
-        if self.first.is_some() {
+        if self.first.is_some() || !batch.revision.as_u64().is_multiple_of(self.stride) {
             return;
         }
         let findings = self.state.read(audit::balance);

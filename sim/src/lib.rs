@@ -8,6 +8,7 @@
 //! - [`cell`]: a control process and agents over fake machines, to be killed and started at any moment.
 //! - [`churn`]: clients and faults, then a healing phase, at whose end all operations must have ended.
 //! - [`lost`]: an agent whose log is lost while its guests run.
+//! - [`overload`]: floods and impatient clients meet a store and nodes of finite throughput.
 //! - [`invariants`]: the conditions that must then hold; one file each. [`ledger`], [`epochs`]: those that must hold at
 //!   every commit. [`linear`]: the clients' histories must be linearizable.
 //! - [`run`]: one seed from its start to its verdict. [`sweep`]: every workflow, with faults at every boundary between
@@ -29,6 +30,7 @@ pub mod liveness;
 pub mod lost;
 pub mod mutation;
 pub mod net;
+pub mod overload;
 pub mod run;
 pub mod store;
 pub mod sweep;

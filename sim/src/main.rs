@@ -40,8 +40,9 @@ struct Args {
 }
 
 fn scenario(text: &str) -> Result<Scenario, String> {
-    let names = || Scenario::ALL.map(Scenario::name).join(", ");
-    let found = Scenario::ALL.into_iter().find(|scenario| scenario.name() == text);
+    let all = || Scenario::ALL.into_iter().chain([Scenario::Unprotected]);
+    let names = || all().map(Scenario::name).collect::<Vec<_>>().join(", ");
+    let found = all().find(|scenario| scenario.name() == text);
     found.ok_or_else(|| format!("there is no such scenario; there are {}", names()))
 }
 
@@ -88,9 +89,10 @@ fn start(args: &Args) -> anyhow::Result<bool> {
         }
     };
     let until = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
+    let scenarios = args.scenario.map_or_else(|| Scenario::ALL.to_vec(), |only| vec![only]);
     let mut total = Total::default();
     'seeds: for seed in first..end {
-        for kind in Scenario::ALL.into_iter().filter(|kind| args.scenario.is_none_or(|only| only == *kind)) {
+        for &kind in &scenarios {
             if until.is_some_and(|until| begun.elapsed() > until) {
                 break 'seeds;
             }

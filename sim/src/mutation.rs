@@ -41,8 +41,10 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
         let fault_free = std::iter::once(Vec::new());
         by_sweep(bug, script, fault_free.chain(sweep::single_faults(script, SEED)))
     };
-    let storms =
-        |seeds: Range<u64>| Scenario::ALL.into_iter().find_map(|scenario| by_storm(bug, scenario, seeds.clone()));
+    let storms = |seeds: Range<u64>| {
+        let mut scenarios = Scenario::STORMS.into_iter().chain([Scenario::LostLog]);
+        scenarios.find_map(|scenario| by_storm(bug, scenario, seeds.clone()))
+    };
     if let Some(found) = only_in(bug).and_then(single) {
         return Some(found);
     }

@@ -54,6 +54,7 @@ struct NetState {
     calls: BTreeMap<u64, Arc<Call>>,
     next: u64,
     faults: Faults,
+    is_lossless: bool,
 }
 
 /// The network.
@@ -75,6 +76,11 @@ impl Net {
     /// Makes `process` the listener for `name`.
     pub fn listen(&self, name: &str, process: Process, server: Server) {
         self.inside.lock().listeners.insert(name.to_owned(), (process, server));
+    }
+
+    /// Sets whether every segment arrives without a retransmission. By default, some take seconds.
+    pub fn set_lossless(&self, is_lossless: bool) {
+        self.inside.lock().is_lossless = is_lossless;
     }
 
     /// Stalls messages from and to `name` for a while.
@@ -178,9 +184,10 @@ impl Net {
     }
 
     fn delay(&self, from: &str, to: &str) -> u64 {
+        let is_lossless = self.inside.lock().is_lossless;
         let drawn = {
             let mut rng = self.rng.lock();
-            let resent = if rng.chance(1, LOSS) { rng.span_nanos(RESEND_US.0, RESEND_US.1) } else { 0 };
+            let resent = if !is_lossless && rng.chance(1, LOSS) { rng.span_nanos(RESEND_US.0, RESEND_US.1) } else { 0 };
             rng.span_nanos(DELAY_US.0, DELAY_US.1) + resent
         };
         drawn + self.inside.lock().faults.hold(self.exec.now(), from, to)

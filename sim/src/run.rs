@@ -9,6 +9,7 @@ use crate::cell::{Cell, Shape, Size};
 use crate::churn::{self, Counts};
 use crate::exec::{Exec, Limits};
 use crate::lost;
+use crate::overload::{self, Protection};
 
 /// A workload, and the cell that it runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,14 +21,19 @@ pub enum Scenario {
     Apart,
     /// An agent's log is lost while its guests run.
     LostLog,
+    /// Floods, impatient clients and faults meet a store and nodes of finite throughput. Odd seeds have a process for
+    /// each control role.
+    Overload,
+    /// The same without admission control. It runs only when it is named, because many of its seeds must fail.
+    Unprotected,
 }
 
 impl Scenario {
     /// Those in which faults are drawn at random.
     pub const STORMS: [Scenario; 2] = [Scenario::Churn, Scenario::Apart];
 
-    /// All of them.
-    pub const ALL: [Scenario; 3] = [Scenario::Churn, Scenario::Apart, Scenario::LostLog];
+    /// All that must pass.
+    pub const ALL: [Scenario; 4] = [Scenario::Churn, Scenario::Apart, Scenario::LostLog, Scenario::Overload];
 
     /// Its name on the command line.
     pub const fn name(self) -> &'static str {
@@ -35,16 +41,22 @@ impl Scenario {
             Scenario::Churn => "churn",
             Scenario::Apart => "apart",
             Scenario::LostLog => "lost-log",
+            Scenario::Overload => "overload",
+            Scenario::Unprotected => "unprotected",
         }
     }
 
     /// Two machines with two nodes each.
-    const fn size(self) -> Size {
+    const fn size(self, seed: u64) -> Size {
+        let large = matches!(self, Scenario::Overload | Scenario::Unprotected);
         let control = match self {
             Scenario::Churn | Scenario::LostLog => Shape::Together,
-            Scenario::Apart => Shape::Apart { apis: 2, coordinators: 2, instances: 2 },
+            Scenario::Overload | Scenario::Unprotected if seed.is_multiple_of(2) => Shape::Together,
+            Scenario::Apart | Scenario::Overload | Scenario::Unprotected => {
+                Shape::Apart { apis: 2, coordinators: 2, instances: 2 }
+            }
         };
-        Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: false }
+        Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: large, large }
     }
 }
 
@@ -53,6 +65,9 @@ const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 8 * 24 * 3600 * 1_000_0
 
 /// The limits of a run with a planted bug: it need only be seen not to end, and runs that retry for ever are slow.
 const LIMITS_PLANTED: Limits = Limits { steps: 400_000, ..LIMITS };
+
+/// The limits of a run with thousands of servers.
+const LIMITS_LARGE: Limits = Limits { steps: 20_000_000, ..LIMITS };
 
 /// The result of a seed.
 #[derive(Clone, Debug)]
@@ -81,13 +96,19 @@ pub struct Report {
 pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Report {
     let _planted = planted::plant(bug);
     let exec = Exec::new(seed, echo);
-    let (cell, exited) = Cell::new(&exec, kind.size());
-    let limits = if bug.is_some() { LIMITS_PLANTED } else { LIMITS };
+    let (cell, exited) = Cell::new(&exec, kind.size(seed));
+    let limits = match bug {
+        _ if cell.size.large => LIMITS_LARGE,
+        Some(_) => LIMITS_PLANTED,
+        None => LIMITS,
+    };
     let again = std::sync::Arc::clone(&cell);
     let scenario = async move {
         match kind {
             Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
             Scenario::LostLog => lost::run(again, exited).await,
+            Scenario::Overload => overload::run(again, exited, Protection::On).await,
+            Scenario::Unprotected => overload::run(again, exited, Protection::Off).await,
         }
     };
     let run = catch_unwind(AssertUnwindSafe(|| exec.block_on(cell.outside_process, limits, scenario)));

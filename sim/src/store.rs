@@ -11,6 +11,7 @@ pub mod unsure;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use coordinator::Operation;
@@ -36,6 +37,10 @@ const KEYS_NAMED_MAX: usize = 12;
 
 /// How many times slower a slow disk is.
 const SLOWNESS: u64 = 100;
+/// How many times lower its throughput is, if that is limited.
+const THROUGHPUT_SLOWNESS: u64 = 10;
+/// With limited throughput the cell has thousands of servers, so one in this many commits is audited.
+const AUDIT_STRIDE: u64 = 211;
 
 /// The disk cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +56,8 @@ struct DiskState {
     unreadable_next: bool,
     /// Until when it is slow.
     slow_until: u64,
+    /// The time for each commit of a group, in addition to the sync.
+    commit_nanos: u64,
     rng: Rng,
     lost: u64,
     ledger: Ledger,
@@ -75,6 +82,7 @@ impl StoreDisk {
             fail_next: None,
             unreadable_next: false,
             slow_until: 0,
+            commit_nanos: 0,
             rng: Rng::new(exec.seed(), "store"),
             lost: 0,
             ledger: Ledger::new(exec),
@@ -133,6 +141,13 @@ impl StoreDisk {
     /// It is slow until that moment.
     pub fn slow_until(&self, nanos: u64) {
         self.inside.lock().slow_until = nanos;
+    }
+
+    /// Each commit takes this long from now on, so that larger groups no longer raise the throughput without limit.
+    pub fn limit_throughput(&self, commit: Duration) {
+        let inside = &mut *self.inside.lock();
+        inside.commit_nanos = u64::try_from(commit.as_nanos()).unwrap_or(u64::MAX);
+        inside.ledger.sample(AUDIT_STRIDE);
     }
 
     /// Clears all faults and slowness.
@@ -229,7 +244,10 @@ impl Journal for SimJournal {
         }
         let at = {
             let inside = &mut *self.disk.inside.lock();
-            let at = inside.tail.back().map_or(0, |(at, _)| *at).max(exec.now()) + span;
+            let mut at = inside.tail.back().map_or(0, |(at, _)| *at).max(exec.now()) + span;
+            for _ in group.batches() {
+                at += inside.commit_nanos * if at < inside.slow_until { THROUGHPUT_SLOWNESS } else { 1 };
+            }
             inside.tail.push_back((at, group.batches().to_vec()));
             at
         };

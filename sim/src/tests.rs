@@ -11,6 +11,8 @@ use world::World;
 
 use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits, Process};
+use crate::overload::SMALLEST_SEED;
+use crate::run::{self, Scenario};
 use crate::store::StoreDisk;
 use crate::sweep::trial::{self, FaultKind, Injection};
 use crate::sweep::{Change, Data, Script};
@@ -83,6 +85,13 @@ fn corrupt_backup_never_replaces_a_volume() {
 #[test]
 fn drained_volumes_keep_their_content_across_crashes() {
     survives_crash_at_every_boundary(Script::Data(Data::Drain), 40);
+}
+
+#[test]
+fn overload_ends_with_its_triggers() {
+    let report = run::scenario(Scenario::Overload, SMALLEST_SEED, None, false);
+    assert_eq!(report.complaints, Vec::<String>::new());
+    assert!(report.counts.refused > 50, "the cell was not overloaded: {:?}", report.counts);
 }
 
 fn survives_crash_at_every_boundary(script: Script, least: usize) {

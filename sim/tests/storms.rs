@@ -43,6 +43,13 @@ fn agent_with_lost_log_leaves_guests_intact() {
     }
 }
 
+#[test]
+fn overload_sustains_itself_without_admission_control() {
+    let report = run::scenario(Scenario::Unprotected, sim::overload::SMALLEST_SEED, None, false);
+    let is_sustained = report.complaints.iter().any(|complaint| complaint.contains("overload sustains itself"));
+    assert!(is_sustained, "{:?} {:?}", report.complaints, report.counts);
+}
+
 /// Recovery cost depends on the operations in flight, not on the size of the cell. In a process without the store every
 /// read is a call, so effects include reads: a reconnecting node reports each of its guests, and each is looked up.
 /// Effects do not include the initial load of a starting process's view.

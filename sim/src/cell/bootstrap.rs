@@ -25,14 +25,19 @@ pub const IMAGE: &str = "00000000-0000-4000-8000-000000000001";
 
 /// The tenant, with a token that does not expire.
 pub fn caller() -> Caller {
+    member_of(PROJECT)
+}
+
+/// The same user in another project, whose name is a plain word.
+pub fn member_of(project: &str) -> Caller {
     let domain = || ("default".parse().expect("a plain word is an id"), "Default".to_owned());
     Caller {
         user_id: "user".parse().expect("a plain word is an id"),
         user_name: "user".into(),
         user_domain: domain(),
         project: Some(ProjectScope {
-            id: PROJECT.parse().expect("a plain word is an id"),
-            name: PROJECT.into(),
+            id: project.parse().expect("a plain word is an id"),
+            name: project.into(),
             domain: domain(),
         }),
         domain: None,

@@ -29,18 +29,22 @@ use super::blobs::ProcessDir;
 use super::bootstrap::{PROJECT, caller};
 use super::member::{self, Member};
 use super::web::ProcessWeb;
-use super::{Cell, Daemon, bootstrap};
+use super::{Cell, Daemon, admission, bootstrap};
 use crate::exec::Process;
 use crate::store::unsure::LossyStore;
 
 /// Concurrent operations: few, so that they also wait for each other.
 const OPERATIONS_MAX: usize = 64;
+/// The same in a large cell: the product's default.
+const OPERATIONS_MAX_LARGE: usize = 1024;
 
 /// The services behind the API, in a process that runs them.
 #[derive(Clone)]
 pub struct Control {
     /// The process.
     pub process: Process,
+    /// Admission control, for the scenarios that send requests through it.
+    pub admission: api_admission::Admission,
     /// Accepts requests about servers.
     pub servers: Servers,
     /// Accepts migrations, drains and fences.
@@ -209,7 +213,8 @@ impl ControlProcess {
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
             };
             let own_name = name.clone();
-            let options = Options { owner: name, concurrent: OPERATIONS_MAX, signatures };
+            let concurrent = if cell.size.large { OPERATIONS_MAX_LARGE } else { OPERATIONS_MAX };
+            let options = Options { owner: name, concurrent, signatures };
             let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
@@ -224,11 +229,13 @@ impl ControlProcess {
         }
         if let Some(images) = images {
             let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
-            let servers = Servers::new(&view, &owners).scheduled_by(scheduler);
+            let (admission, backlog) = admission::start(world, &view);
+            let servers = Servers::new(&view, &owners).scheduled_by(scheduler).bounded_by(&backlog);
             cell.register_frontend(
                 *daemon,
                 Control {
                     process: *process,
+                    admission,
                     servers,
                     migrations: migration::Migrations::new(&view, &owners),
                     volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),

@@ -16,6 +16,8 @@ pub struct Size {
     pub bucket: bool,
     /// Whether the cell starts in the current format, and so requires signatures from the start.
     pub upgraded: bool,
+    /// Whether nodes and coordinators have capacity for thousands of servers, instead of a few.
+    pub large: bool,
 }
 
 /// How the control roles are spread over processes.

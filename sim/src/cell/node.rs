@@ -25,6 +25,8 @@ use crate::exec::Process;
 const VCPUS: u32 = 4;
 const MEMORY_MIB: u64 = 2048;
 const DISK_GIB: u64 = 100;
+/// How many times more a node of a large cell has.
+const LARGE: u32 = 4096;
 
 /// Runs until the process must end, and says why.
 pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: Vec<String>, boot: String) -> String {
@@ -37,6 +39,7 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
     {
         journal.raise_format(Format::CURRENT);
     }
+    let scale = if cell.size.large { LARGE } else { 1 };
     for name in &nodes {
         let ring = Ring::new(&world, name.clone());
         let own = identity(Role::Agent, name);
@@ -53,8 +56,8 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
             driver: driver::Driver::new(
                 cell.machine
                     .driver(name)
-                    .with_capacity(VCPUS, MEMORY_MIB, DISK_GIB)
-                    .with_hook(Arc::new(FaultyDriver { exec: cell.exec.clone(), process })),
+                    .with_capacity(VCPUS * scale, MEMORY_MIB * u64::from(scale), DISK_GIB * u64::from(scale))
+                    .with_hook(Arc::new(FaultyDriver::new(&cell.exec, process, name, &cell.start_times))),
             ),
             peers: Arc::clone(&member.peers),
             directory: Arc::clone(&member.directory),
