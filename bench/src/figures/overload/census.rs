@@ -22,7 +22,8 @@ pub struct Server {
     pub project: String,
     #[serde(rename = "OS-EXT-SRV-ATTR:host")]
     pub node: Option<String>,
-    /// When it became ACTIVE; `None` if its build failed.
+    pub status: String,
+    /// When it became ACTIVE.
     #[serde(rename = "OS-SRV-USG:launched_at", deserialize_with = "utc")]
     pub launched: Option<SystemTime>,
 }

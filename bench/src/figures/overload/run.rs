@@ -67,7 +67,7 @@ pub struct Outcome {
     pub end: Snapshot,
     /// For each busy project, its servers that became ACTIVE in the measured time.
     pub active: Vec<u64>,
-    /// Servers that never became ACTIVE.
+    /// Servers in ERROR.
     pub failed_servers: usize,
     /// The time from the end of the load until its last server was ACTIVE.
     pub drain: Duration,
@@ -161,7 +161,7 @@ async fn within(testbed: &mut Testbed, setup: Setup) -> anyhow::Result<Outcome> 
     Ok(Outcome {
         setup,
         active: active.into_values().collect(),
-        failed_servers: servers.iter().filter(|server| server.launched.is_none()).count(),
+        failed_servers: servers.iter().filter(|server| server.status == "ERROR").count(),
         drain: last.duration_since(end.wall).unwrap_or_default(),
         idle,
         onset,
