@@ -7,13 +7,14 @@
 //! compared with OpenStack's own placement service ([`original`]).
 //!
 //! Other third-party tools have their own suites: [`terraform`], [`ansible`], [`prometheus`], [`horizon`],
-//! [`consoles`].
+//! [`consoles`]. In [`flood`], Terraform and the client work on an overloaded cell.
 
 pub(super) mod ansible;
 mod cell;
 mod compute;
 pub(super) mod consoles;
 mod families;
+pub(super) mod flood;
 mod guest;
 pub(super) mod horizon;
 mod network;

@@ -41,6 +41,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("documentation", "rustdoc without a warning, and its examples", documentation),
     ("client", "the unmodified openstack client, and OpenStack's placement service beside ours", client::client),
     ("terraform", "a configuration applied, changed, imported and destroyed by Terraform", client::terraform::suite),
+    ("flood", "Terraform and the openstack client on a cell that another project floods", client::flood::suite),
     ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
     ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
     ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),

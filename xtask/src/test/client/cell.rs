@@ -18,6 +18,7 @@ const LOG_SHOWN_LINES: usize = 25;
 pub(super) struct Cell {
     dir: PathBuf,
     daemon: Child,
+    port: u16,
 }
 
 impl Cell {
@@ -32,7 +33,7 @@ impl Cell {
         dev.arg("--listen").arg(format!("127.0.0.1:{port}")).arg("--home").arg(dir.join("home"));
         dev.env("MAINSTAY_TINY", paths::guest_image()).stdin(Stdio::null()).stdout(out).stderr(log);
         let daemon = dev.spawn().with_context(|| format!("cannot start {}", binary().display()))?;
-        let mut cell = Cell { dir, daemon };
+        let mut cell = Cell { dir, daemon, port };
         cell.wait_until_ready(nodes).with_context(|| cell.log_end())?;
         Ok(cell)
     }
@@ -57,6 +58,11 @@ impl Cell {
         self.dir.join("home")
     }
 
+    /// The port of its API on loopback.
+    pub(super) fn port(&self) -> u16 {
+        self.port
+    }
+
     /// A directory for the test's own files.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
@@ -70,9 +76,12 @@ impl Cell {
 
     /// Runs an operator command with JSON output.
     pub(super) fn operator(&self, args: &[&str]) -> anyhow::Result<Value> {
-        let mut command = run::command(binary());
-        command.args(args).args(["--output", "json", "--home"]).arg(self.home());
-        Ok(serde_json::from_str(&run::output(&mut command)?)?)
+        Ok(serde_json::from_str(&self.operator_text(&[args, &["--output", "json"]].concat())?)?)
+    }
+
+    /// Runs an operator command, and returns its output.
+    pub(super) fn operator_text(&self, args: &[&str]) -> anyhow::Result<String> {
+        run::output(run::command(binary()).args(args).arg("--home").arg(self.home()))
     }
 
     /// Waits until no operation is in flight, and no node has claims or unknown guests.

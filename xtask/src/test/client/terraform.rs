@@ -35,11 +35,19 @@ const IMAGE_BYTES: usize = 1 << 20;
 
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
-    let provider = go::build("terraform", &[PROVIDER])?;
+    let provider = provider()?;
     let cell = Cell::start("fake", 2)?;
-    let terraform = Terraform::new(&cell, &provider)?;
+    let mut terraform = Terraform::new(&cell, &provider, CONFIGURATION, openstack::admin(&cell.home()))?;
+    let image = terraform.dir.join("shop.img");
+    std::fs::write(&image, vec![0; IMAGE_BYTES])?;
+    terraform.login.push(("TF_VAR_image_file".to_owned(), image.display().to_string()));
     walk(&terraform).with_context(|| cell.log_end())?;
     cell.settles_empty()
+}
+
+/// Builds the provider if necessary, and returns its directory.
+pub(super) fn provider() -> anyhow::Result<PathBuf> {
+    go::build("terraform", &[PROVIDER])
 }
 
 fn walk(terraform: &Terraform) -> anyhow::Result<()> {
@@ -62,27 +70,30 @@ fn walk(terraform: &Terraform) -> anyhow::Result<()> {
     terraform.run(&["destroy", "-auto-approve"])
 }
 
-struct Terraform {
+/// Terraform with one configuration and one login.
+pub(super) struct Terraform {
     dir: PathBuf,
     login: Vec<(String, String)>,
 }
 
 impl Terraform {
     /// Sets up a working directory in the cell's, with the locally built provider.
-    fn new(cell: &Cell, provider: &Path) -> anyhow::Result<Terraform> {
+    pub(super) fn new(
+        cell: &Cell,
+        provider: &Path,
+        configuration: &str,
+        mut login: Vec<(String, String)>,
+    ) -> anyhow::Result<Terraform> {
         let dir = cell.dir().join("terraform");
         std::fs::create_dir(&dir)?;
-        std::fs::write(dir.join("main.tf"), CONFIGURATION)?;
-        std::fs::write(dir.join("shop.img"), vec![0; IMAGE_BYTES])?;
+        std::fs::write(dir.join("main.tf"), configuration)?;
         let settings = format!(
             "provider_installation {{\n  dev_overrides {{\n    \"terraform-provider-openstack/openstack\" = \"{}\"\n  }}\n}}\n",
             provider.display()
         );
         std::fs::write(dir.join("settings.tfrc"), settings)?;
-        let mut login = openstack::admin(&cell.home());
         let own = [
             ("TF_CLI_CONFIG_FILE", dir.join("settings.tfrc").display().to_string()),
-            ("TF_VAR_image_file", dir.join("shop.img").display().to_string()),
             ("TF_IN_AUTOMATION", "1".to_owned()),
             ("TF_INPUT", "0".to_owned()),
             ("CHECKPOINT_DISABLE", "1".to_owned()),
@@ -103,7 +114,8 @@ impl Terraform {
         command
     }
 
-    fn run(&self, words: &[&str]) -> anyhow::Result<()> {
+    /// Runs a command that must succeed.
+    pub(super) fn run(&self, words: &[&str]) -> anyhow::Result<()> {
         run::output(&mut self.command(words)).map(drop)
     }
 
