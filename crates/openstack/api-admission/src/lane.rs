@@ -48,6 +48,8 @@ pub(crate) struct Lane {
     pub(crate) running: usize,
     /// The requests that run without a slot, because they wait for a client or a node.
     pub(crate) detached: usize,
+    /// Whether a change was abandoned while it ran, and none has succeeded since.
+    pub(crate) is_unanswered: bool,
     last_end: Option<Mono>,
     /// Since when the queue has not been empty.
     waiting_since: Mono,
@@ -117,9 +119,10 @@ impl Lane {
         self.is_empty() && !is_recent(self.last_end.max(self.last_dequeue).max(self.last_refusal), now)
     }
 
-    /// Whether its client sends single requests with pauses.
+    /// Whether its client sends single requests with pauses. A retry after a timeout only looks like one: the abandoned
+    /// commit may still be queued in the store.
     pub(crate) fn is_quiet(&self, now: Mono) -> bool {
-        self.is_empty() && self.last_end.is_none_or(|end| now.since(end) >= PAUSE_MIN)
+        self.is_empty() && !self.is_unanswered && self.last_end.is_none_or(|end| now.since(end) >= PAUSE_MIN)
     }
 
     pub(crate) fn excess(&self, now: Mono) -> Excess {

@@ -91,10 +91,16 @@ impl Pool {
         self.running + self.unanswered < self.limit.limit()
     }
 
-    /// Unblocks one slot now and then. If its request succeeds, the store is not what the others wait for.
+    /// Called for each answered change, so concurrency doubles with every round trip, as in TCP's slow start. Unblocking
+    /// all slots at once would repeat the burst that caused the timeouts.
+    pub(crate) fn unblock_one(&mut self) {
+        self.unanswered = self.unanswered.min(self.limit.limit()).saturating_sub(1);
+    }
+
+    /// Unblocks one slot now and then, to find out whether the store answers again.
     pub(crate) fn probe(&mut self, now: Mono) {
         if self.unanswered > 0 && now.since(self.last_probe) >= self.overdue_after() {
-            self.unanswered = self.unanswered.min(self.limit.limit()) - 1;
+            self.unblock_one();
             self.last_probe = now;
         }
     }

@@ -177,15 +177,17 @@ impl<W> Scheduler<W> {
         }
         if let State::Running { since, is_reserve } = state {
             if usage.succeeded {
-                pool.unanswered = 0;
+                pool.unblock_one();
+                lane.is_unanswered = false;
             } else if index == CHANGE_POOL && !usage.rejected && now.since(since) >= UNANSWERED_MIN {
                 pool.unanswered += 1;
+                lane.is_unanswered = true;
             }
             lane.running -= 1;
             *(if is_reserve { &mut pool.reserved } else { &mut pool.running }) -= 1;
         } else {
             if timed_since.is_some() && (usage.succeeded || usage.rejected) {
-                pool.unanswered = pool.unanswered.saturating_sub(1);
+                pool.unblock_one();
             }
             lane.detached -= 1;
             self.gate.detached -= 1;

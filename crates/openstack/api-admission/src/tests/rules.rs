@@ -129,7 +129,7 @@ fn released_requests_are_bounded_per_flow() {
 }
 
 #[test]
-fn hanging_changes_are_followed_by_one_probe() {
+fn hanging_changes_are_followed_by_a_slow_start() {
     world_sim::run(async {
         let (admission, world, flow) = (admission(None), world_sim::world(), project("a"));
         let (hanging, start) = (take_slots(&admission, &flow, Class::Change, false), world.now());
@@ -140,8 +140,28 @@ fn hanging_changes_are_followed_by_one_probe() {
             take_slots(&admission, &flow, Class::Change, false).is_empty(),
             "the store may still have their commits"
         );
-        probe.finish(Usage { succeeded: true, ..Usage::default() });
-        assert!(take_slots(&admission, &flow, Class::Change, false).len() > 8);
+        let mut round = vec![probe];
+        for expected in [2, 4, 8] {
+            for ticket in round {
+                ticket.finish(Usage { succeeded: true, ..Usage::default() });
+            }
+            round = take_slots(&admission, &flow, Class::Change, false);
+            assert_eq!(round.len(), expected);
+        }
+    });
+}
+
+#[test]
+fn retry_after_a_timeout_gets_no_reserve_slot() {
+    world_sim::run(async {
+        let (admission, world, flow) = (admission(None), world_sim::world(), project("impatient"));
+        let _slots = take_slots(&admission, &project("busy"), Class::Change, false);
+        let abandoned = take_slots(&admission, &flow, Class::Change, false);
+        assert_eq!(abandoned.len(), 1);
+        world.sleep(Duration::from_millis(500)).await;
+        drop(abandoned);
+        world.sleep(Duration::from_millis(100)).await;
+        assert!(take_slots(&admission, &flow, Class::Change, false).is_empty());
     });
 }
 
