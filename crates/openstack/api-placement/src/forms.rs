@@ -11,6 +11,8 @@ use placement::provider::is_custom;
 
 /// The maximum amount in an inventory.
 const AMOUNT_MAX: i64 = i32::MAX as i64;
+/// More traits than a provider's record can hold.
+const TRAITS_MAX: usize = 65_536;
 /// The maximum allocation ratio.
 const RATIO_MAX: f64 = 3.40282e+38;
 
@@ -105,7 +107,7 @@ pub(crate) static AGGREGATE_LIST: Schema = Schema::Set(&Schema::Uuid);
 
 /// `PUT /resource_providers/{id}/traits`
 pub(crate) static TRAITS: Schema = Schema::Object(&Object::of(
-    &[Member::new("traits", Schema::List(&WORD, 0, usize::MAX)), GENERATION],
+    &[Member::new("traits", Schema::List(&WORD, 0, TRAITS_MAX)), GENERATION],
     &["traits", "resource_provider_generation"],
 ));
 
