@@ -12,6 +12,7 @@ pub mod logs;
 pub mod membership;
 pub mod options;
 pub mod renew;
+pub mod runtime;
 pub mod tiny_image;
 
 mod format;

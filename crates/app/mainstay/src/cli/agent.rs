@@ -17,7 +17,7 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
     home.prepare()?;
     let dir = home.path("agents").join(args.nodes.first().context("no node is specified")?);
     make_dir(&dir)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = crate::process::runtime::start()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &dir);
         let plan = Plan {

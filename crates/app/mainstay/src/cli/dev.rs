@@ -30,7 +30,7 @@ const NODE_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Runs the cell until SIGTERM or SIGINT.
 pub fn run(args: &Dev) -> anyhow::Result<()> {
     let logs = logs::start();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = crate::process::runtime::start()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let options = HomeOptions {

@@ -12,7 +12,7 @@ use crate::process::{logs, membership};
 /// Runs them until SIGTERM or SIGINT.
 pub fn run(args: &Serve) -> anyhow::Result<()> {
     let logs = logs::start();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = crate::process::runtime::start()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let mut home = Home::open(&args.home)?;
