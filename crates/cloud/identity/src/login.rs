@@ -184,7 +184,7 @@ impl Identity {
     }
 
     /// Revokes a token before it expires. If its user has reached the limit of revocations, the user's older tokens are
-    /// revoked with it, which needs no record.
+    /// revoked with it, which needs no record. A delegated token has no right to that, so its revocation then fails.
     pub async fn revoke(&self, verified: &VerifiedToken) -> Result<(), Error> {
         let claims = &verified.claims;
         let revoked =
@@ -197,8 +197,9 @@ impl Identity {
             txn.create(revoked.key(), revoked.encode());
             Decision::rights("a token was revoked", txn, ())
         });
+        let is_delegated = claims.credential.is_some() || claims.trust.is_some() || claims.ec2_credential.is_some();
         match stored.await {
-            Err(Error::Undecided(DecideError::RecordLimit(_))) => self.revoke_up_to(claims).await,
+            Err(Error::Undecided(DecideError::RecordLimit(_))) if !is_delegated => self.revoke_up_to(claims).await,
             other => other,
         }
     }
