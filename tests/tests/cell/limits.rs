@@ -54,9 +54,10 @@ fn member_and_manager_are_limited_in_every_api() {
 
     counts_are_limited(&cell, &admin, &member, &user);
     sizes_are_limited(&cell, &member, &server);
+    ids_of_public_images_are_never_reused(&admin);
     histories_are_trimmed(&cell, &member, &server);
     manager_is_limited(&cell, &admin, &member, &user);
-    revocations_are_widened(&cell, &admin, &member);
+    revocations_are_widened(&cell, &admin, &member, &user);
 }
 
 fn counts_are_limited(cell: &Cell, admin: &Client, member: &Client, user: &str) {
@@ -126,6 +127,16 @@ fn sizes_are_limited(cell: &Cell, member: &Client, server: &str) {
     assert_eq!([reuse(&images[0]), reuse(&images[1])], [201, 409]);
 }
 
+fn ids_of_public_images_are_never_reused(admin: &Client) {
+    let ids = ["public", "private", "private"].map(|visibility| {
+        let id =
+            admin.post("/image/v2/images", &json!({ "name": "old", "visibility": visibility })).is(201).text("/id");
+        admin.delete(&format!("/image/v2/images/{id}")).is(204);
+        id
+    });
+    assert_eq!(ids.map(|id| admin.post("/image/v2/images", &json!({ "id": id })).status), [409, 201, 409]);
+}
+
 fn histories_are_trimmed(cell: &Cell, member: &Client, server: &str) {
     set(cell, "server_actions", 16);
     for (action, status) in [("pause", "PAUSED"), ("unpause", "ACTIVE")].into_iter().cycle().take(18) {
@@ -165,8 +176,10 @@ fn manager_is_limited(cell: &Cell, admin: &Client, member: &Client, user: &str) 
     assert_limit(create_large_image(member), 413, "domain_mib");
 }
 
-fn revocations_are_widened(cell: &Cell, admin: &Client, member: &Client) {
+fn revocations_are_widened(cell: &Cell, admin: &Client, member: &Client, user: &str) {
     set(cell, "revoked_tokens", 1);
+    set(cell, "domain_mib", 64);
+    set(cell, "application_credentials", 2);
     let tokens = [(); 4].map(|()| exchange(member, &json!({ "project": { "id": member.project } })));
     let send = |method, token: &String| {
         admin.send(method, TOKENS, &[("x-subject-token", token.as_str())], None).expect("an answer")
@@ -174,6 +187,15 @@ fn revocations_are_widened(cell: &Cell, admin: &Client, member: &Client) {
     let statuses = || tokens.each_ref().map(|token| send("GET", token).status);
     send("DELETE", &tokens[1]).is(204);
     assert_eq!(statuses(), [200, 404, 200, 200]);
+
+    let body = json!({ "application_credential": { "name": "delegated", "secret": PASSWORD } });
+    let created = member.post(&format!("/identity/v3/users/{user}/application_credentials"), &body).is(201);
+    let credential = json!({ "id": created.text("/application_credential/id"), "secret": PASSWORD });
+    let identity = json!({ "methods": ["application_credential"], "application_credential": credential });
+    let delegated = member.post(TOKENS, &json!({ "auth": { "identity": identity } })).is(201).subject_token;
+    assert_limit(send("DELETE", &delegated), 403, "revoked_tokens");
+    assert_eq!(statuses(), [200, 404, 200, 200]);
+
     send("DELETE", &tokens[2]).is(204);
     assert_eq!(statuses(), [404, 404, 404, 200]);
 }

@@ -1,13 +1,13 @@
 //! The ids of deleted images. They cannot be reused, because servers and tenants' scripts still refer to them.
 //!
-//! Each project retains its newest ones. A value is `OWNER/TIME`; that of an earlier release has neither, and is retained
-//! for ever.
+//! Each project retains its newest ones, whose value is `OWNER/TIME`. Those of public images and of earlier releases have an
+//! empty value, and are retained for ever.
 
 use store::limit::OwnerLocation;
 use store::{Index, Key, OwnerField, OwnerKind, Reader, RecordLimit, Table, Txn, WrittenBy};
 use world::Wall;
 
-use crate::image::{Image, ImageId};
+use crate::image::{Image, ImageId, Visibility};
 
 const PREFIX: &str = "image-deleted/";
 /// The index of tombstones by their values: by owner, and then by age.
@@ -39,7 +39,11 @@ pub(crate) fn key(id: ImageId) -> Key {
 
 /// Adds the tombstone of `image` to `txn`, which deletes it at `now`.
 pub(crate) fn add(image: &Image, now: Wall, txn: &mut Txn) {
-    txn.put(key(image.id), format!("{}/{:016x}", image.owner, now.as_micros()));
+    let is_permanent = image.visibility == Visibility::Public;
+    txn.put(
+        key(image.id),
+        if is_permanent { String::new() } else { format!("{}/{:016x}", image.owner, now.as_micros()) },
+    );
 }
 
 fn owner_in(value: &[u8]) -> Option<&str> {

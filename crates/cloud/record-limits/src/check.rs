@@ -3,6 +3,7 @@
 use config::keys;
 use config::source::cell_integer;
 use origin::ApiCaller;
+use proto::release::Format;
 use store::limit::RESERVED_RECORDS;
 use store::tally::{ORPHANS, Share, Tally, UsageChange};
 use store::{Key, OwnerKind, Reader, RecordLimit};
@@ -18,6 +19,8 @@ const OWNERS_PER_DOMAIN: u64 = 10;
 /// The records of all deleted projects and users may take this fraction of one domain's limit. Otherwise a domain's
 /// manager could evade that limit by deleting full projects.
 const ORPHANS_DIVISOR: u64 = 4;
+/// An owner retains its full histories up to this fraction of its domain's limit, whatever other owners store.
+const HISTORY_DIVISOR: u64 = 50;
 /// The records that are trimmed for each new one, so that a history that is too long shrinks.
 const TRIMMED_MAX: usize = 4;
 
@@ -51,15 +54,22 @@ impl<'a> Check<'a> {
         let of_change = |change: &UsageChange<'_>| {
             let RecordLimit::History { setting, surplus, .. } = change.table.limit else { return None };
             let (share, value) = added(change).zip(change.value)?;
+            let own = self.tally.account(share.kind, share.owner).in_table(change.table.prefix);
             let in_domain = self.tally.domain_account(share.kind, share.owner).in_table(change.table.prefix);
+            let bytes_max = cell_integer(self.reader, keys::LIMIT_HISTORY_MIB.spec()) * MIB;
             let mut max = self.configured(setting);
-            if in_domain.bytes > cell_integer(self.reader, keys::LIMIT_HISTORY_MIB.spec()) * MIB {
+            if in_domain.bytes > bytes_max && own.bytes > bytes_max / HISTORY_DIVISOR {
                 max = max.min(RESERVED_RECORDS);
             }
             let oldest = surplus(self.reader, change.key, value, usize::try_from(max).unwrap_or(usize::MAX));
             Some(oldest.into_iter().take(TRIMMED_MAX))
         };
-        self.changes.iter().filter_map(of_change).flatten().collect()
+        let surplus: Vec<Key> = self.changes.iter().filter_map(of_change).flatten().collect();
+        // A rollback could not restore them, and the previous format has no audit log that would retain a copy.
+        if !surplus.is_empty() && store_format::mark::level(self.reader).0 <= Format::PREVIOUS {
+            return Vec::new();
+        }
+        surplus
     }
 
     fn is_tenant(&self) -> bool {

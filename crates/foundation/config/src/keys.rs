@@ -126,7 +126,7 @@ table! {
     LIMIT_GROUPS: u64 = "limits.groups",
         integer("groups", 0, 1_000_000_000, 5000), schema 1, CELL;
     /// The size of a domain's server actions, or of its ids of deleted images, above which they are trimmed to 16 per
-    /// server or project.
+    /// server or project in the projects that have more than a fiftieth of it.
     LIMIT_HISTORY_MIB: u64 = "limits.history_mib",
         integer("MiB", 1, 1_000_000_000, 100), schema 1, CELL;
     /// The maximum size of a project's requests with an idempotency key of the last day. The projects of a domain may
