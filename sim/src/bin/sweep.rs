@@ -8,6 +8,10 @@ use planted::Bug;
 use sim::sweep::trial::{self, Injection};
 use sim::sweep::{self, Extent, Script, ScriptResult, Table, coverage};
 
+/// With the C library's allocator, allocation takes a fifth of a sweep.
+#[global_allocator]
+static HEAP: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Injects faults into every workflow at every boundary between effects.
 #[derive(Parser)]
 #[command(name = "cargo xtask sweep", bin_name = "cargo xtask sweep")]
