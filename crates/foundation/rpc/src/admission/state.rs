@@ -103,9 +103,10 @@ impl<Key: Ord> Counts<Key> {
     }
 }
 
-/// A peer without a running call may exceed the limit, so that one peer's stalled calls do not block the others.
-fn may_start(running: usize, limit: usize, of_peer: usize) -> bool {
-    running < limit || (of_peer == 0 && running < limit * 2)
+/// A peer without a running call may exceed the limit, so that one peer's stalled calls do not block the others. That
+/// exception counts the `peers` with running calls, because calls that started under a higher limit may be far above this one.
+fn may_start(running: usize, peers: usize, limit: usize, of_peer: usize) -> bool {
+    running < limit || (of_peer == 0 && peers < limit * 2)
 }
 
 impl<Waiter> PoolState<Waiter> {
@@ -121,11 +122,11 @@ impl<Waiter> PoolState<Waiter> {
     }
 
     fn start_next(&mut self) -> Option<Waiter> {
-        let (running, limit) = (self.running, self.limit.limit());
-        if !may_start(running, limit, 0) {
+        let (running, peers, limit) = (self.running, self.peers.0.len(), self.limit.limit());
+        if !may_start(running, peers, limit, 0) {
             return None;
         }
-        let (peer, waiter) = self.queue.pop_where(|peer, _| may_start(running, limit, self.peers.get(peer)))?;
+        let (peer, waiter) = self.queue.pop_where(|peer, _| may_start(running, peers, limit, self.peers.get(peer)))?;
         self.start(peer);
         Some(waiter)
     }
@@ -164,7 +165,7 @@ impl<Waiter> State<Waiter> {
         }
         let mut ticket = None;
         if let Some(pool) = call.pool.map(|pool| &mut self.pools[pool as usize]) {
-            if may_start(pool.running, pool.limit.limit(), pool.peers.get(&call.peer)) {
+            if may_start(pool.running, pool.peers.0.len(), pool.limit.limit(), pool.peers.get(&call.peer)) {
                 pool.start(call.peer);
             } else if pool.expected_wait(call.peer) > wait_max {
                 return Err(self.refusal(call, Cause::Queue));
@@ -298,6 +299,23 @@ mod tests {
         assert!(enter(&mut state, commit(1, Priority::Accepted)).unwrap().is_some());
         assert_eq!(enter(&mut state, commit(2, Priority::New)), Ok(None));
         assert_eq!(enter(&mut state, Call { pool: Some(Pool::StoreReads), ..long(1, Priority::Accepted) }), Ok(None));
+    }
+
+    #[test]
+    fn stalled_peer_blocks_no_other_after_the_limit_falls() {
+        let (mut state, other) = (State::new(4096), commit(2, Priority::Accepted));
+        for _ in 0..POOL_LIMIT.initial {
+            assert_eq!(enter(&mut state, commit(1, Priority::Accepted)), Ok(None));
+        }
+        let (mut now, latency) = (Mono::START, Duration::from_millis(200));
+        while state.pools[Pool::StoreCommits as usize].limit.limit() > POOL_LIMIT.min {
+            assert_eq!(enter(&mut state, other), Ok(None));
+            now = now + latency;
+            assert!(now.since(Mono::START) < Duration::from_secs(600), "the limit falls");
+            state.leave(other, None, Some((now, latency)), drop);
+        }
+        let started = (2..200).filter(|peer| enter(&mut state, commit(*peer, Priority::Accepted)) == Ok(None)).count();
+        assert_eq!(started, 2 * POOL_LIMIT.min - 1);
     }
 
     #[test]
