@@ -43,7 +43,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 const NO_SPACE: &str = "etcd is out of space: compact its history (etcdctl compact), defragment each member (etcdctl defrag), \
-     then disarm the alarm (etcdctl alarm disarm), all of it as etcd's root; or give it more (--quota-backend-bytes)";
+     then disarm the alarm (etcdctl alarm disarm), all of it as etcd's root; or raise ETCD_QUOTA_BACKEND_BYTES on all members";
 
 /// A call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
