@@ -7,6 +7,11 @@
 //! Group membership is pushed to all nodes whose rules reference the group, in rounds of bounded size. The pause
 //! between rounds grows with their cost. A large group thus uses a bounded share of this process, in small bursts,
 //! however fast it grows.
+//!
+//! A push that outlasts its round continues in the background, and delays only the further pushes to its node.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +22,7 @@ use config::Settings;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use networks::affected::{ChangeSet, NodeChanges, NodeName, Tracker};
-use networks::{GroupId, PortId};
+use networks::{GroupId, NetworkId, PortId, RouterId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use rpc::{Peers, Target};
@@ -26,6 +31,7 @@ use store::{KeyRange, Reader, Revision, View};
 use telemetry::{Cx, Ring};
 use throttle::FairQueue;
 use throttle::RetryBudget;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use world::Mono;
 
 use crate::description::{self, MetadataOf};
@@ -43,7 +49,9 @@ const MEMBERS_BYTES: usize = 512 * 1024;
 /// Timeout after which a push is retried.
 const PUSH_WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Maximum concurrent pushes.
+/// How long a round waits for one push.
+const ROUND_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Maximum concurrent pushes that a round waits for.
 const NODES_AT_ONCE: usize = 16;
 /// All live nodes have connected to a new coordinator within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
@@ -79,7 +87,7 @@ pub fn start(
         metadata,
         retries: RetryBudget::default(),
     };
-    ring.world().spawn("network push", async move { pusher.run().await });
+    ring.world().spawn("network push", Arc::new(pusher).run());
 }
 
 struct Pusher {
@@ -124,6 +132,32 @@ struct PushState {
     unknown_ports: BTreeMap<(NodeName, PortId), (Mono, u32)>,
     /// Nodes whose push failed, and the earliest time that the retry budget allows for the next one.
     delayed: BTreeMap<NodeName, Mono>,
+    /// Pushes that continue in the background. Their nodes' further changes stay pending.
+    late: BTreeMap<NodeName, LatePush>,
+}
+
+/// The ports whose guest the node does not know.
+type PushResult = Result<Vec<PortId>, rpc::Error>;
+
+/// A push that has outlasted its round. Dropping it cancels the push.
+struct LatePush {
+    node_push: NodePush,
+    /// The node's session when the push started.
+    session: Option<SessionId>,
+    answer: oneshot::Receiver<PushResult>,
+}
+
+/// The content of a push, independent of later changes to the [`PushState`].
+struct PreparedPush {
+    node: NodeName,
+    unless_at: u64,
+    /// The first request, without the descriptions that are read from the view.
+    request: wire::ApplyNetworksRequest,
+    routers: BTreeSet<RouterId>,
+    networks: BTreeSet<NetworkId>,
+    ports: Vec<PortId>,
+    /// The node's sync position afterwards, if the push makes it fully current.
+    known: Option<wire::KnownNetworks>,
 }
 
 /// The push to one node in one round.
@@ -143,6 +177,13 @@ impl PushState {
         self.pending.merge(more);
     }
 
+    /// Makes the changes of a failed push pending again, ahead of those that were added while it ran.
+    fn restore(&mut self, now: Mono, node: NodeName, node_push: NodePush) {
+        let NodePush { mut parts, unless_at, .. } = node_push;
+        parts.merge(self.pending.nodes.remove(&node).unwrap_or_default());
+        self.add(now, unless_at, ChangeSet { nodes: [(node, parts)].into(), ..ChangeSet::default() });
+    }
+
     /// Schedules an underlay update for every node.
     fn schedule_underlay(&mut self, now: Mono, revision: u64) {
         let parts = || NodeChanges { underlay: true, ..NodeChanges::default() };
@@ -158,7 +199,7 @@ impl PushState {
 }
 
 impl Pusher {
-    async fn run(&self) {
+    async fn run(self: Arc<Self>) {
         loop {
             if let Err(reason) = self.watch().await {
                 tracing::info!(reason, "resyncing networks from scratch");
@@ -168,7 +209,7 @@ impl Pusher {
     }
 
     /// Watches the store, starting from a complete snapshot.
-    async fn watch(&self) -> Result<(), String> {
+    async fn watch(self: &Arc<Self>) -> Result<(), String> {
         let open = |reader: &Reader<'_>| {
             let endpoints = Endpoints::open(reader).map_err(|error| error.to_string())?;
             let tracker = Tracker::open(reader).map_err(|error| error.to_string())?;
@@ -193,6 +234,7 @@ impl Pusher {
             members_due: self.ring.world().now(),
             unknown_ports: BTreeMap::new(),
             delayed: BTreeMap::new(),
+            late: BTreeMap::new(),
         };
         self.reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
         self.reconciler.note(&mut at.routers_due, at.tracker.routers());
@@ -205,8 +247,8 @@ impl Pusher {
             let is_connected = |node: &str| at.connected.contains_key(node) && !at.unreachable.contains(node);
             self.reconciler.write(&mut at.routers_due, &at.tracker, |node| !settled || is_connected(node)).await;
             self.ring.world().sleep(GATHER).await;
-            if at.pending.is_empty() && at.unknown_ports.is_empty() && at.queue.is_empty() && at.routers_due.is_empty()
-            {
+            let is_pushed = at.pending.is_empty() && at.late.is_empty() && at.unknown_ports.is_empty();
+            if is_pushed && at.queue.is_empty() && at.routers_due.is_empty() {
                 let changed = std::pin::pin!(self.sessions.changed(at.arrivals));
                 let advanced = std::pin::pin!(self.view.advanced(at.seen));
                 let configured = std::pin::pin!(self.settings.changed(at.configured));
@@ -253,41 +295,69 @@ impl Pusher {
     }
 
     /// Pushes the changes that are due.
-    async fn round(&self, at: &mut PushState) {
-        let start = self.ring.world().now();
+    async fn round(self: &Arc<Self>, at: &mut PushState) {
+        self.collect_late(at);
+        let world = self.ring.world();
+        let start = world.now();
         let mut members = BTreeMap::new();
         let with_members = self.take_members(at, start, &mut members);
         let due = self.take_due(at, start);
         for group in due.values().flat_map(|node_push| &node_push.parts.groups) {
             members.entry(*group).or_insert_with(|| self.members(at, *group));
         }
+        // A trailing wait for slow nodes is no cost of the round.
+        let mut busy_until = world.now();
         let from = &*at;
         let pushes = due.into_iter().map(|(node, node_push)| {
             let members = &members;
             async move {
-                let result = self.push(&node, &node_push, members, from).await;
-                (node, node_push, result)
+                let mut answer = self.spawn_push(self.prepare(&node, &node_push, members, from));
+                let result = world.timeout(ROUND_WAIT_MAX, &mut answer).await;
+                (node, node_push, answer, result, world.now())
             }
         });
         let results: Vec<_> = futures_util::stream::iter(pushes).buffer_unordered(NODES_AT_ONCE).collect().await;
-        let now = self.ring.world().now();
-        for (node, node_push, result) in results {
-            match result {
-                Ok(unknown) => note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now),
-                Err(error) => {
-                    tracing::info!(%node, %error, "failed to push network state to a node, will retry");
-                    at.delayed.insert(Arc::clone(&node), now + self.retries.pause(self.ring.world(), Duration::ZERO));
-                    at.add(
-                        now,
-                        node_push.unless_at,
-                        ChangeSet { nodes: [(node, node_push.parts)].into(), ..ChangeSet::default() },
-                    );
-                }
+        for (node, node_push, answer, result, ended) in results {
+            if let Ok(result) = result {
+                busy_until = busy_until.max(ended);
+                self.finish(at, node, node_push, result.unwrap_or_else(|error| Err(rpc::Error::unknown(error))));
+            } else {
+                let session = at.connected.get(&*node).copied();
+                at.late.insert(node, LatePush { node_push, session, answer });
             }
         }
         if with_members {
-            let pause = now.since(start).saturating_mul(MEMBERS_SHARE);
-            at.members_due = now + pause.clamp(GATHER, PUSH_WAIT_MAX);
+            let pause = busy_until.since(start).saturating_mul(MEMBERS_SHARE);
+            at.members_due = world.now() + pause.clamp(GATHER, PUSH_WAIT_MAX);
+        }
+    }
+
+    /// Finishes the late pushes that have a result, and cancels those whose session has ended.
+    fn collect_late(&self, at: &mut PushState) {
+        for (node, mut late) in std::mem::take(&mut at.late) {
+            let is_same_session = at.connected.get(&*node).copied() == late.session;
+            let result = match late.answer.try_recv() {
+                Ok(result) => result,
+                Err(TryRecvError::Empty) if is_same_session => {
+                    at.late.insert(node, late);
+                    continue;
+                }
+                Err(TryRecvError::Empty | TryRecvError::Closed) => Err(rpc::Error::unknown("the push was cancelled")),
+            };
+            self.finish(at, node, late.node_push, result);
+        }
+    }
+
+    /// Schedules the retries that the result of a push requires.
+    fn finish(&self, at: &mut PushState, node: NodeName, node_push: NodePush, result: PushResult) {
+        let now = self.ring.world().now();
+        match result {
+            Ok(unknown) => note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now),
+            Err(error) => {
+                tracing::info!(%node, %error, "failed to push network state to a node, will retry");
+                at.delayed.insert(Arc::clone(&node), now + self.retries.pause(self.ring.world(), Duration::ZERO));
+                at.restore(now, node, node_push);
+            }
         }
     }
 
@@ -298,7 +368,7 @@ impl Pusher {
         let mut due: BTreeMap<NodeName, NodePush> = BTreeMap::new();
         at.delayed.retain(|_, until| now < *until);
         for (node, parts) in std::mem::take(&mut at.pending.nodes) {
-            if at.delayed.contains_key(&node) {
+            if at.delayed.contains_key(&node) || at.late.contains_key(&node) {
                 at.pending.nodes.insert(node, parts);
                 continue;
             }
@@ -308,7 +378,7 @@ impl Pusher {
             }
         }
         for ((node, port), (when, _)) in &at.unknown_ports {
-            if *when <= now {
+            if *when <= now && !at.late.contains_key(node) {
                 let node_push = due.entry(Arc::clone(node)).or_default();
                 node_push.parts.ports.insert(*port);
                 node_push.unless_at = FORCE_PUSH;
@@ -378,51 +448,79 @@ impl Pusher {
         Ok(())
     }
 
-    async fn routers(&self, node: &NodeName, parts: &NodeChanges) -> Result<Vec<wire::RouterState>, rpc::Error> {
-        if parts.routers.is_empty() {
+    async fn routers(&self, node: &str, routers: &BTreeSet<RouterId>) -> Result<Vec<wire::RouterState>, rpc::Error> {
+        if routers.is_empty() {
             return Ok(Vec::new());
         }
-        let described =
-            self.view.read(|reader| description::routers(reader, node, &parts.routers, &self.settings)).await;
+        let described = self.view.read(|reader| description::routers(reader, node, routers, &self.settings)).await;
         Ok(described.map_err(|error| rpc::Error::not_now(error.to_string()))?.unwrap_or_else(|error| {
             tracing::error!(%node, %error, "a router cannot be described");
             Vec::new()
         }))
     }
 
-    /// Pushes to one node. Returns the ports whose guest it does not know.
-    async fn push(
+    fn prepare(
         &self,
         node: &NodeName,
         node_push: &NodePush,
         members: &BTreeMap<GroupId, wire::GroupState>,
         from: &PushState,
-    ) -> Result<Vec<PortId>, rpc::Error> {
+    ) -> PreparedPush {
         let NodePush { parts, unless_at, is_all } = node_push;
         let seen = from.seen;
-        let Some(target) = self.sessions.target(node) else { return Ok(Vec::new()) };
-        if *unless_at != FORCE_PUSH
-            && self.apply(&target, wire::ApplyNetworksRequest::default()).await?.known >= *unless_at
-        {
-            return Ok(Vec::new());
-        }
         let groups = parts.groups.iter().filter_map(|group| members.get(group).cloned()).collect();
         let gone = |group: &GroupId| wire::GroupGone {
             id: Bytes::copy_from_slice(group.as_uuid().as_bytes()),
             revision: seen.as_u64(),
         };
-        let mut request = wire::ApplyNetworksRequest {
+        let request = wire::ApplyNetworksRequest {
             groups,
             groups_gone: parts.unreferenced.iter().map(gone).collect(),
             underlay: parts.underlay.then(|| {
                 (&from.endpoints.underlay_for(node, &self.settings, seen.as_u64().max(from.configured))).into()
             }),
             locations: description::locations(&from.tracker, node, parts, seen),
-            routers: self.routers(node, parts).await?,
             ..wire::ApplyNetworksRequest::default()
         };
-        let ports: Vec<PortId> = parts.ports.iter().copied().collect();
-        let mut networks = &parts.networks;
+        // The agent may have restarted since, and the new process lacks the state pushed to this one.
+        let incarnation = from.connected.get(&**node).and_then(|arrival| arrival.incarnation).filter(|_| *is_all);
+        PreparedPush {
+            node: Arc::clone(node),
+            unless_at: *unless_at,
+            request,
+            routers: parts.routers.clone(),
+            networks: parts.networks.clone(),
+            ports: parts.ports.iter().copied().collect(),
+            known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision: seen.as_u64() }),
+        }
+    }
+
+    /// Runs a push in a task of its own, until it ends or the receiver of its result is dropped.
+    fn spawn_push(self: &Arc<Self>, prepared: PreparedPush) -> oneshot::Receiver<PushResult> {
+        let (mut sender, answer) = oneshot::channel();
+        let pusher = Arc::clone(self);
+        self.ring.world().spawn("node push", async move {
+            let result = match select(Box::pin(pusher.push(prepared)), Box::pin(sender.closed())).await {
+                Either::Left((result, _)) => result,
+                Either::Right(_) => return,
+            };
+            let _cancelled = sender.send(result);
+        });
+        answer
+    }
+
+    /// Pushes to one node.
+    async fn push(&self, prepared: PreparedPush) -> PushResult {
+        let PreparedPush { node, unless_at, mut request, routers, networks, ports, mut known } = prepared;
+        let node: &str = &node;
+        let Some(target) = self.sessions.target(node) else { return Ok(Vec::new()) };
+        if unless_at != FORCE_PUSH
+            && self.apply(&target, wire::ApplyNetworksRequest::default()).await?.known >= unless_at
+        {
+            return Ok(Vec::new());
+        }
+        request.routers = self.routers(node, &routers).await?;
+        let mut networks = &networks;
         let none = BTreeSet::new();
         let mut chunks = ports.chunks(PORTS_AT_ONCE);
         let mut unknown = Vec::new();
@@ -435,11 +533,8 @@ impl Pusher {
                 Err(error) => tracing::error!(%node, %error, "a network cannot be described"),
             }
             let is_last = chunks.len() == 0;
-            if is_last && *is_all && unknown.is_empty() {
-                // The agent may have restarted since, and the new process lacks the state pushed to this one.
-                let incarnation = from.connected.get(&**node).and_then(|arrival| arrival.incarnation);
-                request.known =
-                    incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision: seen.as_u64() });
+            if is_last && unknown.is_empty() {
+                request.known = known.take();
             }
             let answer = self.apply(&target, std::mem::take(&mut request)).await?;
             unknown.extend(answer.ports_unknown.iter().filter_map(|id| port_id(id)));
