@@ -17,6 +17,7 @@ mod client_address;
 mod connections;
 mod cpu;
 mod exchange;
+mod handshake;
 mod idle;
 mod owner;
 mod pace;
@@ -38,13 +39,14 @@ use throttle::Report;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use world::World;
 use world::permits::Permits;
 
 use crate::request::HEAD_BYTES_MAX;
 use connections::{ConnectionGuard, Connections};
+use cpu::CpuPool;
 use exchange::Resources;
+use handshake::Handshakes;
 use idle::IdleTimeoutStream;
 use owner::Owner;
 use service::ConnectionService;
@@ -52,6 +54,7 @@ use service::ConnectionService;
 pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
 pub(crate) use exchange::{UNSENT_BYTES_MAX, has_unsent_excess, offload_if_heavy, report_refusal, reserve_large_body};
 pub use exchange::{identify, offload};
+pub use handshake::listen;
 
 /// The interval at which a connection checks the rate of its responses.
 const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,7 +66,7 @@ pub struct Limits {
     pub connections: Permits,
     /// Maximum concurrent requests on one HTTP/2 connection.
     pub streams: u32,
-    /// The TLS handshake timeout.
+    /// The time that a client may take for its part of the TLS handshake.
     pub handshake: Duration,
     /// The timeout for a request's head, which is also the keep-alive timeout between requests.
     pub head: Duration,
@@ -109,12 +112,18 @@ pub async fn serve(
     stop: impl Future<Output = ()> + Send,
 ) {
     tls.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec()];
-    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let handshakes = Handshakes {
+        world: world.clone(),
+        acceptor: TlsAcceptor::from(Arc::new(tls)),
+        pool: CpuPool::for_handshakes(&world, cpu::cores() / 2),
+        timeout: limits.handshake,
+        report: limits.report.clone(),
+    };
     let connections = Connections::new(&world, &limits.connections, &limits.report);
     let resources = Resources::new(&world, &limits.report, &connections);
     let (ending, end) = watch::channel(false);
     let shutdown_grace = limits.shutdown_grace;
-    let server = ConnectionServer { acceptor, router, world: world.clone(), resources, limits, proxies, end };
+    let server = ConnectionServer { handshakes, router, world: world.clone(), resources, limits, proxies, end };
     let mut stop = pin!(stop);
     for number in 0.. {
         let next = pin!(accept(&listener, &connections, number, &world));
@@ -157,7 +166,7 @@ async fn accept(
 
 #[derive(Clone)]
 struct ConnectionServer {
-    acceptor: TlsAcceptor,
+    handshakes: Handshakes,
     router: Router,
     world: World,
     resources: Arc<Resources>,
@@ -182,18 +191,11 @@ impl ConnectionServer {
         self.limits.report.refused(self.world.now(), bodies::RATE_LIMIT, guard.connection.account().owner.subject());
     }
 
-    async fn handshake(&self, stream: TcpStream, peer: IpAddr) -> Option<TlsStream<TcpStream>> {
-        // Without TCP_NODELAY small responses wait for ACKs; a failure only makes them slower.
-        let _slower = stream.set_nodelay(true);
-        stream.readable().await.ok()?;
-        let handshake = Box::pin(self.acceptor.accept(stream));
-        self.resources.handshakes.run(&Owner::of_address(peer), handshake).await?.0.ok()
-    }
-
     async fn serve_http(&self, stream: TcpStream, peer: IpAddr, guard: &ConnectionGuard) {
         let mut evicted = pin!(guard.connection.evicted.notified());
-        let handshake = Box::pin(self.world.timeout(self.limits.handshake, self.handshake(stream, peer)));
-        let Either::Left((Ok(Some(stream)), _)) = select(handshake, evicted.as_mut()).await else { return };
+        let owner = Owner::of_address(peer);
+        let handshake = Box::pin(self.handshakes.accept(stream, &owner));
+        let Either::Left((Some(stream), _)) = select(handshake, evicted.as_mut()).await else { return };
         let h2 = stream.get_ref().1.alpn_protocol() == Some(H2);
         let bounded = IdleTimeoutStream::new(stream, &self.world, &self.limits, &guard.connection, &self.end);
         let builder = self.builder();

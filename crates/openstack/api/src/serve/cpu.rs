@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use throttle::{FairQueue, Ticket};
+use throttle::FairQueue;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use world::{BoxFuture, World};
@@ -27,29 +27,94 @@ const ESTIMATES: usize = 16_384;
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// The number of cores, and at least two.
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(2, usize::from).max(2)
+}
+
+/// The order of one owner's jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JobOrder {
+    /// The order of arrival.
+    Oldest,
+    /// Futures that have started, then alternately the oldest and the newest. The oldest therefore cannot starve, and
+    /// half of the time goes to clients that are still waiting, however long the queue is.
+    BothEnds,
+}
+
 /// A queue of jobs, and the threads that run them.
 pub(super) struct CpuPool {
     world: World,
     threads_max: usize,
     owner_threads_max: usize,
+    order: JobOrder,
     state: Mutex<PoolState>,
 }
 
 #[derive(Default)]
 struct PoolState {
-    queue: FairQueue<Owner, Job>,
+    /// One turn for each queued job. Its owner's [`Jobs`] decide which job takes it.
+    queue: FairQueue<Owner, ()>,
+    jobs: BTreeMap<Owner, Jobs>,
+    submitted: u64,
     /// The owners of the running jobs, each with its number of them.
     running: BTreeMap<Owner, usize>,
     threads: usize,
 }
 
+/// The queued jobs of one owner, by number.
+#[derive(Default)]
+struct Jobs {
+    /// These go first.
+    started: BTreeMap<u64, Job>,
+    others: BTreeMap<u64, Job>,
+    is_newest_next: bool,
+}
+
+impl Jobs {
+    fn pop(&mut self, order: JobOrder) -> Option<Job> {
+        if let Some((_, job)) = self.started.pop_first() {
+            return Some(job);
+        }
+        let is_newest = self.is_newest_next;
+        self.is_newest_next = order == JobOrder::BothEnds && !is_newest;
+        let next = if is_newest { self.others.pop_last() } else { self.others.pop_first() };
+        next.map(|(_, job)| job)
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Job> {
+        self.started.remove(&number).or_else(|| self.others.remove(&number))
+    }
+}
+
+impl PoolState {
+    /// Removes the job of `owner` that `choose` selects.
+    fn take(&mut self, owner: &Owner, choose: impl FnOnce(&mut Jobs) -> Option<Job>) -> Option<Job> {
+        let jobs = self.jobs.get_mut(owner)?;
+        let job = choose(jobs);
+        if jobs.started.is_empty() && jobs.others.is_empty() {
+            self.jobs.remove(owner);
+        }
+        job
+    }
+}
+
 /// Removes a job from the queue when its caller is dropped.
-struct QueuedJob<'a>(&'a CpuPool, Ticket);
+struct QueuedJob<'a> {
+    pool: &'a CpuPool,
+    owner: &'a Owner,
+    number: u64,
+}
 
 impl Drop for QueuedJob<'_> {
     fn drop(&mut self) {
+        let mut state = self.pool.state.lock();
+        let cancelled = state.take(self.owner, |jobs| jobs.remove(self.number));
+        if cancelled.is_some() {
+            state.queue.pop_newest(self.owner);
+        }
         // The job is dropped after the lock is released.
-        let _cancelled = self.0.state.lock().queue.remove(self.1);
+        drop(state);
     }
 }
 
@@ -63,7 +128,14 @@ impl Wake for Wakeup {
 
 impl CpuPool {
     pub(super) fn new(world: &World, threads_max: usize, owner_threads_max: usize) -> Arc<CpuPool> {
-        Arc::new(CpuPool { world: world.clone(), threads_max, owner_threads_max, state: Mutex::default() })
+        let (world, order) = (world.clone(), JobOrder::Oldest);
+        Arc::new(CpuPool { world, threads_max, owner_threads_max, order, state: Mutex::default() })
+    }
+
+    /// A pool for short futures whose clients give up after a while. One owner may use all threads.
+    pub(super) fn for_handshakes(world: &World, threads_max: usize) -> Arc<CpuPool> {
+        let (world, order) = (world.clone(), JobOrder::BothEnds);
+        Arc::new(CpuPool { world, threads_max, owner_threads_max: threads_max, order, state: Mutex::default() })
     }
 
     /// Runs `future` to its end. Returns its output and the time spent polling it, or `None` if it has panicked.
@@ -73,6 +145,7 @@ impl CpuPool {
         mut future: BoxFuture<'static, T>,
     ) -> Option<(T, Duration)> {
         let (wakeup, mut spent) = (Arc::new(Wakeup(Notify::new())), Duration::ZERO);
+        let mut has_started = false;
         loop {
             let (waker, world) = (Waker::from(Arc::clone(&wakeup)), self.world.clone());
             let (reply, polled) = oneshot::channel();
@@ -81,10 +154,11 @@ impl CpuPool {
                 let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
                 let _cancelled = reply.send((future, poll, world.now().since(start)));
             };
-            let queued = self.submit(owner, Box::new(job));
+            let queued = self.submit(owner, Box::new(job), has_started);
             let (returned, poll, took) = polled.await.ok()?;
             drop(queued);
             spent += took;
+            has_started = true;
             match poll {
                 Poll::Ready(output) => return Some((output, spent)),
                 Poll::Pending => future = returned,
@@ -93,16 +167,21 @@ impl CpuPool {
         }
     }
 
-    fn submit(self: &Arc<Self>, owner: &Owner, job: Job) -> QueuedJob<'_> {
+    fn submit<'a>(self: &'a Arc<Self>, owner: &'a Owner, job: Job, has_started: bool) -> QueuedJob<'a> {
         let mut state = self.state.lock();
-        let ticket = state.queue.push(owner.clone(), 1, job);
+        state.submitted += 1;
+        let number = state.submitted;
+        state.queue.push(owner.clone(), 1, ());
+        let jobs = state.jobs.entry(owner.clone()).or_default();
+        let list = if has_started && self.order == JobOrder::BothEnds { &mut jobs.started } else { &mut jobs.others };
+        list.insert(number, job);
         if state.threads < self.threads_max && self.may_start(&state.running, owner) {
             state.threads += 1;
             drop(state);
             let pool = Arc::clone(self);
             let _detached = Handle::current().spawn_blocking(move || pool.run_jobs());
         }
-        QueuedJob(self, ticket)
+        QueuedJob { pool: self, owner, number }
     }
 
     fn may_start(&self, running: &BTreeMap<Owner, usize>, owner: &Owner) -> bool {
@@ -114,8 +193,9 @@ impl CpuPool {
         let mut state = self.state.lock();
         loop {
             let PoolState { queue, running, .. } = &mut *state;
-            let Some((owner, job)) = queue.pop_where(|owner, _| self.may_start(running, owner)) else { break };
-            *running.entry(owner.clone()).or_default() += 1;
+            let Some((owner, ())) = queue.pop_where(|owner, _| self.may_start(running, owner)) else { break };
+            let Some(job) = state.take(&owner, |jobs| jobs.pop(self.order)) else { continue };
+            *state.running.entry(owner.clone()).or_default() += 1;
             let start = self.world.now();
             // The caller learns of a panic from its closed channel.
             let _panicked = MutexGuard::unlocked(&mut state, || catch_unwind(AssertUnwindSafe(job)));
@@ -196,6 +276,28 @@ mod tests {
         assert!(started.load(Ordering::Relaxed) <= 1);
         (0..8).for_each(|_| release.send(()).unwrap());
         assert!(many.await.iter().all(Option::is_some));
+    }
+
+    #[tokio::test]
+    async fn handshakes_resume_first_then_run_from_both_ends() {
+        let world = world::os::OsHost::world(Handle::current(), &std::env::temp_dir());
+        for (pool, expected) in
+            [(CpuPool::for_handshakes(&world, 1), [5, 0, 4, 2, 3]), (CpuPool::new(&world, 1, 1), [0, 2, 3, 4, 5])]
+        {
+            // The test takes the place of the only thread.
+            pool.state.lock().threads = 1;
+            let (owner, (ran, order)) = (owner("one"), mpsc::channel::<u32>());
+            let mut queued = Vec::new();
+            for number in 0..6 {
+                let ran = ran.clone();
+                queued.push(pool.submit(&owner, Box::new(move || ran.send(number).unwrap()), number == 5));
+            }
+            drop(queued.remove(1));
+            assert_eq!(pool.state.lock().queue.len(), 5);
+            pool.run_jobs();
+            assert_eq!(order.try_iter().collect::<Vec<_>>(), expected);
+            assert!(pool.state.lock().jobs.is_empty());
+        }
     }
 
     #[tokio::test]

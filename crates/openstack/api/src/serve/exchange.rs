@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use world::{BoxFuture, World};
 
 use super::connections::{Connection, Connections};
-use super::cpu::{CostEstimates, CpuPool};
+use super::cpu::{CostEstimates, CpuPool, cores};
 use super::owner::{Account, Owner};
 
 /// An owner's reads are refused while this much of its large responses is unsent.
@@ -32,7 +32,6 @@ pub(super) struct Resources {
     pub(super) world: World,
     pub(super) report: Report,
     pub(super) connections: Arc<Connections>,
-    pub(super) handshakes: Arc<CpuPool>,
     heavy_requests: Arc<CpuPool>,
     estimates: CostEstimates,
     anonymous_large_bodies: Arc<Semaphore>,
@@ -40,12 +39,11 @@ pub(super) struct Resources {
 
 impl Resources {
     pub(super) fn new(world: &World, report: &Report, connections: &Arc<Connections>) -> Arc<Resources> {
-        let cores = std::thread::available_parallelism().map_or(2, usize::from).max(2);
+        let cores = cores();
         Arc::new(Resources {
             world: world.clone(),
             report: report.clone(),
             connections: Arc::clone(connections),
-            handshakes: CpuPool::new(world, cores / 2, cores / 2),
             heavy_requests: CpuPool::new(world, cores, cores - 1),
             estimates: CostEstimates::default(),
             anonymous_large_bodies: Arc::new(Semaphore::new(ANONYMOUS_LARGE_BODIES_MAX)),

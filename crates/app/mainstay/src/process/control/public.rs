@@ -14,7 +14,6 @@ use nodes::Hosts;
 use pki::Role;
 use rpc::Target;
 use store::Record;
-use tokio::net::TcpListener;
 use volumes::Volumes;
 use world::World;
 
@@ -58,7 +57,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let Process { base, view, networks, .. } = process;
     let Base { world, plan, ring, membership, metrics, settings, .. } = base;
     let listen = plan.home.cell.listen;
-    let listener = TcpListener::bind(listen).await.with_context(|| {
+    let listener = api::serve::listen(listen).with_context(|| {
         format!("cannot listen on {listen}: is another cell running? (--listen ADDRESS:PORT chooses another address)")
     })?;
     let listens = listener.local_addr()?;
