@@ -110,6 +110,9 @@ impl Query {
                 "limit" => most = limit(value)?,
                 "marker" => marker = Some(value.clone()),
                 "page_reverse" => back = api::schema::parse_bool(&Value::from(value.as_str())).unwrap_or(false),
+                "tags" | "tags-any" | "not-tags" | "not-tags-any" => {
+                    filters.entry(name.clone()).or_default().extend(value.split(',').map(str::to_owned));
+                }
                 _ => {
                     filters.entry(name.clone()).or_default().insert(normalize_filter(name, value));
                 }
@@ -381,14 +384,16 @@ fn matches(value: &Value, wanted: &BTreeSet<String>) -> bool {
     }
 }
 
+/// The cost depends on the resource's tags, not on the number of `wanted` ones.
 fn tags(filter: &str, wanted: &BTreeSet<String>, has: &Value) -> bool {
     let has: Vec<&str> = has.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let mut wanted = wanted.iter().flat_map(|list| list.split(','));
+    let has_all = || wanted.iter().all(|tag| has.contains(&tag.as_str()));
+    let has_any = || has.iter().any(|tag| wanted.contains(*tag));
     match filter {
-        "tags" => wanted.all(|tag| has.contains(&tag)),
-        "tags-any" => wanted.any(|tag| has.contains(&tag)),
-        "not-tags" => !wanted.all(|tag| has.contains(&tag)),
-        _ => !wanted.any(|tag| has.contains(&tag)),
+        "tags" => has_all(),
+        "tags-any" => has_any(),
+        "not-tags" => !has_all(),
+        _ => !has_any(),
     }
 }
 
@@ -411,4 +416,20 @@ fn fixed_ips(wanted: &BTreeSet<String>, fixed: &[Value]) -> Result<bool, Fault> 
         if is_partial { field.contains(value) } else { field == value }
     };
     Ok(kinds.iter().all(|(kind, values)| values.iter().any(|value| fixed.iter().any(|f| part(f, kind, value)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tag_filters_are_split_once_into_distinct_tags() {
+        let query = Query::parse(Some(&format!("tags-any={}b&tags-any=c", "a,".repeat(5000)))).unwrap();
+        let wanted = &query.filters["tags-any"];
+        assert_eq!(wanted.iter().map(String::as_str).collect::<Vec<_>>(), ["a", "b", "c"]);
+        let check = |has: Value| ["tags", "tags-any", "not-tags", "not-tags-any"].map(|name| tags(name, wanted, &has));
+        assert_eq!(check(json!(["d", "c", "b", "a"])), [true, true, false, false]);
+        assert_eq!(check(json!(["b"])), [false, true, true, false]);
+        assert_eq!(check(json!(["d"])), [false, false, true, true]);
+    }
 }
