@@ -1,6 +1,6 @@
 //! Filters for image lists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::Fault;
 use images::Image;
@@ -10,7 +10,7 @@ use crate::field::Field;
 
 /// One condition.
 pub(crate) enum Filter {
-    /// A field has one of these values.
+    /// A field has one of these values, which are sorted and distinct.
     Field(Field, Vec<String>),
     Tag(String),
     SizeMin(u64),
@@ -50,7 +50,7 @@ impl Filter {
     pub(crate) fn matches(&self, image: &Image) -> bool {
         let size = || image.content().map(|content| content.size_bytes);
         match self {
-            Filter::Field(field, values) => field.text(image).is_some_and(|text| values.contains(&text)),
+            Filter::Field(field, values) => field.text(image).is_some_and(|text| values.binary_search(&text).is_ok()),
             Filter::Tag(tag) => image.tags.contains(tag),
             Filter::SizeMin(min) => size().is_some_and(|size| size >= *min),
             Filter::SizeMax(max) => size().is_some_and(|size| size <= *max),
@@ -94,20 +94,20 @@ fn values(name: &str, field: Field, value: String) -> Result<Vec<String>, Fault>
     }
 }
 
-/// Parses comma-separated values. A value that contains a comma is quoted.
+/// Parses comma-separated values, and sorts them. A value that contains a comma is quoted.
 fn parse_list(list: &str) -> Result<Vec<String>, Fault> {
     let mut rest = list;
-    let mut values = Vec::new();
+    let mut values = BTreeSet::new();
     let bad = || Fault::bad_request(format!("Invalid filter value {list}. Quotes are not closed."));
     loop {
         let (value, remainder) = match rest.strip_prefix('"') {
             Some(quoted) => quoted.split_once('"').ok_or_else(bad)?,
             None => rest.split_at(rest.find(',').unwrap_or(rest.len())),
         };
-        values.push(value.to_owned());
+        values.insert(value.to_owned());
         match remainder.strip_prefix(',') {
             Some(more) => rest = more,
-            None if remainder.is_empty() => return Ok(values),
+            None if remainder.is_empty() => return Ok(values.into_iter().collect()),
             None => return Err(bad()),
         }
     }
@@ -144,4 +144,15 @@ pub(crate) fn boolean(name: &str, value: &str) -> Result<bool, Fault> {
 
 pub(crate) fn word<T>(name: &str, value: &str, from: impl Fn(&str) -> Option<T>) -> Result<T, Fault> {
     from(value).ok_or_else(|| Fault::bad_request(format!("Invalid {name} value: {value}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_values_are_sorted_and_distinct() {
+        let list = format!("{}\"a,b\",b", "c,".repeat(5000));
+        assert_eq!(parse_list(&list).unwrap(), ["a,b", "b", "c"]);
+    }
 }
