@@ -19,6 +19,9 @@ use crate::fields::uuid;
 use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
 use crate::volume::VolumeRecord;
 
+/// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
+const VERIFIER: &str = "image service";
+
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RESTORE, RESTORE_VERIFIED)
         .step(Verify)
@@ -58,6 +61,7 @@ impl Step<()> for Verify {
             Ok::<_, StepError>(image.blobs())
         });
         for blob in blobs.await?? {
+            let _slot = cx.command_slot(VERIFIER).await;
             let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
             // A verification leaves nothing to undo, regardless of the call's outcome.
             let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
