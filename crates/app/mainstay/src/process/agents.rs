@@ -90,6 +90,7 @@ struct Process<'a> {
     ring: Arc<Ring>,
     metrics: Metrics,
     health: Health,
+    refusals: Arc<signing::Refusals>,
     settings: Arc<Settings>,
     bootstrap: Vec<Target>,
 }
@@ -149,7 +150,8 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     format::record_in_log(world, &settings, &journal);
     metrics::describe_release(&metrics, &settings);
     let bootstrap = membership::bootstrap(home, &plan.bootstrap)?;
-    let process = Process { world, plan, boot, journal, ring, metrics, health, settings, bootstrap };
+    let refusals = super::signatures::reported_refusals(world, &metrics, &health);
+    let process = Process { world, plan, boot, journal, ring, metrics, health, refusals, settings, bootstrap };
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
@@ -264,7 +266,7 @@ async fn start_node(
             scratch: dir.join("scratch").join(name),
             files: Arc::new(agent::OnDisk),
             verifier: super::signatures::verifier(&credentials),
-            refusals: signing::Refusals::new(world, metrics),
+            refusals: Arc::clone(&process.refusals),
             ring: Arc::clone(&ring),
         },
     );

@@ -18,10 +18,16 @@ pub fn start(
     metrics: &Metrics,
     health: &Health,
 ) -> anyhow::Result<Signatures> {
+    let refusals = reported_refusals(world, metrics, health);
+    Ok(Signatures { signer: Signer::new(world, credentials)?, verifier: verifier(credentials), refusals })
+}
+
+/// The refusals of a process. The latest one is a problem in `health`, and so in `mainstay status`.
+pub fn reported_refusals(world: &World, metrics: &Metrics, health: &Health) -> Arc<Refusals> {
     let refusals = Refusals::new(world, metrics);
     let reported = Arc::clone(&refusals);
     health.add_problem_source(move || Vec::from_iter(reported.problem()));
-    Ok(Signatures { signer: Signer::new(world, credentials)?, verifier: verifier(credentials), refusals })
+    refusals
 }
 
 /// A verifier for every CA that the cell has had: an operation may be older than the current one.
