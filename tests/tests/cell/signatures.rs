@@ -36,7 +36,8 @@ fn altered_operation_is_refused_and_genuine_one_runs() {
         let is_named = problems.contains(&altered) && problems.contains("differs from its signature");
         if is_named { Ok(()) } else { Err(problems) }
     });
-    assert_eq!(admin.show(&altered).is(200).text("/server/status"), "BUILD");
+    let failed = admin.reaches(&altered, "ERROR");
+    assert!(failed["fault"]["message"].to_string().contains("signature"), "{failed}");
     assert_eq!(cell.guests().into_keys().collect::<Vec<_>>(), std::slice::from_ref(&genuine));
 
     cell.operator(&["keys", "rotate", "signing"]);

@@ -429,8 +429,8 @@ pub(crate) fn end(reader: &Reader<'_>, operation: &Operation, txn: &mut Txn) {
 }
 
 /// Removes the operation under `id` with `txn`, without trusting its record. If its journal is long, removes only a part
-/// of that.
-pub(crate) fn discard(reader: &Reader<'_>, id: OperationId, revision: Revision, txn: &mut Txn) {
+/// of that. Returns the subject that `txn` frees.
+pub(crate) fn discard(reader: &Reader<'_>, id: OperationId, revision: Revision, txn: &mut Txn) -> Option<String> {
     txn.unchanged(Operation::key_of(&id), revision);
     let names_it = |(_, entry): &(&Key, &store::Entry)| id_in(entry) == Some(id);
     let keys_of = |prefix: Key| reader.range(KeyRange::prefix(prefix.as_bytes())).filter(names_it);
@@ -440,16 +440,19 @@ pub(crate) fn discard(reader: &Reader<'_>, id: OperationId, revision: Revision, 
         txn.remove((*key).clone(), entry.modified);
     }
     if !parts.is_empty() {
-        return;
+        return None;
     }
-    let mut held = keys_of(busy_key(""));
+    let (mut held, mut freed) = (keys_of(busy_key("")), None);
     if let Some((key, entry)) = held.next() {
+        let subject = key.to_text()[busy_key("").as_bytes().len()..].to_owned();
         txn.unchanged(key.clone(), entry.modified);
-        release(reader, &key.to_text()[busy_key("").as_bytes().len()..], txn);
+        release(reader, &subject, txn);
+        freed = Some(subject);
     }
     if held.next().is_none() {
         txn.delete(Operation::key_of(&id));
     }
+    freed
 }
 
 /// Frees `subject` with `txn`, or passes it to the operation that waits for it.

@@ -11,7 +11,7 @@ use prost::Message;
 use rpc::{Peers, Verdict};
 use signing::Signer;
 use signing::operation::SignedOperation;
-use store::{DecodeError, ReadError, Revision, Txn, View};
+use store::{DecodeError, ReadError, Reader, Revision, Txn, View};
 use telemetry::Cx;
 use world::Wall;
 
@@ -231,6 +231,13 @@ pub struct NoConclusion;
 
 impl<S: Send + Sync> Conclusion<S> for NoConclusion {}
 
+/// The failure that a tenant sees when an operation is refused.
+pub const REFUSAL_FAULT: &str = "the operation was refused because its signature is not valid. Contact your operator";
+
+/// Records the failure on the given subject, in the transaction that frees it from a refused operation. The operation
+/// may be forged, so a handler must not destroy anything.
+pub type RefusalHandler = fn(&Reader<'_>, &str, Wall, &mut Txn);
+
 /// A workflow with the type of its state hidden.
 pub struct Workflow {
     /// Its name, stored with each operation.
@@ -241,9 +248,16 @@ pub struct Workflow {
     pub no_return: usize,
     pub(crate) steps: Vec<ListedStep>,
     pub(crate) conclusion: Box<dyn EncodedConclusion>,
+    pub(crate) on_refusal: Option<RefusalHandler>,
 }
 
 impl Workflow {
+    /// Sets the handler for refused operations of this kind.
+    #[must_use]
+    pub fn with_refusal_handler(self, handler: RefusalHandler) -> Workflow {
+        Workflow { on_refusal: Some(handler), ..self }
+    }
+
     /// Starts the list of a workflow's steps. Journals store a step's position, so the list is fixed for a version.
     pub fn builder<S>(kind: &'static str, version: u32) -> WorkflowBuilder<S> {
         WorkflowBuilder { kind, version, no_return: None, steps: Vec::new(), state: PhantomData }
@@ -294,7 +308,14 @@ impl<S: Message + Default + 'static> WorkflowBuilder<S> {
     pub fn build(self, conclusion: impl Conclusion<S> + 'static) -> Workflow {
         let WorkflowBuilder { kind, version, no_return, steps, state } = self;
         let no_return = no_return.unwrap_or(steps.len());
-        Workflow { kind, version, no_return, steps, conclusion: Box::new(StateCodec(conclusion, state)) }
+        Workflow {
+            kind,
+            version,
+            no_return,
+            steps,
+            conclusion: Box::new(StateCodec(conclusion, state)),
+            on_refusal: None,
+        }
     }
 }
 

@@ -47,6 +47,7 @@ pub mod password;
 mod port;
 mod power;
 pub mod reconcile;
+mod refusal;
 pub mod reports;
 pub mod reservation;
 pub mod server;

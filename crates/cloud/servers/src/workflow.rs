@@ -3,7 +3,7 @@
 use coordinator::Workflow;
 
 pub use crate::step::Context;
-use crate::{boot, change, delete, port, power, volume};
+use crate::{boot, change, delete, port, power, refusal, volume};
 
 /// All workflows on servers and volumes, except migrations.
 pub fn all(context: &Context) -> Vec<Workflow> {
@@ -12,6 +12,7 @@ pub fn all(context: &Context) -> Vec<Workflow> {
     boot::workflows(context)
         .into_iter()
         .chain(single.map(|workflow| workflow(context)))
+        .map(|workflow| workflow.with_refusal_handler(refusal::record_failure))
         .chain(volume::workflows(context))
         .chain(volumes::workflow::all(&context.volumes()))
         .chain(port::workflows(context))

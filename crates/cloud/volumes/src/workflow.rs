@@ -18,10 +18,15 @@ pub mod upload;
 use std::sync::Arc;
 
 use coordinator::Workflow;
+use coordinator::workflow::REFUSAL_FAULT;
+use node_spec::VolumeId;
 use nodes::NodeSessions;
 use secrets::Vault;
+use store::{Reader, Record, Txn};
+use world::Wall;
 
 use crate::server::ServerLookup;
+use crate::volume::VolumeRecord;
 
 /// The steps' dependencies besides the store and the peers.
 #[derive(Clone)]
@@ -36,7 +41,7 @@ pub struct Context {
 
 /// All workflows of this crate.
 pub fn all(context: &Context) -> Vec<Workflow> {
-    vec![
+    let workflows = [
         extend::workflow(context),
         copy::workflow(context),
         upload::workflow(context),
@@ -48,5 +53,17 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         delete::workflow(context),
         retype::workflow(context),
         forget::workflow(context),
-    ]
+    ];
+    workflows.into_iter().map(|workflow| workflow.with_refusal_handler(record_refusal)).collect()
+}
+
+/// Sets the fault of a volume whose operation was refused, unless it has one. An administrator can clear it.
+fn record_refusal(reader: &Reader<'_>, subject: &str, now: Wall, txn: &mut Txn) {
+    let Ok(id) = subject.parse::<VolumeId>() else { return };
+    if let Ok(Some((volume, revision))) = reader.get::<VolumeRecord>(&id)
+        && volume.fault.is_none()
+    {
+        let failed = VolumeRecord { fault: Some(REFUSAL_FAULT.to_owned()), updated: now, ..volume };
+        txn.replace(failed.key(), revision, failed.encode());
+    }
 }

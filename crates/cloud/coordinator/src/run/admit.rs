@@ -1,7 +1,7 @@
 //! Verifies an operation before its first step runs in this process, and removes one that is refused.
 //!
 //! A refused operation's input cannot be trusted, so no step, undo or conclusion runs for it. Its subject becomes free for
-//! other operations.
+//! other operations, and the workflow's [`RefusalHandler`] records the failure there.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +18,7 @@ use world::World;
 use crate::period::{self, AuthorityHash, SigningPeriod};
 use crate::record::{self, Operation, OperationId};
 use crate::verify::{self, EndedOperations};
+use crate::workflow::RefusalHandler;
 
 /// How long an operation signed under an unknown CA waits for this process to learn of that CA.
 const AUTHORITY_WAIT: Duration = Duration::from_secs(30);
@@ -102,7 +103,13 @@ impl Admitter {
     }
 
     /// Decides about `operation`, which was read under `id` at `revision`.
-    pub(super) async fn admit(&self, id: OperationId, operation: &Operation, revision: Revision) -> Admission {
+    pub(super) async fn admit(
+        &self,
+        id: OperationId,
+        operation: &Operation,
+        revision: Revision,
+        on_refusal: Option<RefusalHandler>,
+    ) -> Admission {
         let give_up_at = self.world.now() + AUTHORITY_WAIT;
         loop {
             let signer = verify::signer_of(&self.signatures.verifier, id, operation);
@@ -126,7 +133,7 @@ impl Admitter {
                     self.world.sleep(RETRY_PAUSE).await;
                 }
                 Some(Err(refusal)) => {
-                    self.remove(id, operation, revision, &refusal).await;
+                    self.remove(id, operation, revision, &refusal, on_refusal).await;
                     return Admission::Stop;
                 }
             }
@@ -141,14 +148,24 @@ impl Admitter {
 
     /// Removes the operation and reports it, unless its record has changed since `revision`: the watch then delivers it
     /// again.
-    async fn remove(&self, id: OperationId, operation: &Operation, revision: Revision, refusal: &Refusal) {
+    async fn remove(
+        &self,
+        id: OperationId,
+        operation: &Operation,
+        revision: Revision,
+        refusal: &Refusal,
+        on_refusal: Option<RefusalHandler>,
+    ) {
         let mut is_reported = false;
         loop {
             let removed = self.view.decide(|reader, txn| {
                 let is_unchanged =
                     reader.entry(&Operation::key_of(&id)).is_some_and(|entry| entry.modified == revision);
-                if is_unchanged {
-                    record::discard(reader, id, revision, txn);
+                if is_unchanged
+                    && let Some(subject) = record::discard(reader, id, revision, txn)
+                    && let Some(record_failure) = on_refusal
+                {
+                    record_failure(reader, &subject, self.world.wall(), txn);
                 }
                 Ok::<_, DecideError>(is_unchanged)
             });

@@ -125,7 +125,9 @@ async fn load<'a>(
             return None;
         }
     }
-    let Admission::Run(signature) = coordinator.admitter.admit(id, &operation, revision).await else { return None };
+    let on_refusal = coordinator.workflow(&operation).and_then(|workflow| workflow.on_refusal);
+    let admission = coordinator.admitter.admit(id, &operation, revision, on_refusal).await;
+    let Admission::Run(signature) = admission else { return None };
     let Some(workflow) = coordinator.workflow(&operation) else {
         tracing::error!(
             operation = %id, kind = operation.kind, version = operation.version,

@@ -12,6 +12,10 @@ use crate::period;
 /// Longer than the wait for an unknown CA.
 const SETTLE: Duration = Duration::from_secs(60);
 
+fn mark_refused(_: &store::Reader<'_>, subject: &str, _: world::Wall, txn: &mut Txn) {
+    txn.put(Key::from(format!("refused/{subject}")), Bytes::new());
+}
+
 struct Cell {
     world: World,
     view: Arc<View>,
@@ -48,7 +52,8 @@ impl Cell {
 
     async fn start(&self) -> Arc<Coordinator> {
         let step = RecordingStep { by: NAME, ran: Arc::clone(&self.ran) };
-        let workflows = vec![Workflow::builder("test", 1).step(step).build(NoConclusion)];
+        let workflows =
+            vec![Workflow::builder("test", 1).step(step).build(NoConclusion).with_refusal_handler(mark_refused)];
         let options = Options { signatures: self.signatures.clone(), ..options(&self.world, NAME) };
         let peers: Arc<dyn Peers> = Arc::new(NoPeers);
         let coordinator = Coordinator::start(&self.view, &self.ring, &peers, &Directory::new(), workflows, options);
@@ -233,5 +238,10 @@ fn altered_subject_is_freed_and_a_long_journal_removed() {
         }
         cell.start().await;
         cell.expect(0, Some("it differs from its signature"));
+        let is_marked = |subject: &str| {
+            let key = Key::from(format!("refused/{subject}"));
+            cell.view.peek(|reader| reader.entry(&key).is_some())
+        };
+        assert!(is_marked(&id.to_string()) && !is_marked("another"));
     });
 }
