@@ -85,6 +85,21 @@ impl AuditLog {
                 actor.name = describer.find_or_id(tables::USER, &actor.id).name;
             }
         });
+        self.submit(event);
+    }
+
+    /// Reports a request that was refused because its sender exceeds a limit. The entry names no route, resource or token,
+    /// so a flood is a single event, and leaves the sender's share to its other refusals.
+    pub fn report_rate_limited(&self, origin: &Origin, reason: &str) {
+        let mut event = self.0.author.entry_for(origin, Outcome::Denied);
+        (event.action, event.reason) = ("rate-limited request".to_owned(), reason.to_owned());
+        if let Some(actor) = &mut event.actor {
+            actor.credential.clear();
+        }
+        self.submit(event);
+    }
+
+    fn submit(&self, event: Entry) {
         let mut queue = self.0.queue.lock();
         let admitted = queue.limiter.admit(event);
         self.enqueue(&mut queue, admitted);

@@ -282,6 +282,21 @@ fn repeated_refusals_are_counted_then_the_log_is_idle() {
 }
 
 #[test]
+fn rate_limited_requests_of_a_sender_are_one_event() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        for route in 0..100 {
+            let origin = Origin { action: format!("GET /{route}"), ..Origin::default() };
+            cell.log.report_rate_limited(&origin, "429");
+        }
+        cell.log.flush().await;
+        let entries = cell.entries().await;
+        assert_eq!((entries.len(), events(&entries)), (2, 100));
+        assert!(entries.iter().all(|entry| entry.outcome() == Outcome::Denied && entry.reason == "429"));
+    });
+}
+
+#[test]
 fn flood_is_bounded_counted_and_hides_no_login() {
     world_sim::run(async {
         let cell = Cell::new().await;

@@ -111,8 +111,12 @@ pub(crate) async fn enter(
     }
     let flow = flow_for(cx.origin.client, verified.as_ref().map(|result| result.as_deref()));
     let class = if is_login { Class::Login } else { class_of(cx.dialect, &parts.method, route, &flow) };
-    let slot = Slot::acquire(admission, &flow, class, parts.extensions.get::<RetryState>()).await?;
-    Ok((Request::from_parts(parts, body), slot))
+    let slot = Slot::acquire(admission, &flow, class, parts.extensions.get::<RetryState>()).await;
+    // No handler runs for a refused request, so its audit log entry gets the actor here.
+    if let Some(caller) = caller.filter(|_| slot.is_err()) {
+        cx.origin.actor.get_or_init(|| crate::audit::actor_of(caller));
+    }
+    Ok((Request::from_parts(parts, body), slot?))
 }
 
 /// The right to run one request.

@@ -113,6 +113,8 @@ pub fn report(log: &AuditLog, origin: &Origin, status: StatusCode) {
         }
     } else if login_refusal.is_some() {
         log.report(origin, Outcome::Failure, &status.to_string());
+    } else if status == StatusCode::TOO_MANY_REQUESTS {
+        log.report_rate_limited(origin, &status.to_string());
     }
 }
 
