@@ -13,7 +13,7 @@ pub(crate) const ENTRY_VERSION: u8 = 1;
 pub struct Filter {
     /// Ids or names of resources, one of which must occur; empty: any.
     pub resources: Vec<String>,
-    /// The same for the actor.
+    /// The same for the actor, also as `name@domain`.
     pub users: Vec<String>,
     /// The same for the project of the actor or of a resource.
     pub projects: Vec<String>,
@@ -35,9 +35,28 @@ pub(crate) enum Field {
 
 /// The properties of an entry besides its terms.
 #[derive(Default)]
-pub(crate) struct Outline {
+pub(crate) struct Outline<'a> {
     pub(crate) at_us: u64,
     is_usage: bool,
+    user: &'a [u8],
+    domain: &'a [u8],
+}
+
+/// Whether two texts are equal apart from letter case.
+#[inline]
+pub(crate) fn is_same(wanted: &str, term: &[u8]) -> bool {
+    fn folded(text: &str) -> impl Iterator<Item = char> + '_ {
+        text.chars().flat_map(char::to_lowercase).map(|letter| if letter == 'ς' { 'σ' } else { letter })
+    }
+    wanted.as_bytes().eq_ignore_ascii_case(term)
+        || (!wanted.is_ascii()
+            && !term.is_ascii()
+            && std::str::from_utf8(term).is_ok_and(|term| folded(wanted).eq(folded(term))))
+}
+
+/// The readings of `text` as `name@domain`. Both parts may contain `@`.
+pub(crate) fn qualified_names(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.match_indices('@').map(move |(at, _)| (&text[..at], &text[at + 1..]))
 }
 
 impl Filter {
@@ -64,15 +83,18 @@ impl Filter {
     pub(crate) fn matches(&self, value: &[u8]) -> Option<bool> {
         let mut matched = [&self.resources, &self.users, &self.projects].map(Vec::is_empty);
         let outline = terms(value, |field, term| {
-            matched[field as usize] |= self.wanted(field).iter().any(|it| it.as_bytes().eq_ignore_ascii_case(term));
+            matched[field as usize] |= self.wanted(field).iter().any(|it| is_same(it, term));
         })?;
+        let mut qualified = self.users.iter().flat_map(|user| qualified_names(user));
+        matched[Field::User as usize] |=
+            qualified.any(|(name, domain)| is_same(name, outline.user) && is_same(domain, outline.domain));
         let is_wanted = self.with_usage || !outline.is_usage;
         Some(is_wanted && matched == [true; 3] && self.overlaps(outline.at_us, outline.at_us))
     }
 }
 
 /// Visits the searchable texts of a stored `Entry`. `None` if it is unreadable.
-pub(crate) fn terms(value: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option<Outline> {
+pub(crate) fn terms(value: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option<Outline<'_>> {
     let mut entry = value.strip_prefix(&[ENTRY_VERSION])?;
     let mut outline = Outline::default();
     while !entry.is_empty() {
@@ -87,7 +109,12 @@ pub(crate) fn terms(value: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option
                 while !inner.is_empty() {
                     let (inner_tag, _, text) = next_field(&mut inner)?;
                     match (tag, inner_tag) {
-                        (4, 2 | 3) => visit(Field::User, text),
+                        (4, 2) => visit(Field::User, text),
+                        (4, 3) => {
+                            outline.user = text;
+                            visit(Field::User, text);
+                        }
+                        (4, 4) => outline.domain = text,
                         (8, 2 | 3) => visit(Field::Resource, text),
                         (4, 5 | 6) | (8, 4) => visit(Field::Project, text),
                         _ => {}

@@ -8,7 +8,7 @@ use crate::block_set::split;
 use crate::filter::{self, Field, Filter};
 use crate::segment::{Block, Hash, ParsedSegment};
 
-const MAGIC: &[u8; 4] = b"\xffMI1";
+const MAGIC: &[u8; 4] = b"\xffMI2";
 /// The size of an index without its Bloom filter.
 pub(crate) const SUMMARY_BYTES: usize = MAGIC.len() + 7 * 8 + 32;
 /// With [`PROBES`], about one in a thousand lookups is a false positive.
@@ -97,12 +97,17 @@ pub(crate) fn may_match(index: &[u8], filter: &Filter) -> bool {
     let Some(bloom) = index.get(SUMMARY_BYTES..).filter(|bloom| !bloom.is_empty()) else { return true };
     let may_occur =
         |field, term: &str| probes(hash(field, term.as_bytes()), bloom.len()).all(|(byte, bit)| bloom[byte] & bit != 0);
-    filter.conditions().all(|(field, terms)| terms.iter().any(|term| may_occur(field, term)))
+    let may_match = |field: Field, term: &str| {
+        may_occur(field, term)
+            || (field == Field::User && filter::qualified_names(term).any(|(name, _)| may_occur(field, name)))
+    };
+    filter.conditions().all(|(field, terms)| terms.iter().any(|term| may_match(field, term)))
 }
 
-/// FNV-1a of the field and the lower-case term.
+/// FNV-1a of the field and the term's ASCII characters in lower case. So it ignores letter case without depending on a
+/// version of Unicode.
 fn hash(field: Field, term: &[u8]) -> u64 {
-    let bytes = std::iter::once(field as u8).chain(term.iter().map(u8::to_ascii_lowercase));
+    let bytes = std::iter::once(field as u8).chain(term.iter().map(u8::to_ascii_lowercase).filter(u8::is_ascii));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 

@@ -17,6 +17,9 @@ use crate::peers::STORE_WAIT_MAX;
 use crate::replica::{FILE_BYTES_MAX, Segment, index_name, segment_name};
 use crate::{index, segment};
 
+/// The newest entries with a name that are searched for projects of that name.
+const NAME_MATCHES_MAX: usize = 10_000;
+
 /// The log cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -67,6 +70,15 @@ impl Archive {
     pub async fn scan(self: &Arc<Self>, since: Wall, until: Wall) -> Result<Scan, ReadError> {
         let (since_us, until_us) = (since.as_micros(), Some(until.as_micros()));
         self.search(Filter { since_us, until_us, with_usage: true, ..Filter::default() }).await
+    }
+
+    /// The ids of the projects that the log shows with this name from `since_us` on, including deleted ones.
+    pub(crate) async fn logged_projects(self: &Arc<Self>, name: &str, since_us: u64) -> Result<Vec<String>, ReadError> {
+        let mut scan = self.search(Filter { resources: vec![name.to_owned()], since_us, ..Filter::default() }).await?;
+        let (found, _) = scan.newest(NAME_MATCHES_MAX).await?;
+        let resources = found.into_iter().filter_map(|it| Entry::decode(it.entry).ok()).flat_map(|it| it.resources);
+        let named = resources.filter(|it| it.r#type == "project" && crate::filter::is_same(name, it.name.as_bytes()));
+        Ok(named.map(|project| project.id).collect())
     }
 
     /// The entries that match `filter`. This works without the store, with a warning.

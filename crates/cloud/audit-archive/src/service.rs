@@ -44,21 +44,24 @@ impl Service {
         Err(rpc::Error::no("this cell has no audit log yet: it begins with `mainstay upgrade finish`").into())
     }
 
-    fn filter(&self, request: &wire::QueryRequest) -> Filter {
+    async fn filter(&self, request: &wire::QueryRequest) -> Result<Filter, ReadError> {
         let context = &self.0.context;
         let one = |text: &str| if text.is_empty() { Vec::new() } else { vec![text.to_owned()] };
         let mut projects = one(&request.project);
         if !request.project.is_empty() {
             projects.extend(context.view.peek(|reader| (context.project_ids)(reader, &request.project)));
+            projects.extend(self.0.logged_projects(&request.project, request.since_us).await?);
+            projects.sort_unstable();
+            projects.dedup();
         }
-        Filter {
+        Ok(Filter {
             resources: one(&request.resource),
             users: one(&request.user),
             projects,
             since_us: request.since_us,
             until_us: (request.until_us > 0).then_some(request.until_us),
             with_usage: false,
-        }
+        })
     }
 }
 
@@ -72,7 +75,8 @@ impl LogService for Service {
         if request.limit > LIMIT_MAX {
             return Err(rpc::Error::no(format!("the limit is at most {LIMIT_MAX}; use 0 for all entries")).into());
         }
-        let mut scan = self.0.search(self.filter(&request)).await.map_err(read_error)?;
+        let filter = self.filter(&request).await.map_err(read_error)?;
+        let mut scan = self.0.search(filter).await.map_err(read_error)?;
         let since_us = request.since_us;
         if request.limit > 0 {
             let (found, more) = scan.newest(request.limit as usize).await.map_err(read_error)?;

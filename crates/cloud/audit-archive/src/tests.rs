@@ -196,3 +196,30 @@ fn filters_match_ids_names_and_times_in_files_and_store() {
         }
     });
 }
+
+#[test]
+fn names_match_in_any_case_by_domain_and_after_deletion() {
+    use audit_log::{Actor, Entry, StoredEntry, resource};
+    use store::{Record, Txn};
+
+    world_sim::run(async {
+        let mut cluster = Cluster::start(1).await;
+        let stored = StoredEntry(Entry {
+            actor: Some(Actor { name: "Jürgen@example.org".into(), domain: "Corp".into(), ..Actor::default() }),
+            resources: vec![resource("project", "p1", "Équipe"), resource("server", "s1", "équipe")],
+            ..entry(1000, world_sim::world().wall().as_micros())
+        });
+        let mut txn = Txn::new();
+        txn.create(stored.key(), Record::encode(&stored));
+        cluster.store.commit(txn).await.unwrap();
+        // Its segment gets an index when a later one begins.
+        cluster.write_days(2, 1).await;
+        for (user, count) in [("JÜRGEN@example.org", 1), ("jürgen@example.org@corp", 1), ("Jürgen@example.org@x", 0)]
+        {
+            let filter = Filter { users: vec![user.to_owned()], ..Filter::default() };
+            let (found, _) = cluster.archive(0).search(filter).await.unwrap().newest(9).await.unwrap();
+            assert_eq!(found.len(), count, "{user}");
+        }
+        assert_eq!(cluster.archive(0).logged_projects("ÉQUIPE", 0).await.unwrap(), ["p1"]);
+    });
+}

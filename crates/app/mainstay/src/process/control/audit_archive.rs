@@ -31,6 +31,7 @@ pub(super) fn start(base: &Base, view: &Arc<View>, signatures: &Signatures) -> A
 
 /// The projects with this name in any domain and letter case.
 fn project_ids(reader: &Reader<'_>, name: &str) -> Vec<String> {
-    let named = reader.all::<Project>().flatten().filter(|(project, _)| project.name.eq_ignore_ascii_case(name));
+    let name = name.to_lowercase();
+    let named = reader.all::<Project>().flatten().filter(|(project, _)| project.name.to_lowercase() == name);
     named.map(|(project, _)| project.id.to_string()).collect()
 }
