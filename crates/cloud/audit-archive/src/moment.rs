@@ -1,6 +1,6 @@
 //! Times as operators write them after `--since` and `--until`. A time without an offset is UTC.
 
-use time::{Date, Month, PrimitiveDateTime, Time};
+use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 use world::Wall;
 
 use crate::chain::DAY_US;
@@ -36,7 +36,7 @@ pub fn parse(text: &str, now: Wall, bound: RangeEnd) -> Result<Wall, ParseError>
         other => match (age(other), date(other)) {
             (Some(age), _) => Some(now.as_micros().saturating_sub(age)),
             (None, Some(date)) => micros(date.midnight(), 0).map(day),
-            (None, None) => date_and_time(other),
+            (None, None) => date_and_time(other, now),
         },
     };
     micros.map(Wall::from_micros).ok_or_else(|| ParseError(text.to_owned()))
@@ -69,18 +69,36 @@ fn age(text: &str) -> Option<u64> {
     total
 }
 
-/// `2026-12-25` or `2026/12/25`. Other orders are ambiguous.
+/// `2026-12-25`, `2026/12/25`, `20261225`, `25.12.2026`, `25 dec 2026` or `dec 25, 2026`. `12/11/2026` is ambiguous.
 fn date(text: &str) -> Option<Date> {
-    let parts: Vec<&str> = text.split(['-', '/']).collect();
-    let [year, month, day] = parts[..] else { return None };
-    let month = Month::try_from(month.parse::<u8>().ok()?).ok().filter(|_| year.len() == 4)?;
-    Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()
+    let parts: Vec<&str> = text.split(['-', '/', '.', ',', ' ']).filter(|part| !part.is_empty()).collect();
+    let (year, month, day) = match parts[..] {
+        [joined] if joined.len() == 8 && joined.is_ascii() => (&joined[..4], &joined[4..6], &joined[6..]),
+        [month, day, year] if named_month(month).is_some() => (year, month, day),
+        [year, month, day] if year.len() == 4 => (year, month, day),
+        [day, month, year] if named_month(month).is_some() || text.contains('.') => (year, month, day),
+        _ => return None,
+    };
+    let month = named_month(month).or_else(|| Month::try_from(month.parse::<u8>().ok()?).ok())?;
+    Date::from_calendar_date(year.parse().ok().filter(|_| year.len() == 4)?, month, day.parse().ok()?).ok()
 }
 
-/// RFC 3339, also with spaces, and without the seconds or the offset.
-fn date_and_time(text: &str) -> Option<u64> {
-    let (day, rest) = text.split_once(['t', ' '])?;
-    let rest = rest.trim_start();
+/// The month whose English name begins with `text`, which has at least three letters.
+fn named_month(text: &str) -> Option<Month> {
+    let mut months = (0..12).map(|count| Month::January.nth_next(count));
+    months.find(|month| text.len() >= 3 && month.to_string().to_ascii_lowercase().starts_with(text))
+}
+
+/// A day, which is today if it is omitted, then a time with optional seconds and offset. This includes RFC 3339.
+fn date_and_time(text: &str, now: Wall) -> Option<u64> {
+    let before_clock = text.split_once(':')?.0.trim_end_matches(|it: char| it.is_ascii_digit());
+    let rest = &text[before_clock.len()..];
+    let today = OffsetDateTime::from_unix_timestamp(i64::try_from(now.as_secs()).ok()?).ok()?.date();
+    let day = match before_clock.trim_end() {
+        "" | "today" => today,
+        "yesterday" => today.previous_day()?,
+        _ => date(before_clock.strip_suffix(['t', ' '])?)?,
+    };
     let (clock, zone) =
         rest.split_at(rest.bytes().take_while(|byte| byte.is_ascii_digit() || b":.".contains(byte)).count());
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
@@ -91,7 +109,7 @@ fn date_and_time(text: &str) -> Option<u64> {
         _ => return None,
     };
     let time = Time::from_hms_micro(hour, minute, second, format!("{fraction:0<6}")[..6].parse().ok()?).ok()?;
-    micros(date(day)?.with_time(time), offset_seconds(zone.trim())?)
+    micros(day.with_time(time), offset_seconds(zone.trim())?)
 }
 
 /// `z`, `utc`, `+01`, `+0100` or `+01:00`.
@@ -132,12 +150,21 @@ mod tests {
             ("2026-12-25T00:30:15.25+01:00", "2026-12-24T23:30:15.250000Z"),
             ("2026-12-25 14:30:00.123456789 -0530", "2026-12-25T20:00:00.123456Z"),
             ("2026-12-25 14:30:00 UTC", "2026-12-25T14:30:00.000000Z"),
+            ("yesterday 14:30", "2026-12-25T14:30:00.000000Z"),
+            ("9:05+01:00", "2026-12-26T08:05:00.000000Z"),
+            ("20261225", "2026-12-25T00:00:00.000000Z"),
+            ("5.1.2026", "2026-01-05T00:00:00.000000Z"),
+            ("5 Oct 2026 14:30", "2026-10-05T14:30:00.000000Z"),
+            ("June 5, 2026", "2026-06-05T00:00:00.000000Z"),
             ("1960-01-01", "1970-01-01T00:00:00.000000Z"),
         ] {
             assert_eq!(parsed(text, RangeEnd::Since).as_deref(), Ok(expected), "{text}");
         }
         for day in ["yesterday", "2026-12-25"] {
             assert_eq!(parsed(day, RangeEnd::Until).as_deref(), Ok("2026-12-26T00:00:00.000000Z"));
+        }
+        for ambiguous in ["12/11/2026", "12-11-2026", "2026-12-25-05:00", "5 ju 2026"] {
+            assert!(parsed(ambiguous, RangeEnd::Since).is_err(), "{ambiguous}");
         }
         for bad in ["", "2", "h", "ago", "2026-02-30", "12/11/26", "2026-12-25 25:00", "2026-12-25 14:30 CET", "é2h"] {
             assert!(parsed(bad, RangeEnd::Since).is_err(), "{bad}");
