@@ -28,8 +28,6 @@ use crate::refusal::Refusal;
 
 /// The operations of a transaction that trimming leaves to a commit hook.
 const HOOK_OPERATIONS: usize = 6;
-/// The server and volume actions that delete their resource.
-const DELETE_ACTIONS: [&str; 2] = ["forceDelete", "os-force_delete"];
 
 /// Refuses growth when the store nears its size limit.
 pub trait SpaceCheck: Send + Sync {
@@ -101,6 +99,5 @@ impl Limiter for RecordLimits {
 fn limited_caller(origin: &Origin) -> Option<ApiCaller> {
     let caller = *origin.api_caller.get()?;
     let writes = ["POST ", "PUT ", "PATCH "].iter().any(|method| origin.action.starts_with(method));
-    let deletes = origin.body_action.get().is_some_and(|action| DELETE_ACTIONS.contains(&action.as_str()));
-    (writes && !deletes).then_some(caller)
+    (writes && !origin.is_removal()).then_some(caller)
 }

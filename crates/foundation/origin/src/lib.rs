@@ -17,6 +17,11 @@ tokio::task_local! {
     static CURRENT: Arc<Origin>;
 }
 
+/// The server and volume actions that delete or detach their resource.
+const REMOVING_ACTIONS: [&str; 3] = ["forceDelete", "os-force_delete", "os-force_detach"];
+/// The ends of the routes that remove what blocks the deletion of a router or subnet.
+const REMOVING_ROUTES: [&str; 2] = ["/remove_router_interface", "/remove_extraroutes"];
+
 /// The class of an actor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ActorType {
@@ -124,6 +129,13 @@ impl Origin {
             Some(selected) => format!("{} {selected}", self.action),
             None => self.action.clone(),
         }
+    }
+
+    /// Whether the request deletes or detaches a resource. Limits on the store's size never refuse it.
+    pub fn is_removal(&self) -> bool {
+        self.action.starts_with("DELETE ")
+            || REMOVING_ROUTES.iter().any(|end| self.action.ends_with(end))
+            || self.body_action.get().is_some_and(|action| REMOVING_ACTIONS.contains(&action.as_str()))
     }
 
     /// Whether a process works without a request.

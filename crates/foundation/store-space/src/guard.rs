@@ -1,7 +1,7 @@
 //! A store that triggers measurements, and refuses users' writes while etcd is short of space.
 //!
-//! Each write adds to etcd's history, also one that replaces a record by one of the same size. Deletes, logins, operators and the
-//! cell's own commits are never refused.
+//! Each write adds to etcd's history, also one that replaces a record by one of the same size. Deletes, detaches, logins,
+//! operators and the cell's own commits are never refused.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ fn written_bytes(txn: &Txn) -> u64 {
 #[async_trait]
 impl Store for Guard {
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        let may_refuse = || user_change().is_some_and(|origin| !origin.action.starts_with("DELETE "));
+        let may_refuse = || user_change().is_some_and(|origin| !origin.is_removal());
         if !self.monitor.admit_write(written_bytes(&txn), may_refuse) {
             let reason = "etcd is near its quota; `mainstay status` names the fix".into();
             return Err(CommitError::NotNow { reason });

@@ -133,6 +133,26 @@ fn only_changes_of_users_are_refused() {
 }
 
 #[test]
+fn removals_pass_with_any_method() {
+    world_sim::run(async {
+        let cell = Cell::new(Model { file: QUOTA * 97 / 100, ..Model::default() });
+        for (action, is_accepted) in
+            [("forceDelete", true), ("os-force_delete", true), ("os-force_detach", true), ("rebuild", false)]
+        {
+            let origin = user("POST /things/{id}/action", "p");
+            origin.body_action.set(action.to_owned()).unwrap();
+            assert_eq!(cell.write(origin, 10).await, is_accepted, "{action}");
+        }
+        for (route, is_accepted) in
+            [("remove_router_interface", true), ("remove_extraroutes", true), ("add_extraroutes", false)]
+        {
+            let origin = user(&format!("PUT /routers/{{id}}/{route}"), "p");
+            assert_eq!(cell.write(origin, 10).await, is_accepted, "{route}");
+        }
+    });
+}
+
+#[test]
 fn idle_cell_is_not_measured_and_recovers() {
     world_sim::run(async {
         let cell = Cell::new(Model { history: QUOTA * 8 / 10, ..Model::default() });
