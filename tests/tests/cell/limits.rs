@@ -56,6 +56,7 @@ fn member_and_manager_are_limited_in_every_api() {
     sizes_are_limited(&cell, &member, &server);
     ids_of_public_images_are_never_reused(&admin);
     histories_are_trimmed(&cell, &member, &server);
+    refused_idempotency_keys_are_reported(&cell, &member);
     manager_is_limited(&cell, &admin, &member, &user);
     revocations_are_widened(&cell, &admin, &member, &user);
 }
@@ -156,6 +157,19 @@ fn histories_are_trimmed(cell: &Cell, member: &Client, server: &str) {
     };
     console().is(200);
     assert_limit(console(), 403, "console_tickets");
+}
+
+fn refused_idempotency_keys_are_reported(cell: &Cell, member: &Client) {
+    set(cell, "idempotency_kib", 1);
+    let create = |key: &str| {
+        let body = json!({ "network": { "name": key } }).to_string();
+        member.send("POST", "/network/v2.0/networks", &[("idempotency-key", key)], Some(body.as_bytes()))
+    };
+    create("one").expect("an answer").is(201);
+    assert_limit(create("two").expect("an answer"), 429, "idempotency_kib");
+    let status = cell.operator(&["status"]);
+    let mut limited = status["limited"].as_array().into_iter().flatten();
+    assert!(limited.any(|it| it["limit"] == "limits.idempotency_kib" && it["name"] == "blue"), "{status}");
 }
 
 fn manager_is_limited(cell: &Cell, admin: &Client, member: &Client, user: &str) {

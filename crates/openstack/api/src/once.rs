@@ -292,6 +292,7 @@ impl KeyedRequest<'_> {
 
     /// The error for a key that exceeds the project's storage limit.
     async fn storage_full(&self) -> Fault {
+        crate::serve::report_refusal("limits.idempotency_kib");
         let soon = self.cx.platform.replays.once.remove_expired(&self.name).await > 0;
         let text = format!(
             "This project's requests with an {KEY} of the last day fill the {} KiB reserved for them, and no \
