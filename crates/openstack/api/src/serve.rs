@@ -52,7 +52,10 @@ use owner::Owner;
 use service::ConnectionService;
 
 pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
-pub(crate) use exchange::{UNSENT_BYTES_MAX, has_unsent_excess, offload_if_heavy, report_refusal, reserve_large_body};
+pub(crate) use exchange::{
+    CROWDED_STREAMS_MAX, UNSENT_BYTES_MAX, has_stream_excess, has_unsent_excess, offload_if_heavy, report_refusal,
+    reserve_large_body,
+};
 pub use exchange::{identify, offload};
 pub use handshake::listen;
 
@@ -120,7 +123,7 @@ pub async fn serve(
         report: limits.report.clone(),
     };
     let connections = Connections::new(&world, &limits.connections, &limits.report);
-    let resources = Resources::new(&world, &limits.report, &connections);
+    let resources = Resources::new(&world, &limits.report, &limits.connections, &connections);
     let (ending, end) = watch::channel(false);
     let shutdown_grace = limits.shutdown_grace;
     let server = ConnectionServer { handshakes, router, world: world.clone(), resources, limits, proxies, end };

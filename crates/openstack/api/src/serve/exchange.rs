@@ -3,7 +3,7 @@
 //! The exchange is task-local, so it also covers the requests that the console forwards. Outside the server, as in
 //! tests of a router, the functions here do nothing.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use throttle::Report;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use world::permits::Permits;
 use world::{BoxFuture, World};
 
 use super::connections::{Connection, Connections};
@@ -22,6 +23,10 @@ use super::owner::{Account, Owner};
 pub(crate) const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of unauthenticated requests in progress that have a large body.
 const ANONYMOUS_LARGE_BODIES_MAX: usize = 8;
+/// The requests in progress, as a multiple of the connection limit, above which a process is crowded.
+const CROWDED_FACTOR: usize = 2;
+/// The requests of one HTTP/2 connection that may have a body in a crowded process.
+pub(crate) const CROWDED_STREAMS_MAX: u32 = 4;
 
 tokio::task_local! {
     static CURRENT: Arc<Exchange>;
@@ -35,10 +40,18 @@ pub(super) struct Resources {
     heavy_requests: Arc<CpuPool>,
     estimates: CostEstimates,
     anonymous_large_bodies: Arc<Semaphore>,
+    /// The number of requests in progress.
+    requests: AtomicUsize,
+    connections_max: Permits,
 }
 
 impl Resources {
-    pub(super) fn new(world: &World, report: &Report, connections: &Arc<Connections>) -> Arc<Resources> {
+    pub(super) fn new(
+        world: &World,
+        report: &Report,
+        connections_max: &Permits,
+        connections: &Arc<Connections>,
+    ) -> Arc<Resources> {
         let cores = cores();
         Arc::new(Resources {
             world: world.clone(),
@@ -47,6 +60,8 @@ impl Resources {
             heavy_requests: CpuPool::new(world, cores, cores - 1),
             estimates: CostEstimates::default(),
             anonymous_large_bodies: Arc::new(Semaphore::new(ANONYMOUS_LARGE_BODIES_MAX)),
+            requests: AtomicUsize::new(0),
+            connections_max: connections_max.clone(),
         })
     }
 }
@@ -69,6 +84,7 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(resources: &Arc<Resources>, connection: &Arc<Connection>) -> Arc<Exchange> {
         connection.busy.fetch_add(1, Ordering::Relaxed);
+        resources.requests.fetch_add(1, Ordering::Relaxed);
         Arc::new(Exchange {
             resources: Arc::clone(resources),
             connection: Arc::clone(connection),
@@ -121,6 +137,7 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.connection.busy.fetch_sub(1, Ordering::Relaxed);
+        self.resources.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -156,6 +173,16 @@ pub(crate) async fn offload_if_heavy(route: &str) {
 pub(crate) fn has_unsent_excess() -> bool {
     let unsent = CURRENT.try_with(|exchange| exchange.account().unsent_bytes.load(Ordering::Relaxed));
     unsent.is_ok_and(|bytes| bytes >= UNSENT_BYTES_MAX)
+}
+
+/// Whether the process is crowded, and the current request's connection has more than [`CROWDED_STREAMS_MAX`] requests.
+pub(crate) fn has_stream_excess() -> bool {
+    let excess = CURRENT.try_with(|exchange| {
+        let Resources { requests, connections_max, .. } = &*exchange.resources;
+        exchange.connection.busy.load(Ordering::Relaxed) > CROWDED_STREAMS_MAX
+            && requests.load(Ordering::Relaxed) > CROWDED_FACTOR * connections_max.most()
+    });
+    excess.unwrap_or(false)
 }
 
 /// Reports that `limit` has refused the current request.

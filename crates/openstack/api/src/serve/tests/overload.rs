@@ -99,6 +99,25 @@ async fn slow_upload_and_slow_http2_reader_are_ended() {
 }
 
 #[tokio::test]
+async fn streams_with_unfinished_bodies_are_bounded() {
+    let (limits, report) = limits(2);
+    let server = server(limits).await;
+    let mut client = server.connect(b"h2").await;
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    for stream in [1, 3, 5, 7, 9] {
+        // The head of `POST /echo`, whose body never follows.
+        let head: [&[u8]; 3] = [b"\0\0\x0c\x01\x04\0\0\0", &[stream], b"\x83\x87\x04\x05/echo\x01\x01x"];
+        client.write_all(&head.concat()).await.unwrap();
+    }
+    client.flush().await.unwrap();
+    let mut received = Vec::new();
+    while !String::from_utf8_lossy(&received).contains("at most 4 at once") {
+        assert_ne!(client.read_buf(&mut received).await.unwrap(), 0);
+    }
+    assert_eq!(refusals(&report)[0].0, "streams");
+}
+
+#[tokio::test]
 async fn large_bodies_of_others_do_not_delay_a_tenant() {
     let (limits, report) = limits(128);
     let (server, mut held) = (server(limits).await, Vec::new());
