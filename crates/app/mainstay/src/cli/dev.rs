@@ -31,6 +31,7 @@ const NODE_WAIT_MAX: Duration = Duration::from_secs(20);
 pub fn run(args: &Dev) -> anyhow::Result<()> {
     let logs = logs::start();
     let runtime = crate::process::runtime::start()?;
+    let foreground = crate::process::runtime::start_foreground()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let options = HomeOptions {
@@ -58,6 +59,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
             telemetry: args.telemetry.clone(),
             events: args.events.clone(),
             logs,
+            foreground: foreground.handle().clone(),
         };
         let running = control::start(&world, plan).await?;
         start_agents(&world, &home, running.rpc(), args);

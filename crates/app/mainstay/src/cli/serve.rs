@@ -13,6 +13,7 @@ use crate::process::{logs, membership};
 pub fn run(args: &Serve) -> anyhow::Result<()> {
     let logs = logs::start();
     let runtime = crate::process::runtime::start()?;
+    let foreground = crate::process::runtime::start_foreground()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let mut home = Home::open(&args.home)?;
@@ -33,6 +34,7 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
             telemetry: args.telemetry.clone(),
             events: args.events.clone(),
             logs,
+            foreground: foreground.handle().clone(),
         };
         let serves_api = [Role::Api, Role::Control].iter().any(|role| plan.roles.contains(role));
         anyhow::ensure!(

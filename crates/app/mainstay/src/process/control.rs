@@ -72,6 +72,8 @@ pub struct Plan {
     pub telemetry: TelemetryOptions,
     pub events: EventOptions,
     pub logs: Logs,
+    /// The runtime of the public API and the view.
+    pub foreground: tokio::runtime::Handle,
 }
 
 impl Plan {
@@ -234,7 +236,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
     let space = store_space::Monitor::new(world, backend, &base.report);
     let guarded = store_space::Guard::new(Arc::new(guarded), &space);
-    let view = View::opening(world, Arc::new(guarded), records::indexes());
+    let view = View::opening(&base.foreground, Arc::new(guarded), records::indexes());
     let limits = record_limits::RecordLimits::install(world, &view, base.report.clone());
     super::space::enforce(world, &space, &view, &base.settings, &limits);
     let audit = recorder.attach(&view);

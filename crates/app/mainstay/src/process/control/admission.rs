@@ -29,7 +29,8 @@ impl api_admission::Backlog for OperationBacklog {
 
 /// Creates the admission control, and sizes its queue for the current limit on connections.
 pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
-    let admission = Admission::new(&base.world, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
+    let admission =
+        Admission::new(&base.foreground, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
     let sized = admission.clone();
     base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
     admission

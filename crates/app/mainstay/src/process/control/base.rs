@@ -28,6 +28,8 @@ use crate::process::{RELEASE, format, metrics, otlp, overload, renew};
 /// A control process that has joined the cell but has not started its roles.
 pub(super) struct Base {
     pub(super) world: World,
+    /// The same world on the foreground runtime.
+    pub(super) foreground: World,
     pub(super) plan: Plan,
     /// Its RPC address.
     pub(super) target: Target,
@@ -126,6 +128,7 @@ impl Base {
         let target = Target { role, name: plan.name.clone(), endpoint: address.to_string() };
         let base = Base {
             world: world.clone(),
+            foreground: crate::process::runtime::world_on(&plan.foreground, world),
             plan,
             target,
             ring,

@@ -145,8 +145,8 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let tls = certificate.served.server_config()?;
     let proxies = trusted_proxies(world, settings, listens.port());
     let (ended, api_ended) = tokio::sync::oneshot::channel();
-    let (serving, limits) = (world.clone(), limits(world, settings, &base.report));
-    world.spawn("public api", async move {
+    let (serving, limits) = (base.foreground.clone(), limits(world, settings, &base.report));
+    base.foreground.spawn("public api", async move {
         let stop = async move {
             stop.notified().await;
             drop(stopped);
