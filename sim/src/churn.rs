@@ -308,7 +308,7 @@ fn pending_replicas(cell: &Cell) -> Vec<String> {
 ///
 /// `restarted`: every process has been restarted since the last request.
 pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) -> Vec<String> {
-    let (engine, _no_commits) = Engine::new(cell.store.durable(), NullJournal);
+    let (engine, _no_commits) = Engine::new(cell.store.recover(), NullJournal);
     let view = match View::open(&cell.outside, Arc::new(engine), indexes()).await {
         Ok(view) => view,
         Err(error) => return vec![format!("the store cannot be read at the end: {error}")],

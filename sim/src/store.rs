@@ -50,6 +50,8 @@ pub struct DiskReadError;
 struct DiskState {
     state: BTreeMap<Key, Entry>,
     revision: Revision,
+    /// A copy of `state`, until the next commit. Checks read it far more often than it changes.
+    copy: Option<Arc<Core>>,
     /// Groups that are not durable yet, and when they will be.
     tail: VecDeque<(u64, Vec<Arc<Batch>>)>,
     fail_next: Option<Fault>,
@@ -78,6 +80,7 @@ impl StoreDisk {
         let inside = DiskState {
             state: BTreeMap::new(),
             revision: Revision::ZERO,
+            copy: None,
             tail: VecDeque::new(),
             fail_next: None,
             unreadable_next: false,
@@ -101,14 +104,22 @@ impl StoreDisk {
         if std::mem::take(&mut self.inside.lock().unreadable_next) {
             return Err(DiskReadError);
         }
-        Ok((self.durable(), SimJournal { disk: Arc::clone(self), process }))
+        Ok((self.recover(), SimJournal { disk: Arc::clone(self), process }))
     }
 
     /// The state that would survive a crash at this moment.
-    pub fn durable(&self) -> Core {
+    pub fn durable(&self) -> Arc<Core> {
         let inside = &mut *self.inside.lock();
         inside.settle(self.exec.now());
-        Core::open(inside.state.iter().map(|(key, entry)| (key.clone(), entry.clone())), inside.revision)
+        let copy = inside.copy.take().unwrap_or_else(|| Arc::new(inside.core()));
+        Arc::clone(inside.copy.insert(copy))
+    }
+
+    /// The same state, for an engine of its own.
+    pub fn recover(&self) -> Core {
+        let inside = &mut *self.inside.lock();
+        inside.settle(self.exec.now());
+        inside.core()
     }
 
     /// The newest durable commit.
@@ -193,6 +204,10 @@ impl StoreDisk {
 }
 
 impl DiskState {
+    fn core(&self) -> Core {
+        Core::open(self.state.iter().map(|(key, entry)| (key.clone(), entry.clone())), self.revision)
+    }
+
     fn settle(&mut self, now: u64) {
         while self.tail.front().is_some_and(|(at, _)| *at <= now) {
             let Some((_, batches)) = self.tail.pop_front() else { return };
@@ -201,6 +216,7 @@ impl DiskState {
     }
 
     fn apply(&mut self, batch: &Batch) {
+        self.copy = None;
         for event in &batch.events {
             match &event.entry {
                 Some(entry) => self.state.insert(event.key.clone(), entry.clone()),
