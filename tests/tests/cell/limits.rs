@@ -54,7 +54,7 @@ fn member_and_manager_are_limited_in_every_api() {
 
     counts_are_limited(&cell, &admin, &member, &user);
     sizes_are_limited(&cell, &member, &server);
-    ids_of_public_images_are_never_reused(&admin);
+    ids_of_public_images_are_never_reused(&cell, &admin);
     histories_are_trimmed(&cell, &member, &server);
     refused_idempotency_keys_are_reported(&cell, &member);
     manager_is_limited(&cell, &admin, &member, &user);
@@ -128,7 +128,8 @@ fn sizes_are_limited(cell: &Cell, member: &Client, server: &str) {
     assert_eq!([reuse(&images[0]), reuse(&images[1])], [201, 409]);
 }
 
-fn ids_of_public_images_are_never_reused(admin: &Client) {
+fn ids_of_public_images_are_never_reused(cell: &Cell, admin: &Client) {
+    set(cell, "images", 100);
     let ids = ["public", "private", "private"].map(|visibility| {
         let id =
             admin.post("/image/v2/images", &json!({ "name": "old", "visibility": visibility })).is(201).text("/id");

@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use api_admission::{Admission, Class, Flow, Refusal, RetryState, Ticket, Usage};
 use auth::AuthError;
@@ -23,7 +22,6 @@ use world::World;
 use crate::extract::{JSON_BYTES_MAX, SMALL_BODY_BYTES_MAX, read_body, token_in};
 use crate::fault::{Dialect, Fault};
 use crate::request::RequestCx;
-use crate::serve;
 
 /// The flow of an authenticated caller.
 pub fn flow_of(caller: &auth::Caller) -> Flow {
@@ -90,17 +88,6 @@ fn fits(headers: &HeaderMap, bytes_max: usize) -> bool {
     announced.is_none_or(|length| length <= bytes_max)
 }
 
-/// Bounds the memory of the bodies that are read before admission. HTTP/2 multiplies the connection limit.
-fn check_streams() -> Result<(), Fault> {
-    if !serve::has_stream_excess() {
-        return Ok(());
-    }
-    serve::report_refusal("streams");
-    let max = serve::CROWDED_STREAMS_MAX;
-    let text = format!("The API has too many requests in progress. Send at most {max} at once on one connection.");
-    Err(Fault::too_many_requests(text, Duration::from_secs(5)))
-}
-
 /// Waits until `request` may run. `is_login`: its route takes a password instead of a token.
 pub(crate) async fn enter(
     admission: &Admission,
@@ -116,11 +103,10 @@ pub(crate) async fn enter(
     };
     let caller = verified.as_ref().and_then(|result| result.as_deref().ok());
     if let Some(caller) = caller {
-        serve::identify(caller);
+        crate::serve::identify(caller);
     }
     let buffered_max = if caller.is_some() || is_login { JSON_BYTES_MAX } else { SMALL_BODY_BYTES_MAX };
     if !is_transfer(cx.dialect, route) && !body.is_end_stream() && fits(&parts.headers, buffered_max) {
-        check_streams()?;
         body = Body::from(read_body(cx, &parts.headers, body, buffered_max).await?);
     }
     let flow = flow_for(cx.origin.client, verified.as_ref().map(|result| result.as_deref()));

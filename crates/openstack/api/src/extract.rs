@@ -185,6 +185,9 @@ pub fn read_body<'a>(
         if announced.is_some_and(|length: u64| length > bytes_max as u64) {
             return Err(too_large());
         }
+        if !cx.body_read.load(Ordering::Relaxed) {
+            check_streams()?;
+        }
         let world = &cx.platform.world;
         let bytes = world
             .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
@@ -202,6 +205,17 @@ pub fn read_body<'a>(
         crate::audit::note_digest(&cx.origin, &cx.head, &bytes);
         Ok(bytes)
     })
+}
+
+/// Bounds the memory of the bodies that are read before admission. HTTP/2 multiplies the connection limit.
+fn check_streams() -> Result<(), Fault> {
+    if !serve::has_stream_excess() {
+        return Ok(());
+    }
+    serve::report_refusal("streams");
+    let max = serve::CROWDED_STREAMS_MAX;
+    let text = format!("The API has too many requests in progress. Send at most {max} at once on one connection.");
+    Err(Fault::too_many_requests(text, std::time::Duration::from_secs(5)))
 }
 
 enum ReadFailure {
