@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::clients::ClientKeys;
 use crate::networks::Networks;
 use crate::scope::Level;
 use crate::value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
@@ -133,6 +134,11 @@ pub(crate) const fn physnets(most: usize) -> Shape<Physnets> {
     Shape::new(ValueKind::Physnets { most }, Value::Text(""))
 }
 
+/// The keys of clients; none by default.
+pub(crate) const fn client_keys(most: usize) -> Shape<ClientKeys> {
+    Shape::new(ValueKind::ClientKeys { most }, Value::Text(""))
+}
+
 /// Ceph pools; none by default.
 pub(crate) const fn pools(most: usize) -> Shape<Pools> {
     Shape::new(ValueKind::Pools { most }, Value::Text(""))
@@ -175,6 +181,7 @@ typed! {
     Weights: Weights(text) => Weights::parse(text)?;
     Networks: Text(text) => Networks::parse(text)?;
     Physnets: Text(text) => Physnets::parse(text)?;
+    ClientKeys: Text(text) => ClientKeys::parse(text)?;
     Pools: Text(text) => Pools::parse(text)?;
     Option<Bucket>: Text(text) => if text.is_empty() { None } else { Some(Bucket::parse(text)?) };
     Option<Syslog>: Text(text) => if text.is_empty() { None } else { Some(Syslog::parse(text)?) };

@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::clients::ClientKeys;
 use crate::key::{
-    Key, Spec, boolean, bucket, choice, duration, integer, local, networks, origins, physnets, pools, ratio, syslog,
-    weights, words,
+    Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, origins, physnets, pools,
+    ratio, syslog, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
@@ -68,6 +69,8 @@ table! {
     /// The most commands that one coordinator has in progress on nodes, and the most operations that it computes at the
     /// same time. Others wait, in equal shares by project.
     OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
+    /// Whether coordinators record operations, so that `mainstay replay` can run them again from a bundle.
+    RECORD_OPERATIONS: bool = "coordinator.record_operations", boolean(true), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
     /// How many wrong passwords or passcodes in a row lock a user. 0: any number may be tried.
@@ -162,12 +165,17 @@ table! {
     /// The maximum number of users in a domain. It applies to the domain's managers, and not to administrators.
     LIMIT_USERS: u64 = "limits.users",
         integer("users", 0, 1_000_000_000, 10_000), schema 1, CELL;
+    /// How many messages about failed volume operations are retained per project. A new message replaces the oldest.
+    LIMIT_VOLUME_MESSAGES: u64 = "limits.volume_messages",
+        integer("messages", 1, 10_000, 200), schema 1, CELL;
     /// How long a process may take to reconnect before it counts as unreachable.
     LIVENESS_GRACE: Duration = "liveness.grace_ms",
         duration(Unit::Millis, 1000, 60_000, Duration::from_millis(3000)), schema 1, CELL;
     /// The least severe messages that are logged. A process that was started with MAINSTAY_LOG ignores this.
     LOG_LEVEL: &'static str = "log.level",
         choice(&["off", "error", "warn", "info", "debug", "trace"], "info"), schema 1, ANYWHERE;
+    /// The keys of the clients that may read metrics over TLS. `mainstay monitoring` adds and removes them.
+    METRICS_CLIENTS: ClientKeys = "metrics.clients", client_keys(16), schema 1, CELL;
     /// Encryption of guest traffic between nodes. With "wireguard", networks do not extend to nodes that lack support
     /// for it. "off" sends plaintext: use it only on a trusted underlay network.
     NETWORK_ENCRYPTION: &'static str = "network.encryption", choice(&["wireguard", "off"], "wireguard"), schema 1, CELL;

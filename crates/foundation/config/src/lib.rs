@@ -6,7 +6,7 @@
 //!
 //! - [`keys`]: the table. [`key`], [`value`], [`scope`]: a key's definition, its values, and where it can be set. **The
 //!   most specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`]:
-//!   values that name addresses. [`pools`]: the configured Ceph pools.
+//!   values that name addresses. [`clients`]: values that name keys. [`pools`]: the configured Ceph pools.
 //! - [`document`]: all values, and which of them a release understands. [`explain`]: the origin of an effective value.
 //! - [`plan`]: turns a change request and the current state into one transaction, or a refusal that lists the allowed
 //!   values. Pure. [`mod@change`]: commits it. [`stored`]: the tables, and the history of changes.
@@ -16,6 +16,7 @@
 //! Deliberately absent: files, environment variables, the transport of the document, and the effect of values.
 
 pub mod change;
+pub mod clients;
 pub mod document;
 pub mod explain;
 pub mod key;
@@ -31,6 +32,7 @@ pub mod value;
 pub mod wire;
 
 pub use change::{ChangeOutcome, change};
+pub use clients::ClientKeys;
 pub use document::{Document, Slot, StoredValue};
 pub use key::{Key, Spec};
 pub use networks::Networks;

@@ -15,6 +15,7 @@ pub use self::bucket::Bucket;
 pub use self::physnets::Physnets;
 pub use self::pools::{LOCAL, Pools};
 pub use self::syslog::Syslog;
+use crate::clients::ClientKeys;
 use crate::networks::Networks;
 
 /// A factor, exact to a thousandth.
@@ -230,6 +231,11 @@ pub enum ValueKind {
     Bucket,
     /// The address of a syslog receiver, or empty; stored as text.
     Syslog,
+    /// Named hashes of public keys; stored as text.
+    ClientKeys {
+        /// The maximum count.
+        most: usize,
+    },
     /// Ceph pools; stored as text.
     Pools {
         /// The maximum count.
@@ -322,6 +328,10 @@ impl ValueKind {
                 let physnets = Physnets::parse(text).filter(|physnets| physnets.count() <= most);
                 physnets.map(|physnets| Value::Text(physnets.to_string().into()))
             }
+            ValueKind::ClientKeys { most } => {
+                let clients = ClientKeys::parse(text).filter(|clients| clients.0.len() <= most);
+                clients.map(|clients| Value::Text(clients.to_string().into()))
+            }
             ValueKind::Pools { most } => {
                 let pools = Pools::parse(text).filter(|pools| pools.count() <= most);
                 pools.map(|pools| Value::Text(pools.to_string().into()))
@@ -349,6 +359,7 @@ impl ValueKind {
                 | ValueKind::Syslog
                 | ValueKind::Networks { .. }
                 | ValueKind::Physnets { .. }
+                | ValueKind::ClientKeys { .. }
                 | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
             },
             Value::Boolean(yes) => yes.to_string(),
@@ -373,6 +384,7 @@ impl ValueKind {
             ValueKind::Bucket => "bucket",
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
+            ValueKind::ClientKeys { .. } => "keys",
             ValueKind::Pools { .. } => "pools",
         }
     }
@@ -389,6 +401,7 @@ impl ValueKind {
             | ValueKind::Syslog
             | ValueKind::Networks { .. }
             | ValueKind::Physnets { .. }
+            | ValueKind::ClientKeys { .. }
             | ValueKind::Pools { .. } => "",
         }
     }
@@ -411,6 +424,7 @@ impl ValueKind {
             ValueKind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
             ValueKind::Networks { most } => format!("up to {most} addresses or networks"),
             ValueKind::Physnets { most } => format!("up to {most} physical networks, each as NAME:BRIDGE"),
+            ValueKind::ClientKeys { most } => format!("up to {most} keys, each as NAME=SHA256"),
             ValueKind::Pools { most: 1 } => "the name of a pool, nothing".into(),
             ValueKind::Pools { most } => format!("up to {most} names of pools"),
         }
@@ -462,6 +476,9 @@ impl ValueKind {
                 "up to {most} physical networks with commas between, each with a bridge of its own, such as \
                  \"physnet1:br-ex, physnet2:br-lan\", or nothing; a bridge has up to 15 letters, digits, hyphens, \
                  underscores and dots"
+            ),
+            ValueKind::ClientKeys { most } => format!(
+                "up to {most} keys with commas between, each as NAME=SHA256 of the public key in hexadecimal, or nothing"
             ),
             ValueKind::Pools { most: 1 } => "the name of a pool of Ceph, or nothing; no pool is called local".into(),
             ValueKind::Pools { most } => format!(
