@@ -14,6 +14,7 @@
 //! - [`rendezvous`]: which coordinator is to run an operation.
 //! - [`takeover`]: which coordinator takes over operations without a live owner, and when. Pure.
 //! - [`run`]: the shell that drives operations, and takes over those of earlier incarnations and of dead coordinators.
+//!   It records each transition, and a [`Replayer`] runs a recorded one again.
 //!
 //! An owner acts under its *epoch*, a fencing token. A takeover raises it, and each commit of an owner has the
 //! unchanged operation record as a precondition. So a superseded owner can no longer change anything, and a false
@@ -35,7 +36,7 @@ pub mod workflow;
 
 pub use carry::{CarryMode, carry};
 pub use record::{Epoch, JournalEntry, NewOperation, Operation, OperationId, STEP_OPS_MAX};
-pub use run::{Coordinator, Options};
+pub use run::{Coordinator, Options, Replayer};
 pub use workflow::{
     Advance, Conclusion, Effect, NoConclusion, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };

@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use planted::Bug;
+use proto::recording::v1 as recorded;
 
 use crate::record::{Event, JournalEntry};
 
@@ -62,6 +63,11 @@ pub struct Progress {
     restores: u32,
 }
 
+/// A step's position, for a recording.
+pub(crate) fn step_number(step: usize) -> u32 {
+    u32::try_from(step).unwrap_or(u32::MAX)
+}
+
 impl Progress {
     /// The start of a workflow of `steps` steps.
     pub fn start(steps: usize) -> Progress {
@@ -90,6 +96,47 @@ impl Progress {
     #[must_use]
     pub fn restored(self, restores: u32) -> Progress {
         Progress { restores: restores.min(RESTORES_MAX), ..self }
+    }
+
+    /// Its part of a recorded position.
+    pub(crate) fn to_recorded(&self) -> recorded::Position {
+        let undo = match &self.mode {
+            Mode::Forward => None,
+            Mode::Undo { at, down_to, resume, reason } => Some(recorded::Undo {
+                step: at.map(step_number),
+                down_to: step_number(*down_to),
+                resumes: *resume,
+                reason: reason.clone(),
+            }),
+        };
+        recorded::Position {
+            next_step: step_number(self.next),
+            undo,
+            state: self.state.clone(),
+            entries: self.entries,
+            since: self.since,
+            partly_done: self.partly.map(step_number),
+            ..recorded::Position::default()
+        }
+    }
+
+    /// The recorded position in a workflow of `steps` steps.
+    pub(crate) fn from_recorded(steps: usize, position: &recorded::Position) -> Progress {
+        let mode = position.undo.as_ref().map_or(Mode::Forward, |undo| Mode::Undo {
+            at: undo.step.map(|step| step as usize),
+            down_to: undo.down_to as usize,
+            resume: undo.resumes,
+            reason: undo.reason.clone(),
+        });
+        Progress {
+            mode,
+            next: position.next_step as usize,
+            state: position.state.clone(),
+            entries: position.entries,
+            since: position.since,
+            partly: position.partly_done.map(|step| step as usize),
+            ..Progress::start(steps)
+        }
     }
 
     /// Advances by one entry.

@@ -9,9 +9,11 @@ mod admit;
 mod drive;
 mod floor;
 mod order;
+mod replay;
 mod take;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -22,12 +24,14 @@ use futures_util::future::{Either, select};
 use names::Directory;
 use parking_lot::Mutex;
 use planted::Bug;
+use recording::{RecordedView, Recorder};
 use rpc::Peers;
 use signing::Signatures;
 use store::{CommitError, Key, KeyRange, Reader, Record, Revision, Txn, View, WatchError};
 use telemetry::Ring;
 use throttle::{BudgetSettings, Report, RetryBudget};
 use tokio::sync::{Notify, Semaphore};
+use world::World;
 
 use crate::name::{Incarnation, Name, Owner};
 use crate::period::AuthorityHash;
@@ -38,6 +42,7 @@ use crate::workflow::Workflow;
 
 use admit::Admitter;
 use floor::Floor;
+pub use replay::Replayer;
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -53,6 +58,8 @@ pub struct Options {
     pub concurrent: usize,
     /// Verifies operations, and signs their commands and follow-ups.
     pub signatures: Signatures,
+    /// Records its operations.
+    pub recorder: Option<Arc<Recorder>>,
 }
 
 /// The present state of an operation, for operators.
@@ -78,11 +85,18 @@ struct ActiveOperation {
     again: bool,
 }
 
+/// The outside as a transition sees it: recorded while the transition has a tape.
+struct Recorded {
+    world: World,
+    view: RecordedView,
+    peers: Arc<dyn Peers>,
+}
+
 /// Runs the operations of one owner.
 pub struct Coordinator {
     view: Arc<View>,
     ring: Arc<Ring>,
-    peers: Arc<dyn Peers>,
+    recorded: Recorded,
     directory: Arc<Directory>,
     /// May contain several versions of a workflow: operations finish under the version that they began with.
     workflows: Vec<Workflow>,
@@ -116,10 +130,25 @@ impl Coordinator {
         workflows: Vec<Workflow>,
         options: Options,
     ) -> Arc<Coordinator> {
-        let coordinator = Arc::new(Coordinator {
+        let coordinator = Coordinator::new(view, ring, peers, directory, workflows, options);
+        let running = Arc::clone(&coordinator);
+        ring.world().spawn("coordinator", async move { running.run().await });
+        coordinator
+    }
+
+    fn new(
+        view: &Arc<View>,
+        ring: &Arc<Ring>,
+        peers: &Arc<dyn Peers>,
+        directory: &Arc<Directory>,
+        workflows: Vec<Workflow>,
+        options: Options,
+    ) -> Arc<Coordinator> {
+        let (world, peers) = (recording::world_of(ring.world()), recording::peers(peers));
+        Arc::new(Coordinator {
             view: Arc::clone(view),
             ring: Arc::clone(ring),
-            peers: Arc::clone(peers),
+            recorded: Recorded { world, view: RecordedView::new(view), peers },
             directory: Arc::clone(directory),
             workflows,
             queues: Queues::start(ring.world(), options.concurrent),
@@ -133,10 +162,7 @@ impl Coordinator {
             active: Mutex::default(),
             name: Mutex::default(),
             named: Semaphore::new(0),
-        });
-        let running = Arc::clone(&coordinator);
-        ring.world().spawn("coordinator", async move { running.run().await });
-        coordinator
+        })
     }
 
     /// Completes when another process has taken the name. This one then drives no operations any more and must end. If it is

@@ -8,10 +8,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use planted::Bug;
 use prost::Message;
+use recording::RecordedView;
 use rpc::{Peers, Verdict};
 use signing::Signer;
 use signing::operation::SignedOperation;
-use store::{DecodeError, ReadError, Reader, Revision, Txn, View};
+use store::{DecodeError, ReadError, Reader, Revision, Txn};
 use telemetry::Cx;
 use world::Wall;
 
@@ -27,7 +28,7 @@ pub enum Effect {
     Call,
 }
 
-/// The context of a step.
+/// The context of a step. A step takes the store, peers, time and randomness only from here, so that it can be replayed.
 pub struct StepCx {
     /// Trace, request id and deadline.
     pub cx: Cx,
@@ -46,7 +47,7 @@ pub struct StepCx {
     /// The workflow's input.
     pub input: Bytes,
     /// The store, for reading.
-    pub view: Arc<View>,
+    pub view: RecordedView,
     /// Other processes.
     pub peers: Arc<dyn Peers>,
     /// Whether a command of this step may have been sent before this attempt, by this owner or an earlier one.

@@ -25,7 +25,6 @@ use servers::fence::Fence;
 use servers::fields::{bytes, uuid};
 use servers::step::Context;
 use store::{Reader, Record, Txn};
-use telemetry::Cx;
 use volumes::workflow::migrate;
 
 use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
@@ -94,7 +93,7 @@ impl Step<NodeOperationState> for PowerOff {
             return Err(StepError::refused(format!("{} is not off: its agent answers", input.node)));
         }
         if input.by.is_empty() && !is_fenced {
-            let off = self.1.power_off(&input.node).await;
+            let off = world::inputs::wait("fence program", self.1.power_off(&input.node)).await;
             off.map_err(|reason| StepError::Retry { reason, unknown: false })?;
         }
         Ok(Advance::nothing())
@@ -161,7 +160,7 @@ impl MigrateAll {
             };
             let (mut txn, world) = (Txn::new(), cx.cx.world());
             let request = format!("req-{}", world::ids::random_uuid(world));
-            let own = Cx::root(cx.cx.ring(), Some(request.as_str().into()), cx.cx.deadline());
+            let own = cx.cx.new_trace(Some(request.as_str().into()));
             let action = Action::begun(&own, &server, migration_type.action());
             txn.put(action.key(), action.encode());
             migrating.push(bytes(server.id.as_uuid()));

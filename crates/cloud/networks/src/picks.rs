@@ -32,11 +32,14 @@ impl Picks {
 impl RequestPicks {
     /// Reserves `key`, unless another request of this process has.
     pub fn reserve(&mut self, key: &Key) -> bool {
-        let fresh = self.picks.reserved.lock().insert(key.clone());
-        if fresh {
-            self.keys.push(key.clone());
-        }
-        fresh
+        let is_taken = world::inputs::read("picked by another request", || {
+            let is_fresh = self.picks.reserved.lock().insert(key.clone());
+            if is_fresh {
+                self.keys.push(key.clone());
+            }
+            !is_fresh
+        });
+        !is_taken
     }
 }
 

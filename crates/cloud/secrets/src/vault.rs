@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pki::UnlockKey;
 use store::{Reader, Txn};
-use world::World;
+use world::{World, inputs};
 
 use crate::envelope::Envelope;
 use crate::keyring::Keyring;
@@ -73,8 +73,12 @@ impl Vault {
         secret: &str,
     ) -> Result<String, VaultError> {
         let keys = SecretsKeys::depend_on(reader, txn).map_err(|error| VaultError(error.to_string()))?;
-        let ciphertext = self.key(&keys.active.id)?.encrypt(world, &subject.context(), secret);
-        Ok(Envelope { key_id: &keys.active.id, ..Envelope::parse(&ciphertext) }.to_stored())
+        let stored = inputs::read_secret("encryption", || {
+            let key = self.key(&keys.active.id).map_err(|error| error.0)?;
+            let ciphertext = key.encrypt(world, &subject.context(), secret);
+            Ok(Envelope { key_id: &keys.active.id, ..Envelope::parse(&ciphertext) }.to_stored())
+        });
+        stored.map_err(VaultError)
     }
 
     /// Encrypts a stored secret again, with the active key. The result [is the same secret](crate::is_same_secret).
@@ -96,7 +100,8 @@ impl Vault {
 
     /// Decrypts the key of a volume.
     pub fn decrypt_volume_key(&self, stored: &str) -> Result<String, VaultError> {
-        self.decrypt_for(Subject::VolumeKey, stored)
+        let decrypt = || self.decrypt_for(Subject::VolumeKey, stored).map_err(|error| error.0);
+        inputs::read_secret("decryption", decrypt).map_err(VaultError)
     }
 
     /// Fails unless this process can use the key `id`.

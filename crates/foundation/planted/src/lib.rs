@@ -7,7 +7,8 @@
 //! Without the feature `switches`, [`is`] is a constant `false`: the compiler removes the branch, so the production
 //! binary (`cargo build -p mainstay`) cannot misbehave. With it, a thread-local holds the enabled bug; a simulated run
 //! has one thread. Only the simulator requests the feature. A workspace-wide build, as for tests, has it everywhere
-//! because Cargo unifies features; even there, only the simulator plants bugs.
+//! because Cargo unifies features. In such a build, if it is not optimised, `MAINSTAY_PLANTED_BUG=NAME` enables a bug in a
+//! whole process: for tests of real processes, and for practising with `mainstay replay`.
 //!
 //! Out of scope: two bugs at once, and test hooks of any other kind. Tests observe and inject faults through
 //! `world::World` and the ports.
@@ -16,7 +17,7 @@
 mod switch;
 
 #[cfg(feature = "switches")]
-pub use switch::{Guard, plant};
+pub use switch::{Guard, in_process, plant};
 
 macro_rules! bugs {
     ($($bug:ident $name:literal $what:literal)*) => {
@@ -103,10 +104,16 @@ pub const fn is(_bug: Bug) -> bool {
     false
 }
 
-/// Whether this bug is enabled in this thread.
+/// Whether this bug is enabled in this thread or process.
 #[cfg(feature = "switches")]
 pub fn is(bug: Bug) -> bool {
     switch::is(bug)
+}
+
+/// The bug that the environment enables in this process. Always `None` in the product.
+#[cfg(not(feature = "switches"))]
+pub const fn in_process() -> Option<Bug> {
+    None
 }
 
 #[cfg(test)]

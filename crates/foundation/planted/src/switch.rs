@@ -4,6 +4,7 @@
 //! the bug when a run panics, which some bugs cause.
 
 use std::cell::Cell;
+use std::sync::LazyLock;
 
 use crate::Bug;
 
@@ -32,7 +33,17 @@ impl Drop for Guard {
 }
 
 pub(crate) fn is(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+    PLANTED.get().or_else(in_process) == Some(bug)
+}
+
+/// The bug that the environment enables in this process.
+pub fn in_process() -> Option<Bug> {
+    static NAMED: LazyLock<Option<Bug>> = LazyLock::new(|| {
+        let name = std::env::var("MAINSTAY_PLANTED_BUG").ok()?;
+        Bug::ALL.iter().copied().find(|bug| bug.name() == name)
+    });
+    // An optimised build of the whole workspace has the feature too, and its binary might be installed.
+    if cfg!(debug_assertions) { *NAMED } else { None }
 }
 
 #[cfg(test)]

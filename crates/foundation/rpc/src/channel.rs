@@ -98,12 +98,18 @@ pub struct Channel {
     wire: Arc<dyn Wire>,
     cx: Cx,
     observer: Option<HeaderObserver>,
+    is_wrapper: bool,
 }
 
 impl Channel {
     /// A channel over `wire` for calls within `cx`.
     pub fn new(wire: Arc<dyn Wire>, cx: &Cx) -> Channel {
-        Channel { wire, cx: cx.clone(), observer: None }
+        Channel { wire, cx: cx.clone(), observer: None, is_wrapper: false }
+    }
+
+    /// A channel whose `wire` passes its requests to another channel, which adds the headers and enforces the deadline.
+    pub fn wrapping(wire: Arc<dyn Wire>, cx: &Cx) -> Channel {
+        Channel { is_wrapper: true, ..Channel::new(wire, cx) }
     }
 
     /// The wire that carries its requests, without the context.
@@ -122,6 +128,9 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.is_wrapper {
+            return self.wire.send(request);
+        }
         let cx = self.cx.clone();
         headers::write(request.headers_mut(), &cx);
         format::write(request.headers_mut());

@@ -91,7 +91,7 @@ pub fn may_fail_over(headers: &http::HeaderMap) -> bool {
 }
 
 /// *Not now*, because the process is overloaded.
-pub(crate) fn overloaded(reason: &str, retry_after: Duration) -> Status {
+pub fn overloaded(reason: &str, retry_after: Duration) -> Status {
     let mut status = Status::from(Error::not_now(reason));
     let millis = u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX);
     status.metadata_mut().insert(RETRY_AFTER, MetadataValue::from(millis));

@@ -37,7 +37,7 @@ pub mod tls;
 pub use admission::Admission;
 pub use body::hold_until_end;
 pub use channel::{Channel, HeaderObserver, ObservedPeers, Peers, Target, Wire};
-pub use error::{Error, Verdict, may_fail_over, retry_after};
+pub use error::{Error, Verdict, may_fail_over, overloaded, retry_after};
 pub use format::format_of;
 pub use health::{Health, Views};
 pub use link::{Link, link_of};

@@ -37,6 +37,6 @@ pub use port::{
 };
 pub use table::{DecodeError, Record};
 pub use view::{
-    DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, Reader, Source, Staleness, State, View,
-    Writer, merged, tally,
+    DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source, Staleness, State,
+    View, Writer, merged, tally,
 };

@@ -47,6 +47,11 @@ impl Key {
         self.0.clone()
     }
 
+    /// The bytes, moved instead of shared.
+    pub fn into_bytes(self) -> Bytes {
+        self.0
+    }
+
     /// The first possible key after this one.
     fn next(&self) -> Key {
         let mut next = Vec::with_capacity(self.0.len() + 1);

@@ -19,6 +19,7 @@ mod decide;
 mod loading;
 mod pages;
 mod postings;
+mod read_set;
 mod relay;
 mod state;
 pub mod tally;
@@ -40,6 +41,7 @@ use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
 
 pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
+pub use read_set::ReadSet;
 pub(crate) use relay::{Relay, watch};
 pub use state::{Derived, Index, IndexJoin, Reader, State};
 pub use unreadable::TableOf;

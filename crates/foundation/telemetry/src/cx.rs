@@ -41,13 +41,15 @@ pub struct Cx {
     subject: Option<Arc<str>>,
     operation: Option<Arc<str>>,
     deadline: Mono,
+    /// Replaces the world of the ring, except for spans.
+    world: Option<World>,
 }
 
 impl Cx {
     /// The start of a trace in this process, with nothing above it.
     pub fn root(ring: &Arc<Ring>, request: Option<RequestId>, deadline: Mono) -> Cx {
         let trace = TraceId(u128::from_le_bytes(ring.world().random()));
-        Cx { ring: Arc::clone(ring), trace, span: SpanId(0), request, subject: None, operation: None, deadline }
+        Cx::continued(ring, trace, SpanId(0), request, deadline)
     }
 
     /// A trace that began elsewhere.
@@ -58,7 +60,20 @@ impl Cx {
         request: Option<RequestId>,
         deadline: Mono,
     ) -> Cx {
-        Cx { ring: Arc::clone(ring), trace, span: parent, request, subject: None, operation: None, deadline }
+        let ring = Arc::clone(ring);
+        Cx { ring, trace, span: parent, request, subject: None, operation: None, deadline, world: None }
+    }
+
+    /// The start of another trace, with the world and the deadline of this context.
+    #[must_use]
+    pub fn new_trace(&self, request: Option<RequestId>) -> Cx {
+        Cx { world: self.world.clone(), ..Cx::root(&self.ring, request, self.deadline) }
+    }
+
+    /// The same context, in which [`Cx::world`] returns `world`: one that records its inputs, for example.
+    #[must_use]
+    pub fn in_world(self, world: &World) -> Cx {
+        Cx { world: Some(world.clone()), ..self }
     }
 
     /// The same context for a particular resource: its spans are found by the resource's id.
@@ -87,13 +102,14 @@ impl Cx {
 
     /// Opens a span. The returned context is the span's inside; the span ends when the guard is dropped.
     pub fn span(&self, name: &'static str) -> (Cx, Span) {
-        let id = SpanId(u64::from_le_bytes(self.world().random()) | 1);
+        let world = self.ring.world();
+        let id = SpanId(u64::from_le_bytes(world.random()) | 1);
         let inside = Cx { span: id, ..self.clone() };
         let span = Span {
             parent: self.span,
             name,
-            start: self.world().now(),
-            start_wall: self.world().wall(),
+            start: world.now(),
+            start_wall: world.wall(),
             error: None,
             facts: Vec::new(),
             cx: inside.clone(),
@@ -138,7 +154,7 @@ impl Cx {
 
     /// The world of this process.
     pub fn world(&self) -> &World {
-        self.ring.world()
+        self.world.as_ref().unwrap_or_else(|| self.ring.world())
     }
 
     /// The ring of this process.
@@ -183,7 +199,7 @@ impl Span {
 
 impl Drop for Span {
     fn drop(&mut self) {
-        let took = self.cx.world().now().since(self.start);
+        let took = self.cx.ring.world().now().since(self.start);
         self.cx.ring.push(Record {
             process: Arc::clone(self.cx.ring.name()),
             trace: self.cx.trace,

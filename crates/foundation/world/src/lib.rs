@@ -12,6 +12,7 @@
 mod disk;
 pub mod frames;
 pub mod ids;
+pub mod inputs;
 pub mod os;
 pub mod permits;
 mod time;
@@ -104,6 +105,11 @@ impl World {
         let mut bytes = [0; N];
         self.host.fill_random(&mut bytes);
         bytes
+    }
+
+    /// Fills `bytes` like [`World::random`].
+    pub fn fill_random(&self, bytes: &mut [u8]) {
+        self.host.fill_random(bytes);
     }
 
     /// A random number in `0..below`. Its bias is below 2⁻³² for the small ranges it is meant for.

@@ -10,7 +10,7 @@ use futures_util::future::select;
 use planted::Bug;
 use store::{CommitError, Entry, Reader, Record, Revision, Txn};
 
-use super::{Coordinator, RETRY_BACKOFF, drive, order};
+use super::{Coordinator, RETRY_BACKOFF, order, transition};
 use crate::record::{JournalEntry, Operation, OperationId};
 use crate::takeover::{AttemptResult, CoordinatorList, ObservedOperation};
 
@@ -166,7 +166,7 @@ impl Coordinator {
         } else {
             txn.replace(taken.key(), found.revision, taken.encode());
         }
-        let (_, mut span) = drive::trace_of(self, &taken).span("take over");
+        let (_, mut span) = transition::trace_of(self, &taken).span("take over");
         match span.note(self.view.store().commit(txn).await) {
             Ok(revision) => {
                 // The operation is queued from the view. If that is behind, it is loaded without a turn.

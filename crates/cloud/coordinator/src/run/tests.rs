@@ -27,7 +27,8 @@ const BOUND: Duration = Duration::from_secs(30);
 
 fn options(world: &world::World, owner: &str) -> Options {
     let identity = format!("spiffe://c/coordinator/{owner}").parse().unwrap();
-    Options { owner: owner.to_owned(), concurrent: 8, signatures: signing::simulated::signatures(world, identity) }
+    let signatures = signing::simulated::signatures(world, identity);
+    Options { owner: owner.to_owned(), concurrent: 8, signatures, recorder: None }
 }
 
 struct NoPeers;

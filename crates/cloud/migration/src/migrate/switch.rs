@@ -198,12 +198,13 @@ async fn send(
             }
         }
     };
-    let polling = async {
+    // The outcome arrives with the transfer's response, so a replay needs no progress reports.
+    let polling = world::inputs::unrecorded(async {
         loop {
             world.sleep(POLL_INTERVAL).await;
             poll_progress(context, cx, &state.from).await;
         }
-    };
+    });
     // Both futures read the view: one that is not polled meanwhile could block the other forever.
     let (answer, _) = select(pin!(transfer), pin!(polling)).await.factor_first();
     state.set_outcome(answer?.map_or_else(MigrationOutcome::Aborted, |_| MigrationOutcome::Migrated));

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::pages::{MissingRanges, Pages};
 use super::postings::Postings;
+use super::read_set::ReadSet;
 use super::tally::{Share, Tally, UsageChange};
 use super::unreadable::{self, TableOf, UnreadableRecord};
 use crate::port::{Batch, Entry, Key, KeyRange, Op, Page, ReadError, Revision, Txn};
@@ -193,7 +194,13 @@ impl State {
     }
 
     fn reader(&self) -> Reader<'_> {
-        Reader { state: self, wanted: RefCell::default(), failure: OnceCell::new(), skips_unreadable: Cell::new(false) }
+        Reader {
+            state: self,
+            wanted: RefCell::default(),
+            failure: OnceCell::new(),
+            skips_unreadable: Cell::new(false),
+            read_set: RefCell::default(),
+        }
     }
 
     /// Sets one entry. The caller has to settle the entries before they are read.
@@ -262,12 +269,44 @@ pub struct Reader<'a> {
     /// The first unreadable record that this read has met.
     failure: OnceCell<ReadError>,
     skips_unreadable: Cell<bool>,
+    /// Set during [`Reader::observed`].
+    read_set: RefCell<Option<ReadSet>>,
 }
 
 impl<'a> Reader<'a> {
     /// The state's revision.
     pub fn revision(&self) -> Revision {
         self.state.revision
+    }
+
+    /// Runs `read`, and also returns the part of the state that it used. [Derived](Reader::derived) data and the
+    /// [tally](Reader::tally) are not included.
+    pub fn observed<T>(&self, read: impl FnOnce(&Reader<'a>) -> T) -> (T, ReadSet) {
+        self.read_set.replace(Some(ReadSet::default()));
+        let found = read(self);
+        (found, self.read_set.take().unwrap_or_default())
+    }
+
+    fn observe(&self, add: impl FnOnce(&mut ReadSet)) {
+        if let Some(read_set) = &mut *self.read_set.borrow_mut() {
+            add(read_set);
+        }
+    }
+
+    /// Observes a key that an index returned, with the records from which its terms are computed.
+    fn observe_indexed(&self, key: &Key) {
+        self.observe(|read_set| {
+            let entry = self.state.entries.get(key);
+            for index in &*self.state.indexes {
+                if let IndexKind::IndexJoin(joined) = &index.kind
+                    && key.as_bytes().starts_with(index.table.as_bytes())
+                    && let Some(other) = entry.and_then(Entry::record).and_then(joined.key)
+                {
+                    read_set.add_key(&other, self.state.entries.get(&other));
+                }
+            }
+            read_set.add_key(key, entry);
+        });
     }
 
     /// The entry of `key`.
@@ -277,6 +316,7 @@ impl<'a> Reader<'a> {
             self.need(|| KeyRange::one(key));
         }
         self.check_readable(key);
+        self.observe(|read_set| read_set.add_key(key, found));
         found
     }
 
@@ -342,10 +382,14 @@ impl<'a> Reader<'a> {
     /// Entries of `range`, in the order of their keys.
     pub fn range(&self, range: KeyRange) -> impl DoubleEndedIterator<Item = (&Key, &Entry)> {
         self.need(|| range.clone());
+        self.observe(|read_set| read_set.add_range(&range));
         // A range that ends before it starts is empty; BTreeMap would panic.
         let end = range.end.map(|end| end.max(range.start.clone()));
         let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-        self.state.entries.range((Bound::Included(range.start), end)).inspect(|(key, _)| self.check_readable(key))
+        self.state.entries.range((Bound::Included(range.start), end)).inspect(|&(key, entry)| {
+            self.check_readable(key);
+            self.observe(|read_set| read_set.add_key(key, Some(entry)));
+        })
     }
 
     /// All records of a table, in the order of their keys. One that cannot be decoded is an error of its own.
@@ -366,14 +410,14 @@ impl<'a> Reader<'a> {
         (after, before): (Option<&Key>, Option<&Key>),
     ) -> impl DoubleEndedIterator<Item = &'r Key> + use<'r, 'a> {
         self.need_index(name);
-        self.state.postings.between(name, term, (after, before))
+        self.state.postings.between(name, term, (after, before)).inspect(|key| self.observe_indexed(key))
     }
 
     /// The keys that the [numbered](Index::numbered) index `name` holds under `term`, without the first `passed`, however many
     /// these are.
     pub fn keys_from<'r>(&'r self, name: &'static str, term: &'r str, passed: usize) -> impl Iterator<Item = &'r Key> {
         self.need_index(name);
-        self.state.postings.numbered(name, term, passed)
+        self.state.postings.numbered(name, term, passed).inspect(|key| self.observe_indexed(key))
     }
 
     /// The terms of index `name` that begin with `prefix` and lie strictly between two terms, with their keys, in term
@@ -388,7 +432,7 @@ impl<'a> Reader<'a> {
         // The smallest possible term after `after`.
         let from = after.map_or_else(|| prefix.to_owned(), |after| format!("{after}\0"));
         let to = before.map_or_else(|| prefix_end(prefix), str::to_owned);
-        self.state.postings.terms(name, from, to)
+        self.state.postings.terms(name, from, to).inspect(|(_, key)| self.observe_indexed(key))
     }
 
     /// The records that index `name` holds under exactly `term`.
@@ -417,6 +461,7 @@ impl<'a> Reader<'a> {
             let joined = if let IndexKind::IndexJoin(joined) = &index.kind { Some(joined.table) } else { None };
             for table in [index.table].into_iter().chain(joined) {
                 self.need(|| KeyRange::prefix(table.as_bytes()));
+                self.observe(|read_set| read_set.add_table(table));
                 if self.has_unreadable() {
                     let is_indexed =
                         |it: &UnreadableRecord| matches!(index.kind, IndexKind::Terms(_)) && it.indexed_as.is_some();
