@@ -73,7 +73,8 @@ impl Cloud {
             coordinator: Target::any(Role::Coordinator),
             directory: names::Directory::new(),
         });
-        let networking = api_network::Networking { networks, directory: names::Directory::new() };
+        let networking =
+            api_network::Networking { networks, directory: names::Directory::new(), statuses: <_>::default() };
         let platform = Platform {
             replays: Replays::new(&world, &view),
             world,

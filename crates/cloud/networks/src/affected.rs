@@ -9,6 +9,7 @@
 //! changes the ingress rules of all others, and a new member can tolerate a short delay, so those pushes may be
 //! batched.
 
+mod activation;
 mod associations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,8 @@ use crate::router_nodes::RouterNodes;
 use crate::segment::Segment;
 use crate::subnet::Subnet;
 
+use activation::Activations;
+pub use activation::ResourcesByNode;
 use associations::Associations;
 
 /// A node's name.
@@ -109,6 +112,7 @@ impl ChangeSet {
 struct TrackedPort {
     network: NetworkId,
     node: Option<NodeName>,
+    is_enabled: bool,
     router: Option<RouterId>,
     /// The router whose gateway port it is.
     gateway_of: Option<RouterId>,
@@ -139,6 +143,7 @@ pub struct Tracker {
     routers: BTreeMap<NetworkId, BTreeMap<RouterId, usize>>,
     /// Floating IP associations.
     floating: Associations,
+    activations: Activations,
 }
 
 impl Tracker {
@@ -162,6 +167,12 @@ impl Tracker {
             let (ip, _) = found?;
             tracker.floating.note(ip.id, ip.target.map(|to| (to.port, to.router)));
         }
+        for found in reader.all::<RouterNodes>() {
+            let (nodes, _) = found?;
+            tracker.activations.note_router_nodes(nodes.router, Some(&nodes), &mut ignored);
+        }
+        // The complete state, which each node receives first, confirms them.
+        tracker.take_activated();
         Ok(tracker)
     }
 
@@ -270,6 +281,9 @@ impl Tracker {
             self.router(id, out);
         } else if let Some(id) = id_of::<RouterNodes, RouterId>(&event.key) {
             self.router(id, out);
+            if let Ok(nodes) = bytes.map(|bytes| RouterNodes::decode(bytes)).transpose() {
+                self.activations.note_router_nodes(id, nodes.as_ref(), out);
+            }
             // A coordinator of an earlier release drops fields that it does not know.
             out.router_nodes.insert(id);
         } else if let Some(id) = id_of::<FloatingIp, FloatingIpId>(&event.key) {
@@ -290,6 +304,9 @@ impl Tracker {
         let before = self.floating.note(id, now);
         if before != now {
             before.iter().chain(&now).for_each(|(_, router)| self.router(*router, out));
+            if let Some(target) = now {
+                self.activate_floating_ip(id, target, out);
+            }
         }
     }
 
@@ -341,6 +358,9 @@ impl Tracker {
         let after = now.clone();
         self.note_port(id, now, out);
         self.port_remote_effects(id, before.as_ref(), after.as_ref(), out);
+        if let Some(after) = &after {
+            self.activate_port(id, before.as_ref(), after, out);
+        }
     }
 
     /// The effect of a port change on other nodes, and the remote state that its own node needs.
@@ -371,7 +391,7 @@ impl Tracker {
         let at =
             |tracked: Option<&TrackedPort>| tracked.and_then(|tracked| Some((tracked.network, tracked.node.clone()?)));
         if at(before) != at(after) {
-            self.floating.routers_to(id).for_each(|router| self.router(router, out));
+            self.floating.of_port(id).for_each(|(_, router)| self.router(router, out));
             let networks = before.iter().chain(&after).map(|tracked| tracked.network);
             out.router_nodes.extend(networks.filter_map(|network| self.routers.get(&network)).flat_map(BTreeMap::keys));
         }
@@ -402,6 +422,7 @@ impl Tracker {
     fn note_port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut ChangeSet) {
         // Count the new state first, so that groups referenced by both are not dropped in between.
         let before = self.ports.remove(&id);
+        self.activations.note_port(id, before.as_ref(), now.as_ref());
         if let Some(now) = &now {
             self.count(now, true, out);
         }
@@ -527,6 +548,7 @@ fn tracked(port: &Port) -> TrackedPort {
     TrackedPort {
         network: port.network,
         node: port.node().map(Arc::from),
+        is_enabled: port.admin_state_up,
         router: match port.holder {
             Holder::Router(router) => Some(router),
             Holder::Free { .. } | Holder::Server { .. } | Holder::Gateway(_) | Holder::Floating(_) => None,

@@ -44,6 +44,11 @@ pub fn nodes(reader: &Reader<'_>, network: NetworkId) -> Vec<String> {
     term_suffixes(reader, &PortTerm::At(network, "").text()).map(str::to_owned).collect()
 }
 
+/// Whether any of those nodes passes `test`. The search ends with the first.
+pub fn any_node(reader: &Reader<'_>, network: NetworkId, test: impl FnMut(&str) -> bool) -> bool {
+    term_suffixes(reader, &PortTerm::At(network, "").text()).any(test)
+}
+
 /// The networks of the servers of `node`.
 pub fn networks(reader: &Reader<'_>, node: &str) -> Vec<NetworkId> {
     let locations = term_suffixes(reader, keys::LOCATIONS).filter_map(|location| location.split_once('@'));

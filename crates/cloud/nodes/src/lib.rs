@@ -2,6 +2,7 @@
 //!
 //! Modules, in dependency order; each uses only earlier ones:
 //!
+//! - [`confirmation`]: the network state that nodes have applied.
 //! - [`Guests`]: guest reports from nodes, for the crate that stores server records. [`NodeSessions`]: the nodes
 //!   connected to this process.
 //! - `enrol`: stores a node's capacity in its node and provider records; `parts`: the same for its child providers.
@@ -16,6 +17,7 @@
 //! Out of scope: servers. The `servers` crate implements the hooks needed here.
 
 pub mod aggregate;
+pub mod confirmation;
 pub mod description;
 mod enrol;
 mod guests;

@@ -9,7 +9,10 @@
 //! however fast it grows.
 //!
 //! A push that outlasts its round continues in the background, and delays only the further pushes to its node.
+//!
+//! A node answers a push once it has applied it. After each round, the results are published as confirmations.
 
+mod progress;
 #[cfg(test)]
 mod tests;
 
@@ -33,12 +36,15 @@ use throttle::FairQueue;
 use throttle::RetryBudget;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use world::Mono;
+use world::ids::uuid::Uuid;
 
+use crate::confirmation::Confirmations;
 use crate::description::{self, MetadataOf};
 use crate::push_schedule::{self, FORCE_PUSH, PushSchedule};
 use crate::router_nodes::{CellMembers, RouterReconciler, RouterSchedule};
 use crate::sessions::{NodeSessions, SessionId};
 use crate::underlay::Endpoints;
+use progress::Progress;
 
 /// Changes are batched for this long.
 const GATHER: Duration = Duration::from_millis(200);
@@ -134,6 +140,7 @@ struct PushState {
     delayed: BTreeMap<NodeName, Mono>,
     /// Pushes that continue in the background. Their nodes' further changes stay pending.
     late: BTreeMap<NodeName, LatePush>,
+    progress: Progress,
 }
 
 /// The ports whose guest the node does not know.
@@ -168,6 +175,8 @@ struct NodePush {
     unless_at: u64,
     /// Whether the node is fully current afterwards.
     is_all: bool,
+    /// The revision up to which it has all pending changes; `None`: it only repeats unknown ports.
+    through: Option<u64>,
 }
 
 impl PushState {
@@ -182,6 +191,23 @@ impl PushState {
         let NodePush { mut parts, unless_at, .. } = node_push;
         parts.merge(self.pending.nodes.remove(&node).unwrap_or_default());
         self.add(now, unless_at, ChangeSet { nodes: [(node, parts)].into(), ..ChangeSet::default() });
+    }
+
+    /// Publishes the confirmations that have changed.
+    fn publish(&mut self, confirmations: &Confirmations) {
+        let changed = self.progress.take_changed();
+        let confirmation = |node: &NodeName| {
+            let mut confirmation = self.progress.confirmation(node)?;
+            confirmation.gateways.extend(self.tracker.gateways_on(node));
+            // Disabled ports are listed, so that one is not active before this process has seen it enabled.
+            confirmation.unconfirmed.extend(self.tracker.disabled_on(node));
+            let first = (Arc::clone(node), PortId::from_uuid(Uuid::nil()));
+            for ((_, port), _) in self.unknown_ports.range(first..).take_while(|((of, _), _)| of == node) {
+                confirmation.unconfirmed.extend(self.tracker.floating_ips_of(*port).map(|id| *id.as_uuid()));
+            }
+            Some(confirmation)
+        };
+        confirmations.publish(self.seen.as_u64(), changed.iter().map(|node| (Arc::clone(node), confirmation(node))));
     }
 
     /// Schedules an underlay update for every node.
@@ -203,6 +229,7 @@ impl Pusher {
         loop {
             if let Err(reason) = self.watch().await {
                 tracing::info!(reason, "resyncing networks from scratch");
+                self.sessions.confirmations().clear();
             }
             self.ring.world().sleep(throttle::jitter(self.ring.world(), RETRY_PAUSE)).await;
         }
@@ -235,6 +262,7 @@ impl Pusher {
             unknown_ports: BTreeMap::new(),
             delayed: BTreeMap::new(),
             late: BTreeMap::new(),
+            progress: Progress::default(),
         };
         self.reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
         self.reconciler.note(&mut at.routers_due, at.tracker.routers());
@@ -242,6 +270,7 @@ impl Pusher {
         loop {
             self.sync_sessions(&mut at);
             self.round(&mut at).await;
+            at.publish(self.sessions.confirmations());
             self.reconciler.note(&mut at.routers_due, std::mem::take(&mut at.pending.router_nodes));
             let settled = self.ring.world().now() >= at.settled;
             let is_connected = |node: &str| at.connected.contains_key(node) && !at.unreachable.contains(node);
@@ -275,11 +304,14 @@ impl Pusher {
         let sessions = self.sessions.arrivals();
         let new_sessions = sessions.iter().filter(|(node, arrival)| at.connected.get(*node) != Some(*arrival));
         let all = |node: &str| NodeChanges { underlay: true, ..at.tracker.all_on(node) };
-        let nodes = new_sessions.map(|(node, _)| (Arc::from(node.as_str()), all(node))).collect();
+        let nodes: BTreeMap<NodeName, _> =
+            new_sessions.map(|(node, _)| (Arc::from(node.as_str()), all(node))).collect();
+        nodes.keys().for_each(|node| at.progress.connected(node));
         at.add(self.ring.world().now(), at.seen.as_u64(), ChangeSet { nodes, ..ChangeSet::default() });
         if at.connected.keys().any(|node| !sessions.contains_key(node)) {
             // Their routers may need another gateway node.
             at.pending.router_nodes.extend(at.tracker.routers());
+            at.progress.retain(|node| sessions.contains_key(node));
         }
         at.connected = sessions;
         let unreachable = self.reconciler.others.unreachable();
@@ -344,6 +376,10 @@ impl Pusher {
                 }
                 Err(TryRecvError::Empty | TryRecvError::Closed) => Err(rpc::Error::unknown("the push was cancelled")),
             };
+            if !is_same_session {
+                // The result says nothing about the current session.
+                late.node_push.through = None;
+            }
             self.finish(at, node, late.node_push, result);
         }
     }
@@ -352,8 +388,14 @@ impl Pusher {
     fn finish(&self, at: &mut PushState, node: NodeName, node_push: NodePush, result: PushResult) {
         let now = self.ring.world().now();
         match result {
-            Ok(unknown) => note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now),
+            Ok(unknown) => {
+                note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now);
+                at.progress.applied(&node, node_push.through);
+            }
             Err(error) => {
+                if node_push.through.is_some() {
+                    at.progress.failed(&node, &node_push.parts);
+                }
                 tracing::info!(%node, %error, "failed to push network state to a node, will retry");
                 at.delayed.insert(Arc::clone(&node), now + self.retries.pause(self.ring.world(), Duration::ZERO));
                 at.restore(now, node, node_push);
@@ -367,13 +409,14 @@ impl Pusher {
         let coordinators = coordinators();
         let mut due: BTreeMap<NodeName, NodePush> = BTreeMap::new();
         at.delayed.retain(|_, until| now < *until);
+        let through = Some(at.seen.as_u64());
         for (node, parts) in std::mem::take(&mut at.pending.nodes) {
             if at.delayed.contains_key(&node) || at.late.contains_key(&node) {
                 at.pending.nodes.insert(node, parts);
                 continue;
             }
             match at.schedule.take(&node, now, push_schedule::rank(&node, own, &coordinators)) {
-                Some(unless_at) => drop(due.insert(node, NodePush { parts, unless_at, is_all: true })),
+                Some(unless_at) => drop(due.insert(node, NodePush { parts, unless_at, is_all: true, through })),
                 None => drop(at.pending.nodes.insert(node, parts)),
             }
         }
@@ -436,6 +479,7 @@ impl Pusher {
                 let (now, revision) = (self.ring.world().now(), batch.revision.as_u64());
                 let affected = at.tracker.apply(&batch);
                 at.add(now, revision, affected);
+                at.progress.activated(revision, at.tracker.take_activated());
                 let changes = at.endpoints.apply(&batch);
                 if changes.endpoints {
                     at.schedule_underlay(now, revision);
@@ -466,7 +510,7 @@ impl Pusher {
         members: &BTreeMap<GroupId, wire::GroupState>,
         from: &PushState,
     ) -> PreparedPush {
-        let NodePush { parts, unless_at, is_all } = node_push;
+        let NodePush { parts, unless_at, is_all, .. } = node_push;
         let seen = from.seen;
         let groups = parts.groups.iter().filter_map(|group| members.get(group).cloned()).collect();
         let gone = |group: &GroupId| wire::GroupGone {
@@ -484,12 +528,17 @@ impl Pusher {
         };
         // The agent may have restarted since, and the new process lacks the state pushed to this one.
         let incarnation = from.connected.get(&**node).and_then(|arrival| arrival.incarnation).filter(|_| *is_all);
+        // An agent waits for the networks that a push names or changes. A router that it has logged already changes none,
+        // even if applying it has failed.
+        let joined = parts.routers.iter().flat_map(|router| from.tracker.joined_by(*router));
+        let mut networks = parts.networks.clone();
+        networks.extend(joined.filter(|network| from.tracker.has_network(node, *network)));
         PreparedPush {
             node: Arc::clone(node),
             unless_at: *unless_at,
             request,
             routers: parts.routers.clone(),
-            networks: parts.networks.clone(),
+            networks,
             ports: parts.ports.iter().copied().collect(),
             known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision: seen.as_u64() }),
         }
@@ -513,7 +562,7 @@ impl Pusher {
     async fn push(&self, prepared: PreparedPush) -> PushResult {
         let PreparedPush { node, unless_at, mut request, routers, networks, ports, mut known } = prepared;
         let node: &str = &node;
-        let Some(target) = self.sessions.target(node) else { return Ok(Vec::new()) };
+        let target = self.sessions.target(node).ok_or_else(|| rpc::Error::not_now("the node has disconnected"))?;
         if unless_at != FORCE_PUSH
             && self.apply(&target, wire::ApplyNetworksRequest::default()).await?.known >= unless_at
         {
@@ -561,7 +610,7 @@ impl Pusher {
 }
 
 fn port_id(id: &[u8]) -> Option<PortId> {
-    world::ids::uuid::Uuid::from_slice(id).ok().map(PortId::from_uuid)
+    Uuid::from_slice(id).ok().map(PortId::from_uuid)
 }
 
 fn note_unknown_ports(

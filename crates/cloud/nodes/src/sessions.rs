@@ -10,7 +10,9 @@ use rpc::Target;
 use signing::Signer;
 use signing::command::{Basis, SignedCommand};
 use tokio::sync::Notify;
+use world::inputs;
 
+use crate::confirmation::Confirmations;
 use crate::guests::UnknownGuest;
 
 /// The nodes connected to this process.
@@ -20,6 +22,7 @@ pub struct NodeSessions {
     changed: Notify,
     /// Signs the commands to them.
     signer: Option<Arc<Signer>>,
+    confirmations: Arc<Confirmations>,
 }
 
 #[derive(Default)]
@@ -75,6 +78,11 @@ impl NodeSessions {
         Arc::new(NodeSessions { signer: Some(Arc::clone(signer)), ..NodeSessions::default() })
     }
 
+    /// The network state that the nodes have confirmed.
+    pub fn confirmations(&self) -> &Arc<Confirmations> {
+        &self.confirmations
+    }
+
     /// The signature for sending `request`, whose signature field must be unset, to `node` once.
     pub fn sign(&self, node: &str, request: &impl prost::Name, basis: Basis<'_>) -> Option<SignedCommand> {
         let incarnation = self.nodes.lock().newest(node).and_then(|stream| stream.incarnation).unwrap_or(0);
@@ -83,25 +91,32 @@ impl NodeSessions {
 
     /// The endpoint of the agent of `node`, if it is connected.
     pub fn target(&self, node: &str) -> Option<Target> {
-        let nodes = self.nodes.lock();
-        let stream = nodes.newest(node)?;
-        Some(Target { role: Role::Agent, name: node.to_owned(), endpoint: stream.endpoint.clone() })
+        let endpoint = inputs::read("node address", || self.endpoint(node))?;
+        Some(Target { role: Role::Agent, name: node.to_owned(), endpoint })
+    }
+
+    fn endpoint(&self, node: &str) -> Option<String> {
+        self.nodes.lock().newest(node).map(|stream| stream.endpoint.clone())
     }
 
     /// Waits until `node` is connected. The caller must apply its own timeout.
     pub async fn arrival(&self, node: &str) -> Target {
-        let mut seen = 0;
-        loop {
-            if let Some(target) = self.target(node) {
-                return target;
+        let endpoint = inputs::wait("node connection", async {
+            let mut seen = 0;
+            loop {
+                if let Some(endpoint) = self.endpoint(node) {
+                    return endpoint;
+                }
+                seen = self.changed(seen).await;
             }
-            seen = self.changed(seen).await;
-        }
+        });
+        let endpoint = endpoint.await;
+        Target { role: Role::Agent, name: node.to_owned(), endpoint }
     }
 
     /// All connected nodes.
     pub fn all(&self) -> Vec<String> {
-        self.nodes.lock().connected.keys().cloned().collect()
+        inputs::read("connected nodes", || self.nodes.lock().connected.keys().cloned().collect())
     }
 
     /// All connected nodes, with their current connections.
@@ -130,7 +145,7 @@ impl NodeSessions {
     pub fn nodes_reporting(&self, guest: GuestId) -> Vec<String> {
         let nodes = self.nodes.lock();
         let had = |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.contains(&guest));
-        nodes.connected.keys().filter(had).cloned().collect()
+        inputs::read("nodes with the guest", || nodes.connected.keys().filter(had).cloned().collect())
     }
 
     /// Why `node` was rejected at its last connection attempt, if it was.

@@ -8,7 +8,7 @@ use api::{Caller, Fault, Json, Path, RequestCx};
 use axum::extract::{RawQuery, State};
 use names::{Directory, Status};
 use networks::keys::PortTerm;
-use networks::{NetError, NetResourceKind, Network, NetworkId, Networks, Router, RouterId, plan, usage};
+use networks::{NetError, NetResourceKind, Network, NetworkId, Router, RouterId, plan, usage};
 use pki::Role;
 use placement::Node;
 use serde_json::{Value, json};
@@ -139,17 +139,17 @@ impl Liveness {
 
 /// `GET /agents`
 pub(crate) async fn list(
-    State(Networking { networks, directory }): State<Networking>,
+    State(cloud): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    answer(&networks, &directory, &cx, &caller, (Agent::PATH, query), Liveness::all).await
+    answer(&cloud, &cx, &caller, (Agent::PATH, query), Liveness::all).await
 }
 
 /// `GET /networks/{id}/dhcp-agents`: the agents that serve DHCP on the network.
 pub(crate) async fn of_network(
-    State(Networking { networks, directory }): State<Networking>,
+    State(cloud): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
@@ -161,12 +161,12 @@ pub(crate) async fn of_network(
         plan::visible::<Network>(reader, &requester, &id)?;
         liveness.on(reader, &[id].into())
     };
-    answer(&networks, &directory, &cx, &caller, (&format!("networks/{id}/dhcp-agents"), query), agents).await
+    answer(&cloud, &cx, &caller, (&format!("networks/{id}/dhcp-agents"), query), agents).await
 }
 
 /// `GET /routers/{id}/l3-agents`: the agents that host the router.
 pub(crate) async fn of_router(
-    State(Networking { networks, directory }): State<Networking>,
+    State(cloud): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
@@ -179,12 +179,11 @@ pub(crate) async fn of_router(
         let interfaces = plan::ports(reader, PortTerm::Router(id))?;
         liveness.on(reader, &interfaces.iter().map(|(interface, _)| interface.network).collect())
     };
-    answer(&networks, &directory, &cx, &caller, (&format!("routers/{id}/l3-agents"), query), agents).await
+    answer(&cloud, &cx, &caller, (&format!("routers/{id}/l3-agents"), query), agents).await
 }
 
 async fn answer(
-    networks: &Networks,
-    directory: &Directory,
+    Networking { networks, directory, statuses }: &Networking,
     cx: &RequestCx,
     caller: &Caller,
     (path, RawQuery(query)): (&str, RawQuery),
@@ -196,14 +195,15 @@ async fn answer(
     let liveness = Liveness::of(directory, cx);
     let answer = networks.read(|reader| {
         let agents = agents(&liveness, reader)?;
-        Ok(query.answer::<Agent>(&RenderContext { agents: &agents, ..RenderContext::new(reader, &requester) }, &url))
+        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, statuses) };
+        Ok(query.answer::<Agent>(&context, &url))
     });
     Ok(Json(answer.await.map_err(fault)??))
 }
 
 /// `GET /agents/{id}`
 pub(crate) async fn show(
-    State(Networking { networks, directory }): State<Networking>,
+    State(Networking { networks, directory, statuses }): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
@@ -215,7 +215,7 @@ pub(crate) async fn show(
     let id = id.to_ascii_lowercase();
     let object = networks.read(|reader| {
         let agents = liveness.all(reader)?;
-        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester) };
+        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, &statuses) };
         Agent::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
     let object = object.await.map_err(fault)?.ok_or_else(|| missing(NetResourceKind::Agent, &id))?;

@@ -8,6 +8,7 @@ use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
 use axum::extract::{FromRequestParts, RawQuery, State};
 use http::StatusCode;
 use http::request::Parts;
+use network_status::Statuses;
 use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
 
@@ -20,6 +21,7 @@ use crate::resource::{ApiObject, RenderContext, Resource};
 /// The parts of a request that changes the resource in its path.
 pub(crate) struct ChangeRequest<P = String> {
     pub(crate) cloud: Networks,
+    pub(crate) statuses: Statuses,
     pub(crate) caller: Caller,
     pub(crate) path: P,
     pub(crate) if_match: IfMatch,
@@ -34,7 +36,7 @@ where
         let caller = Caller::from_request_parts(parts, state).await?;
         let Path(path) = Path::<P>::from_request_parts(parts, state).await?;
         let if_match = IfMatch::from_request_parts(parts, state).await?;
-        Ok(ChangeRequest { cloud: state.networks.clone(), caller, path, if_match })
+        Ok(ChangeRequest { cloud: state.networks.clone(), statuses: state.statuses.clone(), caller, path, if_match })
     }
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn each<N, D>(all: Vec<N>, described: impl Fn(N) -> Result<D, Fault>)
 
 /// `GET /{collection}`
 pub(crate) async fn list<T: Listable>(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     RawQuery(query): RawQuery,
@@ -93,7 +95,7 @@ pub(crate) async fn list<T: Listable>(
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{}", cx.platform.public_url, T::PATH);
-    query.respond::<T>(&cloud, &requester, &url).await.map(Json)
+    query.respond::<T>(&cloud, &statuses, &requester, &url).await.map(Json)
 }
 
 /// The sources in `index` for the resources visible to the caller, including those shared with all projects.
@@ -111,7 +113,7 @@ pub(crate) fn sharable(context: &RenderContext<'_>, query: &Query, index: &'stat
 
 /// `GET /{collection}/{id}`
 pub(crate) async fn show<T: Listable>(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
@@ -120,7 +122,7 @@ pub(crate) async fn show<T: Listable>(
     let query = Query::parse(query.as_deref())?;
     let id = id_of::<networks::NetworkId>(&id, T::KIND)?.to_string();
     let object = cloud.read(|reader| {
-        let context = RenderContext::new(reader, &requester);
+        let context = RenderContext::new(reader, &requester, &statuses);
         T::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
     let object = object.await.map_err(fault)?.ok_or_else(|| missing(T::KIND, &id))?;
@@ -130,11 +132,13 @@ pub(crate) async fn show<T: Listable>(
 /// The response that shows records after a change.
 pub(crate) async fn answer<R: ApiObject>(
     cloud: &Networks,
+    statuses: &Statuses,
     requester: &Requester,
     shown: BodyItems<R>,
 ) -> Result<Json<Value>, Fault> {
     let objects = cloud.read(|reader| {
-        let objects = shown.all.iter().map(|record| record.object(&RenderContext::new(reader, requester), &[]));
+        let context = RenderContext::new(reader, requester, statuses);
+        let objects = shown.all.iter().map(|record| record.object(&context, &[]));
         objects.collect::<Result<Vec<_>, _>>()
     });
     let mut objects = objects.await.map_err(fault)?;
@@ -144,15 +148,16 @@ pub(crate) async fn answer<R: ApiObject>(
 /// The same for one.
 pub(crate) async fn answer_one<R: ApiObject>(
     cloud: &Networks,
+    statuses: &Statuses,
     requester: &Requester,
     record: R,
 ) -> Result<Json<Value>, Fault> {
-    answer(cloud, requester, BodyItems { all: vec![record], listed: false }).await
+    answer(cloud, statuses, requester, BodyItems { all: vec![record], listed: false }).await
 }
 
 /// A replayed `POST /{collection}`: the current state of the resources that it created.
 pub(crate) async fn replay_create<R: Resource>(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     created: ReplayInfo,
     Json(body): Json<Value>,
@@ -163,10 +168,10 @@ pub(crate) async fn replay_create<R: Resource>(
     let mut ids: Vec<&str> = created.ids().rev().take(many.unwrap_or(1)).collect();
     ids.reverse();
     let found = cloud.read(|reader| {
-        let context = RenderContext::new(reader, &requester);
+        let context = RenderContext::new(reader, &requester, &statuses);
         let missing = |id: &str| NetError::NotFound { kind: <R as Listable>::KIND, id: id.to_owned() };
         ids.iter().map(|id| R::find(&context, id)?.ok_or_else(|| missing(id))).collect::<Result<Vec<_>, _>>()
     });
     let shown = BodyItems { all: found.await.map_err(fault)?, listed: many.is_some() };
-    Ok((StatusCode::CREATED, answer(&cloud, &requester, shown).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, shown).await?))
 }

@@ -107,7 +107,7 @@ async fn in_batches(cloud: &Networks, requester: &Requester, batch: Planner<'_, 
 
 /// `POST /{collection}`
 async fn create<R: Editable>(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Body(body): Body<R::CreateBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -121,12 +121,12 @@ async fn create<R: Editable>(
             in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
         }
     }
-    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
 }
 
 /// `PUT /{collection}/{id}`
 async fn update<R: Editable>(
-    ChangeRequest { cloud, caller, path, if_match }: ChangeRequest,
+    ChangeRequest { cloud, caller, path, if_match, statuses }: ChangeRequest,
     Body(changed): Body<One<R::UpdateBody>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = R::authorize(&caller, if_match)?;
@@ -140,12 +140,12 @@ async fn update<R: Editable>(
     for batch in R::AFTER_UPDATE {
         in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
     }
-    answer(&cloud, &requester, BodyItems { all: updated, listed: false }).await
+    answer(&cloud, &statuses, &requester, BodyItems { all: updated, listed: false }).await
 }
 
 /// `DELETE /{collection}/{id}`
 async fn delete<R: Editable>(
-    ChangeRequest { cloud, caller, path, if_match }: ChangeRequest,
+    ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest,
 ) -> Result<StatusCode, Fault> {
     let requester = R::authorize(&caller, if_match)?;
     let id: R::Id = id_of(&path, R::KIND)?;

@@ -15,7 +15,7 @@ use crate::fault::fault;
 use crate::kinds::{Id, Ip, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::port::status;
-use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, nameless};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, nameless, status_word};
 
 impl ApiObject for FloatingIp {
     const ONE: &'static str = "floatingip";
@@ -34,7 +34,7 @@ impl ApiObject for FloatingIp {
             "port_id" => |it| it.target.as_ref().map(|target| target.port.to_string()),
             "fixed_ip_address" => |it| it.target.as_ref().map(|target| target.fixed.to_string()),
             "router_id" => |it| it.target.as_ref().map(|target| target.router.to_string()),
-            "status" => |it| if it.target.is_some() { "ACTIVE" } else { "DOWN" },
+            "status" => |it, context| status_word(context.statuses.is_floating_ip_active(context.reader, it)?),
             "dns_name" => |it| it.dns_name,
             "dns_domain" => |it| it.dns_domain,
             "port_details" => |it, context| details(context, it)?,
@@ -51,7 +51,7 @@ fn details(context: &RenderContext<'_>, ip: &FloatingIp) -> Result<Value, NetErr
         "network_id": port.network.to_string(),
         "mac_address": port.mac.to_string(),
         "admin_state_up": port.admin_state_up,
-        "status": status(&port),
+        "status": status(context, &port)?,
         "device_id": port.device_id(),
         "device_owner": port.device_owner(),
     }))

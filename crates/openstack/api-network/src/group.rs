@@ -9,6 +9,7 @@ use networks::plan::Plan;
 use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester, SecurityGroup, sharing};
 use serde_json::Value;
 
+use crate::Networking;
 use crate::common::{self, viewer};
 use crate::edit::Editable;
 use crate::fault::fault;
@@ -71,13 +72,13 @@ async fn ensure_default(cloud: &Networks, requester: &Requester) -> Result<(), F
 
 /// `GET /security-groups` and `GET /security-group-rules`
 pub(crate) async fn list<T: Listable>(
-    State(cloud): State<Networks>,
+    State(all): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    ensure_default(&cloud, &viewer(&caller)?).await?;
-    common::list::<T>(State(cloud), cx, caller, query).await
+    ensure_default(&all.networks, &viewer(&caller)?).await?;
+    common::list::<T>(State(all), cx, caller, query).await
 }
 
 api::body! {

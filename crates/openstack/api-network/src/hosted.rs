@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use api::{Caller, Fault, Json, Path};
 use axum::extract::{RawQuery, State};
 use networks::keys::PortTerm;
-use networks::{Holder, NetError, NetResourceKind, Network, Networks, Router, plan, usage};
+use networks::{Holder, NetError, NetResourceKind, Network, Router, plan, usage};
 use placement::Node;
 use serde_json::{Value, json};
 use store::Reader;
 
+use crate::Networking;
 use crate::common::viewer;
 use crate::fault::fault;
 use crate::list::Query;
@@ -19,7 +20,7 @@ use crate::resource::{ApiObject, RenderContext};
 
 /// `GET /agents/{id}/dhcp-networks`
 pub(crate) async fn networks(
-    State(cloud): State<Networks>,
+    State(cloud): State<Networking>,
     caller: Caller,
     Path(id): Path<String>,
     query: RawQuery,
@@ -33,7 +34,7 @@ pub(crate) async fn networks(
 
 /// `GET /agents/{id}/l3-routers`
 pub(crate) async fn routers(
-    State(cloud): State<Networks>,
+    State(cloud): State<Networking>,
     caller: Caller,
     Path(id): Path<String>,
     query: RawQuery,
@@ -54,7 +55,7 @@ pub(crate) async fn routers(
 }
 
 async fn list<T: ApiObject>(
-    cloud: &Networks,
+    cloud: &Networking,
     caller: &Caller,
     id: &str,
     RawQuery(query): RawQuery,
@@ -66,12 +67,12 @@ async fn list<T: ApiObject>(
         return Err(Fault::bad_request(format!("'{name:.64}' is invalid attribute for filtering")));
     }
     let query = Query::parse(query.as_deref())?;
-    let objects = cloud.read(|reader| {
+    let objects = cloud.networks.read(|reader| {
         let gone = || NetError::NotFound { kind: NetResourceKind::Agent, id: id.to_owned() };
         let nodes = reader.all::<Node>().filter(|_| requester.admin);
         let mut nodes = nodes.filter_map(Result::ok).map(|(node, _)| node);
         let node = nodes.find(|node| node.id.to_string() == id && !node.is_retired()).ok_or_else(gone)?;
-        let context = RenderContext::new(reader, &requester);
+        let context = RenderContext::new(reader, &requester, &cloud.statuses);
         hosted(reader, &node.name)?.iter().map(|it| it.object(&context, &query.fields)).collect::<Result<Vec<_>, _>>()
     });
     Ok(Json(json!({ T::MANY: objects.await.map_err(fault)? })))

@@ -42,6 +42,7 @@ use std::sync::Arc;
 use api::{Dialect, Repeat, Routes, Support};
 use axum::extract::FromRef;
 use names::Directory;
+use network_status::Statuses;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
 use store::{CommitHook, Hookable};
 
@@ -57,11 +58,13 @@ pub struct Networking {
     pub networks: Networks,
     /// The cell's processes, used to show the agents of its nodes.
     pub directory: Arc<Directory>,
+    /// The statuses of ports, routers and floating IPs.
+    pub statuses: Statuses,
 }
 
 impl Hookable for Networking {
     fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Networking {
-        Networking { networks: self.networks.with_commit_hook(commit_hook), directory: Arc::clone(&self.directory) }
+        Networking { networks: self.networks.with_commit_hook(commit_hook), ..self.clone() }
     }
 }
 

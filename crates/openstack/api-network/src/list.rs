@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use api::Fault;
 use api::list::{FILTERS_MAX, List, Order, PageRequest};
 use api::paging::{self, ResultPage, next_url, previous_url};
+use network_status::Statuses;
 use networks::{Mac, NetError, Networks, OwnedResource, PortId, Requester};
 use serde_json::{Map, Value, json};
 use store::Record;
@@ -145,18 +146,21 @@ impl Query {
     pub(crate) async fn respond<T: Listable>(
         &self,
         cloud: &Networks,
+        statuses: &Statuses,
         requester: &Requester,
         url: &str,
     ) -> Result<Value, Fault> {
         let Some(descends) = self.options.order.storage_order() else {
-            let answer = cloud.read(|reader| Ok(self.answer::<T>(&RenderContext::new(reader, requester), url)));
+            let answer =
+                cloud.read(|reader| Ok(self.answer::<T>(&RenderContext::new(reader, requester, statuses), url)));
             return answer.await.map_err(fault)?;
         };
         let (mut entries, mut resume) = (Vec::new(), None::<String>);
         loop {
             let (after, wanted) = (resume.as_deref(), self.options.limit - entries.len());
-            let slice = cloud
-                .read(|reader| Ok(self.slice::<T>(&RenderContext::new(reader, requester), descends, after, wanted)));
+            let slice = cloud.read(|reader| {
+                Ok(self.slice::<T>(&RenderContext::new(reader, requester, statuses), descends, after, wanted))
+            });
             let (page, next) = slice.await.map_err(fault)??;
             entries.extend(page.entries);
             if next.is_none() {

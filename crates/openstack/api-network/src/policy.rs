@@ -8,9 +8,10 @@ use axum::extract::State;
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
 use networks::policy::{self as decide, NewPolicy, Object, Target};
-use networks::{GroupId, NetError, NetResourceKind, Network, NetworkId, Networks, Policy, PolicyId};
+use networks::{GroupId, NetError, NetResourceKind, Network, NetworkId, Policy, PolicyId};
 use serde_json::Value;
 
+use crate::Networking;
 use crate::common::{ChangeRequest, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::kinds::{Id, Project, owner};
@@ -169,26 +170,26 @@ fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
 
 /// `POST /rbac-policies`
 pub(crate) async fn create(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Body(new): Body<One<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let new = described(new)?;
     let policy = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, policy).await?))
+    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, policy).await?))
 }
 
 /// A replayed `POST /rbac-policies`: returns the one policy that matches the request.
 pub(crate) async fn replay_create(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Body(new): Body<One<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let new = described(new)?;
     let policy = cloud.read(|reader| decide::like(reader, &requester, new.object, &new.target)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, policy).await?))
+    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, policy).await?))
 }
 
 /// `PUT /rbac-policies/{id}`
@@ -200,7 +201,7 @@ pub(crate) async fn update(
     request.if_match.refuse()?;
     let id: PolicyId = id_of(&request.path, NetResourceKind::Policy)?;
     let policy = request.cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
-    answer_one(&request.cloud, &requester, policy.await.map_err(fault)?).await
+    answer_one(&request.cloud, &request.statuses, &requester, policy.await.map_err(fault)?).await
 }
 
 /// `DELETE /rbac-policies/{id}`

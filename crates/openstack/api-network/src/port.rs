@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::edit::Editable;
 use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};
 use crate::list::{Query, Source};
-use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard, status_word};
 
 impl ApiObject for Port {
     const ONE: &'static str = "port";
@@ -37,7 +37,7 @@ impl ApiObject for Port {
             "id" => |it| it.id.to_string(),
             "network_id" => |it| it.network.to_string(),
             "admin_state_up" => |it| it.admin_state_up,
-            "status" => |it| status(it),
+            "status" => |it, context| status(context, it)?,
             "mac_address" => |it| it.mac.to_string(),
             "fixed_ips" => |it| shown_ips(it),
             "device_id" => |it| it.device_id(),
@@ -108,14 +108,11 @@ fn assignments(port: &Port, context: &RenderContext<'_>) -> Result<Vec<Value>, N
 }
 
 /// The port's status. It does not apply to a floating IP's port.
-pub(crate) fn status(port: &Port) -> &'static str {
-    let is_bound = match &port.holder {
-        Holder::Floating(_) => return "N/A",
-        Holder::Free { .. } => false,
-        Holder::Server { node, .. } => node.is_some(),
-        Holder::Router(_) | Holder::Gateway(_) => true,
-    };
-    if is_bound && port.admin_state_up { "ACTIVE" } else { "DOWN" }
+pub(crate) fn status(context: &RenderContext<'_>, port: &Port) -> Result<&'static str, NetError> {
+    if matches!(port.holder, Holder::Floating(_)) {
+        return Ok("N/A");
+    }
+    context.statuses.is_port_active(context.reader, port).map(status_word)
 }
 
 /// A single address without its length, unless it was given with it.

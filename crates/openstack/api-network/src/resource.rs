@@ -1,5 +1,6 @@
 //! An API resource: its names and attributes. They determine responses, filters, sort keys and the list of collections.
 
+use network_status::Statuses;
 use networks::{NetError, OwnedResource, Requester};
 use serde_json::{Map, Value, json};
 use store::Reader;
@@ -16,12 +17,18 @@ pub(crate) struct RenderContext<'a> {
     pub(crate) requester: &'a Requester,
     /// The agents of nodes, if the request needs them.
     pub(crate) agents: &'a [Agent],
+    pub(crate) statuses: &'a Statuses,
 }
 
 impl<'a> RenderContext<'a> {
-    pub(crate) fn new(reader: &'a Reader<'a>, requester: &'a Requester) -> RenderContext<'a> {
-        RenderContext { reader, requester, agents: &[] }
+    pub(crate) fn new(reader: &'a Reader<'a>, requester: &'a Requester, statuses: &'a Statuses) -> RenderContext<'a> {
+        RenderContext { reader, requester, agents: &[], statuses }
     }
+}
+
+/// The status of a port, a router or a floating IP.
+pub(crate) fn status_word(is_active: bool) -> &'static str {
+    if is_active { "ACTIVE" } else { "DOWN" }
 }
 
 /// An attribute.

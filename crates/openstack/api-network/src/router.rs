@@ -15,7 +15,7 @@ use crate::fault::fault;
 use crate::gateway::{self, Gateway};
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
-use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard, status_word};
 use crate::subnet::{HostRoute, routes, shown_routes};
 use crate::zone;
 
@@ -42,7 +42,7 @@ impl ApiObject for Router {
         fields![
             "id" => |it| it.id.to_string(),
             "admin_state_up" => |it| it.admin_state_up,
-            "status" => |_| "ACTIVE",
+            "status" => |it, context| status_word(context.statuses.is_router_active(context.reader, it.id)?),
             "external_gateway_info" => |it, context| gateway::shown(context.reader, it)?,
             "routes" => |it| shown_routes(&it.routes),
             "availability_zone_hints" => |it| it.zone_hints,
@@ -173,7 +173,7 @@ async fn change_routes(
         request.if_match.check::<Router>(plan, &id)?;
         decide(plan, id, &requested)
     });
-    answer_one(&request.cloud, &requester, router.await.map_err(fault)?).await
+    answer_one(&request.cloud, &request.statuses, &requester, router.await.map_err(fault)?).await
 }
 
 /// `PUT /routers/{id}/add_extraroutes`

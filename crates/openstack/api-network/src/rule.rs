@@ -13,12 +13,13 @@ use networks::group::{self as decide, NewRule};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
 use networks::{
-    GroupId, NetError, NetResourceKind, Networks, Remote, Requester, RuleDirection, RuleId, SecurityGroup, SecurityRule,
+    GroupId, NetError, NetResourceKind, Remote, Requester, RuleDirection, RuleId, SecurityGroup, SecurityRule,
 };
 use serde_json::{Value, json};
 use store::{Reader, Record};
 use world::ids::uuid::Uuid;
 
+use crate::Networking;
 use crate::common::{self, ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
@@ -249,7 +250,7 @@ fn shown(context: &RenderContext<'_>, rules: &[Rule], listed: bool) -> Result<Va
 
 /// `POST /security-group-rules`
 pub(crate) async fn create(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -259,14 +260,14 @@ pub(crate) async fn create(
         let created = decide::add_rules(plan, &all)?.into_iter().zip(&all);
         let created: Vec<Rule> =
             created.map(|((project, rule), new)| Rule { group: new.group, project, rule }).collect();
-        shown(&RenderContext::new(plan.reader(), plan.requester()), &created, listed)
+        shown(&RenderContext::new(plan.reader(), plan.requester(), &statuses), &created, listed)
     });
     Ok((StatusCode::CREATED, Json(created.await.map_err(fault)?)))
 }
 
 /// A replayed `POST /security-group-rules`: returns the existing rules that match the request.
 pub(crate) async fn replay_create(
-    State(cloud): State<Networks>,
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -277,7 +278,7 @@ pub(crate) async fn replay_create(
             let (group, rule) = decide::rule_like(reader, &requester, new.clone())?;
             Ok(Rule::of(&group, &rule))
         });
-        shown(&RenderContext::new(reader, &requester), &found.collect::<Result<Vec<_>, NetError>>()?, listed)
+        shown(&RenderContext::new(reader, &requester, &statuses), &found.collect::<Result<Vec<_>, NetError>>()?, listed)
     });
     Ok((StatusCode::CREATED, Json(found.await.map_err(fault)?)))
 }

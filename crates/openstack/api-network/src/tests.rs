@@ -77,7 +77,8 @@ async fn site() -> Site {
     let replays = api::Replays::new(&world, &view);
     let cloud = Networks::new(&world, view);
     let directory = Directory::new();
-    let all = crate::Networking { networks: cloud.clone(), directory: Arc::clone(&directory) };
+    let statuses = network_status::Statuses::new(&directory, &config::Settings::defaults());
+    let all = crate::Networking { networks: cloud.clone(), directory: Arc::clone(&directory), statuses };
     let platform = Platform {
         world: world.clone(),
         auth: Arc::new(Tokens),

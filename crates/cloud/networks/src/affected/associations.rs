@@ -24,9 +24,9 @@ impl Associations {
         before
     }
 
-    /// The routers of the floating IPs associated with a port.
-    pub(super) fn routers_to(&self, port: PortId) -> impl Iterator<Item = RouterId> {
+    /// The floating IPs associated with a port, each with its router.
+    pub(super) fn of_port(&self, port: PortId) -> impl Iterator<Item = (FloatingIpId, RouterId)> {
         let ids = self.to.get(&port).into_iter().flatten();
-        ids.filter_map(|id| self.targets.get(id)).map(|(_, router)| *router)
+        ids.filter_map(|id| self.targets.get(id).map(|(_, router)| (*id, *router)))
     }
 }

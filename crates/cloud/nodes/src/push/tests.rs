@@ -1,5 +1,7 @@
 //! Tests of pushes to nodes that hang.
 
+mod confirmations;
+
 use names::Directory;
 use networks::Port;
 use node_spec::Documents;

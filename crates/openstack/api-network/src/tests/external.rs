@@ -299,13 +299,14 @@ async fn teardown_works_in_terraform_order() {
     let RoutedPort { port, subnet, router, public } = site.routed_port().await;
     let floating = site.floating(&public, &port["id"]).await;
     let shown = [&floating["port_id"], &floating["fixed_ip_address"], &floating["router_id"], &floating["status"]];
-    assert_eq!(shown, [&port["id"], &port["fixed_ips"][0]["ip_address"], &json!(router), &json!("ACTIVE")]);
+    // No node has confirmed it.
+    assert_eq!(shown, [&port["id"], &port["fixed_ips"][0]["ip_address"], &json!(router), &json!("DOWN")]);
     assert_eq!(floating["port_details"]["mac_address"], port["mac_address"]);
     let address = floating["floating_ip_address"].as_str().unwrap();
     assert!(address.starts_with("203.0.113."), "{floating}");
     let line = format!("floatingips/{}", floating["id"].as_str().unwrap());
     site.ok(ME, &format!("PUT {line}/tags"), json!({ "tags": ["web"] })).await;
-    for query in [format!("floating_ip_address={address}"), "tags=web".into(), "status=ACTIVE&sort_key=id".into()] {
+    for query in [format!("floating_ip_address={address}"), "tags=web".into(), "status=DOWN&sort_key=id".into()] {
         assert_eq!(ids(&site.ok(ME, &format!("GET floatingips?{query}"), Value::Null).await).len(), 1, "{query}");
     }
     assert_eq!(site.ok(OTHER, "GET floatingips", Value::Null).await["floatingips"], json!([]));

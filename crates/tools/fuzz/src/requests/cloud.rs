@@ -122,7 +122,11 @@ impl Cloud {
             .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
             .nest("/compute/v2.1", api_compute::routes(), Arc::new(compute))
             .nest("/image", api_image::routes(), images)
-            .nest("/network", api_network::routes(), api_network::Networking { networks, directory: Directory::new() })
+            .nest(
+                "/network",
+                api_network::routes(),
+                api_network::Networking { networks, directory: Directory::new(), statuses: <_>::default() },
+            )
             .nest("/volume/v3", api_volume::routes(), Arc::new(storage))
             .nest("/placement", api_placement::routes(), placement::Placement::new(&view, &[]))
             .build();

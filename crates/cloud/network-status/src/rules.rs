@@ -1,0 +1,155 @@
+//! The rules: which node must confirm each resource.
+
+use std::sync::Arc;
+
+use config::Settings;
+use names::{Directory, Status};
+use networks::keys::PortTerm;
+use networks::{FloatingIp, Holder, NetError, Network, Port, Router, RouterId, RouterNodes, plan, usage};
+use nodes::confirmation::Confirmation;
+use parking_lot::Mutex;
+use pki::Role;
+use rpc::Peers;
+use servers::Server;
+use store::{Key, Reader, Record};
+use telemetry::Ring;
+
+use crate::follow::Follower;
+use crate::reports::Reports;
+
+/// Decides whether ports, routers and floating IPs are active. Cloning is cheap.
+#[derive(Clone)]
+pub struct Statuses {
+    directory: Arc<Directory>,
+    settings: Arc<Settings>,
+    pub(crate) reports: Arc<Mutex<Reports>>,
+}
+
+/// Statuses in a cell without nodes.
+impl Default for Statuses {
+    fn default() -> Statuses {
+        Statuses::new(&Directory::new(), &Settings::defaults())
+    }
+}
+
+impl Statuses {
+    /// Starts without confirmations.
+    pub fn new(directory: &Arc<Directory>, settings: &Arc<Settings>) -> Statuses {
+        Statuses { directory: Arc::clone(directory), settings: Arc::clone(settings), reports: Arc::default() }
+    }
+
+    /// Receives the confirmations of all coordinators until the process exits.
+    pub fn follow(&self, ring: &Arc<Ring>, peers: &Arc<dyn Peers>) {
+        let follower = Follower {
+            ring: Arc::clone(ring),
+            peers: Arc::clone(peers),
+            directory: Arc::clone(&self.directory),
+            reports: Arc::clone(&self.reports),
+        };
+        ring.world().spawn("network status", Arc::new(follower).run());
+    }
+
+    /// Whether a port is active. A router's port is so while no node has to implement it.
+    pub fn is_port_active(&self, reader: &Reader<'_>, port: &Port) -> Result<bool, NetError> {
+        if !port.admin_state_up {
+            return Ok(false);
+        }
+        match &port.holder {
+            Holder::Free { .. } | Holder::Floating(_) | Holder::Server { node: None, .. } => Ok(false),
+            Holder::Server { server, node: Some(node), .. } => {
+                // The node's reply to the command that builds the guest or attaches the NIC confirms the port. The
+                // server names its node only after that reply.
+                let is_built = |(server, _): (Server, _)| server.node.as_ref() == Some(node);
+                Ok(self.is_alive(node)
+                    && self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true)
+                    && reader.get::<Server>(server)?.is_some_and(is_built)
+                    && !servers::is_attaching(reader, port.id))
+            }
+            Holder::Gateway(router) => self.is_router_active(reader, *router),
+            Holder::Router(router) => {
+                if !usage::any_node(reader, port.network, |_| true) {
+                    return Ok(true);
+                }
+                let Some(assigned) = assigned_at(reader, *router) else { return Ok(false) };
+                let revision = assigned.max(modified_at(reader, &port.key()));
+                let covers = |it: &Confirmation| it.covers(router.as_uuid()) && it.covers(port.id.as_uuid());
+                Ok(usage::any_node(reader, port.network, |node| self.confirms(node, revision, covers)))
+            }
+        }
+    }
+
+    /// Whether a router is active: on its gateway node if it has a gateway, else on any node. It is also active while
+    /// no server is behind it, since clients wait for that before they create servers.
+    pub fn is_router_active(&self, reader: &Reader<'_>, id: RouterId) -> Result<bool, NetError> {
+        let interfaces = plan::ports(reader, PortTerm::Router(id))?;
+        if !interfaces.iter().any(|(interface, _)| usage::any_node(reader, interface.network, |_| true)) {
+            return Ok(true);
+        }
+        let Some((router_nodes, _)) = reader.get::<RouterNodes>(&id)? else { return Ok(false) };
+        if reader.get::<Router>(&id)?.is_some_and(|(router, _)| router.gateway.is_some()) {
+            return self.gateway_confirms(reader, &router_nodes, 0, |_| true);
+        }
+        let revision = assigned_at(reader, id).unwrap_or_default();
+        Ok(router_nodes.nodes.values().any(|node| self.confirms(node, revision, |it| it.covers(id.as_uuid()))))
+    }
+
+    /// Whether a floating IP is active: on the node of its port, or on its router's gateway node if that port is unbound
+    /// or its node lacks the external bridge.
+    pub fn is_floating_ip_active(&self, reader: &Reader<'_>, ip: &FloatingIp) -> Result<bool, NetError> {
+        let Some(target) = &ip.target else { return Ok(false) };
+        let Some((port, port_revision)) = reader.get::<Port>(&target.port)? else { return Ok(false) };
+        let Some((router_nodes, _)) = reader.get::<RouterNodes>(&target.router)? else { return Ok(false) };
+        let is_routed = reader.get::<Router>(&target.router)?.is_some_and(|(router, _)| router.admin_state_up);
+        if !is_routed || (port.server().is_some() && !self.is_port_active(reader, &port)?) {
+            return Ok(false);
+        }
+        // An association writes both records, so it is no newer than either.
+        let revision = modified_at(reader, &ip.key()).min(port_revision.as_u64());
+        let covers = |it: &Confirmation| it.covers(ip.id.as_uuid()) && it.covers(target.router.as_uuid());
+        let provider = reader.get::<Network>(&ip.network)?.and_then(|(network, _)| network.provider);
+        let has_bridge = |node: &&str| {
+            let bridge = |physical| nodes::underlay::bridge(reader, &self.settings, node, physical);
+            provider.as_ref().and_then(|provider| bridge(&provider.physical)).is_some()
+        };
+        match port.node().filter(has_bridge) {
+            Some(node) => Ok(router_nodes.index_of(node).is_some() && self.confirms(node, revision, covers)),
+            None => self.gateway_confirms(reader, &router_nodes, revision, covers),
+        }
+    }
+
+    /// Whether the gateway node has confirmed the router's gateway, with a confirmation that also passes `test`.
+    fn gateway_confirms(
+        &self,
+        reader: &Reader<'_>,
+        router_nodes: &RouterNodes,
+        revision: u64,
+        test: impl Fn(&Confirmation) -> bool,
+    ) -> Result<bool, NetError> {
+        let node = router_nodes.gateway_node.and_then(|index| router_nodes.nodes.get(&index));
+        let port = plan::ports(reader, PortTerm::Gateway(router_nodes.router))?.pop();
+        let (Some(node), Some((port, port_revision))) = (node, port) else { return Ok(false) };
+        let router = router_nodes.router.as_uuid();
+        Ok(self.confirms(node, revision.max(port_revision.as_u64()), |it| {
+            it.gateways.contains(router) && it.covers(router) && it.covers(port.id.as_uuid()) && test(it)
+        }))
+    }
+
+    /// Whether `node` is alive, and has a confirmation that accounts for `revision` and passes `test`.
+    fn confirms(&self, node: &str, revision: u64, test: impl Fn(&Confirmation) -> bool) -> bool {
+        self.is_alive(node) && self.reports.lock().confirm(node, revision, test).unwrap_or(false)
+    }
+
+    fn is_alive(&self, node: &str) -> bool {
+        self.directory.get(Role::Agent, node).is_some_and(|agent| agent.status == Status::Alive)
+    }
+}
+
+/// The revision at which a router got its first node.
+fn assigned_at(reader: &Reader<'_>, router: RouterId) -> Option<u64> {
+    reader.entry(&RouterNodes::key_of(&router)).map(|entry| entry.created.as_u64())
+}
+
+/// The revision of a record's last change. No confirmation accounts for a record that was deleted.
+fn modified_at(reader: &Reader<'_>, key: &Key) -> u64 {
+    reader.entry(key).map_or(u64::MAX, |entry| entry.modified.as_u64())
+}

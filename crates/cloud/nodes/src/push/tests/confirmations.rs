@@ -1,0 +1,115 @@
+//! Tests of the confirmations that follow from pushes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use networks::router::{self, Interface, NewRouter};
+use networks::{Networks, PortRequest, Requester, ServerNeeds, Subnet, port};
+use node_spec::GuestId;
+use tonic::server::{Grpc, UnaryService};
+use tonic_prost::ProstCodec;
+
+use super::*;
+use crate::confirmation::Confirmation;
+
+const NODE: &str = "n1";
+
+/// An agent that has logged all routers already: only a push that names a network or a port waits for the driver.
+#[derive(Clone, Default)]
+struct Agent {
+    is_broken: Arc<AtomicBool>,
+}
+
+impl UnaryService<wire::ApplyNetworksRequest> for Agent {
+    type Response = wire::ApplyNetworksResponse;
+    type Future = std::future::Ready<Result<tonic::Response<Self::Response>, Status>>;
+
+    fn call(&mut self, request: tonic::Request<wire::ApplyNetworksRequest>) -> Self::Future {
+        let request = request.into_inner();
+        let fails =
+            self.is_broken.load(Ordering::Relaxed) && !(request.networks.is_empty() && request.ports.is_empty());
+        let applied = tonic::Response::new(wire::ApplyNetworksResponse::default());
+        std::future::ready(if fails { Err(Status::unknown("the network is not set up yet")) } else { Ok(applied) })
+    }
+}
+
+impl Wire for Agent {
+    fn send(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
+        let agent = self.clone();
+        let codec = ProstCodec::<wire::ApplyNetworksResponse, wire::ApplyNetworksRequest>::default();
+        Box::pin(async move { Ok(Grpc::new(codec).unary(agent, request).await) })
+    }
+}
+
+impl Peers for Agent {
+    fn channel(&self, _target: &Target, cx: &Cx) -> Channel {
+        Channel::new(Arc::new(self.clone()), cx)
+    }
+}
+
+#[test]
+fn only_applied_state_is_confirmed() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
+        let (cloud, me) =
+            (Networks::new(&world, view.clone()), Requester { project: "p".parse().unwrap(), admin: true });
+        cloud.bootstrap(&me.project, &[]).await.unwrap();
+        let subnet =
+            cloud.read(|reader| Ok(reader.all::<Subnet>().map(|it| it.unwrap().0).find(|it| it.cidr.addr().is_ipv4())));
+        let subnet = subnet.await.unwrap().unwrap();
+        let requests = [PortRequest::Network { network: subnet.network, fixed_ip: None }];
+        let server = GuestId::random(&world);
+        let needs =
+            ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+        let port = cloud.decide(&me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap()[0].id;
+        let router = cloud.decide(&me, |plan| router::create(plan, NewRouter::default())).await.unwrap().id;
+        cloud.decide(&me, |plan| router::add_interface(plan, router, Interface::Subnet(subnet.id))).await.unwrap();
+
+        let (agent, sessions) = (Agent::default(), NodeSessions::new());
+        let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
+        let coordinators = Arc::new(|| vec!["c".to_owned()]);
+        let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
+        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        // Whether the port and the router are confirmed, once all pushes and retries are due.
+        let confirmed = async || {
+            world.sleep(Duration::from_secs(40)).await;
+            let first = Box::pin(sessions.confirmations().watch()).next().await.unwrap();
+            let node = first.nodes.first().map(Confirmation::from)?;
+            Some([node.covers(port.as_uuid()), node.covers(router.as_uuid())])
+        };
+        let set_broken = |is_broken| agent.is_broken.store(is_broken, Ordering::Relaxed);
+        let set_enabled = async |is_enabled| {
+            let change = port::Change { admin_state_up: Some(is_enabled), ..port::Change::default() };
+            cloud.decide(&me, |plan| port::update(plan, port, change.clone())).await.unwrap();
+        };
+
+        set_broken(true);
+        let session = sessions.arrived(NODE, "", Some(1), InitialGuests::default());
+        assert_eq!(confirmed().await, Some([false, false]), "the complete state has failed");
+        set_broken(false);
+        assert_eq!(confirmed().await, Some([true, true]));
+
+        set_enabled(false).await;
+        assert_eq!(confirmed().await, Some([false, true]));
+        set_broken(true);
+        set_enabled(true).await;
+        assert_eq!(confirmed().await, Some([false, true]), "a failure affects only the resources of its push");
+        set_broken(false);
+        assert_eq!(confirmed().await, Some([true, true]));
+
+        // A change that reaches the node only as a router.
+        set_broken(true);
+        let rewritten = view.decide(|reader, txn| {
+            let (nodes, revision) = reader.get::<networks::RouterNodes>(&router).unwrap().unwrap();
+            txn.replace(store::Record::key(&nodes), revision, store::Record::encode(&nodes));
+            Ok::<_, store::DecideError>(())
+        });
+        rewritten.await.unwrap();
+        assert_eq!(confirmed().await, Some([true, false]));
+        set_broken(false);
+        assert_eq!(confirmed().await, Some([true, true]));
+
+        sessions.left(NODE, session);
+        assert_eq!(confirmed().await, None);
+    });
+}
