@@ -8,6 +8,7 @@ mod copies;
 mod guests;
 mod images;
 mod leftovers;
+mod messages;
 mod offers;
 pub(crate) mod remote_ports;
 mod runs;
@@ -92,6 +93,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         remote_ports::check,
         guests::check,
         images::check,
+        messages::check,
         offers::check,
         affinity::check,
         runs::check,

@@ -73,7 +73,20 @@ pub(super) async fn seed(world: &World, view: &Arc<View>, networks: &Networks) -
     let own = own.map(|(resource, limit)| (resource.to_owned(), limit));
     let limits = Limits { project: PROJECT.into(), limits: BTreeMap::from(own) };
     let larger = Flavor::plain(LARGER, LARGER, 2, 768, 2);
+    let tenant = identity::record::Project {
+        id: project,
+        domain: "default".parse().expect("a plain word is an id"),
+        name: PROJECT.into(),
+        description: String::new(),
+        enabled: true,
+        deleting: false,
+        parent: None,
+        tags: Vec::new(),
+        extra: identity::record::Extra::default(),
+        immutable: None,
+    };
     let records = [
+        (tenant.key(), tenant.encode()),
         (flavor.key(), flavor.encode()),
         (larger.key(), larger.encode()),
         (image.key(), image.encode()),

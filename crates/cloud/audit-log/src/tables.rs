@@ -191,6 +191,12 @@ static ROWS: &[(&str, Class)] = &[
     ("vol/qos/", resource!(volume::Qos, |it| Summary::named(it.name))),
     ("vol/transfer/", resource!(volume::Transfer, |it| Summary::named(it.name).and(VOLUME, uuid(&it.volume)))),
     (
+        "vol/message/",
+        resource!(volume::UserMessage, |it| {
+            Summary::of(it.event_id, it.project).with_id(uuid(&it.id)).and(VOLUME, uuid(&it.resource))
+        }),
+    ),
+    (
         "vol/attachment/",
         resource!(volume::Attachment, |it| {
             Summary::default().with_id(uuid(&it.id)).and(VOLUME, uuid(&it.volume)).and(SERVER, uuid(&it.server))

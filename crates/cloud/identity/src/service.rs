@@ -37,6 +37,7 @@ pub struct Identity {
     pub(crate) passcode_limiter: Arc<PasscodeLimiter>,
     pub(crate) user_cleanups: &'static [UserCleanup],
     pub(crate) ledgers: &'static [&'static dyn Ledger],
+    pub(crate) project_tables: &'static [&'static str],
 }
 
 /// Builds a transaction, of at most the given number of operations, that deletes some of another service's records for
@@ -77,6 +78,7 @@ impl Identity {
             passcode_limiter,
             user_cleanups,
             ledgers,
+            project_tables: &[],
         })
     }
 
@@ -84,6 +86,12 @@ impl Identity {
     #[must_use]
     pub fn with_ledgers(&self, ledgers: &'static [&'static dyn Ledger]) -> Arc<Identity> {
         Arc::new(Identity { ledgers, ..self.clone() })
+    }
+
+    /// Returns a copy that deletes a project's records in these tables with it. Their keys begin with its id and a slash.
+    #[must_use]
+    pub fn with_project_tables(&self, project_tables: &'static [&'static str]) -> Arc<Identity> {
+        Arc::new(Identity { project_tables, ..self.clone() })
     }
 
     /// The lifetime of a new token, unless it is derived from one that expires sooner.

@@ -35,8 +35,11 @@ pub fn require_data(volume: &VolumeRecord) -> Result<(), VolumeError> {
     if !volume.is_failed_copy {
         return Ok(());
     }
-    let why = volume.fault.as_deref().unwrap_or("its data could not be copied");
-    Err(VolumeError::Invalid(format!("Volume {} has no data: {why}. Delete it.", volume.id)))
+    let why = user_error::explain(volume.fault.as_deref().unwrap_or_default()).cause;
+    Err(VolumeError::Invalid(format!(
+        "Volume {} has no data, because it could not be copied. {why}. Delete it.",
+        volume.id
+    )))
 }
 
 pub(crate) fn busy(volume: &VolumeRecord) -> VolumeError {

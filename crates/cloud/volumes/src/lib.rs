@@ -3,7 +3,7 @@
 //! - Records. [`volume`]: the stored record of a [`Volume`], a [`Snapshot`] or a [`Backup`]. Creating a volume only
 //!   writes the record and charges quota: the node of its first server creates the data. [`attachment`]: the one server
 //!   that may write to a volume. [`Transfer`]: a pending transfer to another project. [`volume_type`], [`qos`]: volume
-//!   types and their I/O limits.
+//!   types and their I/O limits. [`message`]: failed operations, as tenants see them.
 //! - Rules over them. [`check`]: preconditions of requests. [`VolumeStatus`]: derived from the running [`operation`].
 //!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`]: where it is stored.
 //!   [`list`]: sorted listings. [`node`]: a volume's description for a node.
@@ -28,6 +28,7 @@ mod error;
 pub mod export;
 mod fields;
 pub mod list;
+pub mod message;
 pub mod node;
 pub mod operation;
 pub mod qos;
@@ -53,6 +54,7 @@ pub use charge::refund;
 pub use create::{NewVolume, new_volume};
 pub use encryption::{CIPHER, VolumeEncryption, VolumeTypeEncryption};
 pub use error::VolumeError;
+pub use message::{FailedAction, MessageId, UserMessage};
 pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
 pub use resource::{Backup, CopyOf, Resource, ResourceKind, Snapshot, Volume};
@@ -89,11 +91,13 @@ pub fn indexes() -> Vec<Index> {
             let encryption = VolumeRecord::decode(bytes).ok().and_then(|volume| volume.encryption);
             encryption.iter().map(|encryption| secrets::key_id(&encryption.key).to_owned()).collect()
         }),
+        Index::new(message::INDEX, UserMessage::TABLE, message::terms),
         content::index(),
     ]
 }
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: volume::VolumeRecord, attachment::Attachment, volume_type::VolumeType, qos::Qos, transfer::Transfer
+    pub TABLES: volume::VolumeRecord, attachment::Attachment, volume_type::VolumeType, qos::Qos, transfer::Transfer,
+        message::UserMessage
 }

@@ -84,6 +84,12 @@ impl Volumes {
         Ok(changed.await?.value)
     }
 
+    /// Deletes a user message.
+    pub async fn delete_message(&self, caller: &Caller, id: &str) -> Result<(), VolumeError> {
+        let now = self.world.wall();
+        self.view.decide(|reader, txn| crate::message::delete(reader, txn, caller, id, now)).await.map(drop)
+    }
+
     /// Sets a project's quotas: negative means unlimited, `None` the default. Without a project, sets the defaults.
     pub async fn set_limits(
         &self,

@@ -24,7 +24,9 @@ use nodes::NodeSessions;
 use secrets::Vault;
 use store::{Reader, Record, Txn};
 use world::Wall;
+use world::ids::uuid::Uuid;
 
+use crate::message::{FailedAction, MessageId, UserMessage};
 use crate::server::ServerLookup;
 use crate::volume::VolumeRecord;
 
@@ -65,5 +67,8 @@ fn record_refusal(reader: &Reader<'_>, subject: &str, now: Wall, txn: &mut Txn) 
     {
         let failed = VolumeRecord { fault: Some(REFUSAL_FAULT.to_owned()), updated: now, ..volume };
         txn.replace(failed.key(), revision, failed.encode());
+        // A handler has no source of randomness. A volume has one refusal per revision.
+        let message = MessageId::from_uuid(Uuid::from_u128(id.as_uuid().as_u128() ^ u128::from(revision.as_u64())));
+        UserMessage::new(message, &failed, FailedAction::Unknown, REFUSAL_FAULT, now).add(reader, txn);
     }
 }

@@ -8,7 +8,7 @@
 //!   as JSON.
 //! - [`snapshots`], [`backups`]: point-in-time copies. [`collection`]: the code shared by all three. [`image`]:
 //!   uploading volumes as images.
-//! - [`transfers`]: volume transfers between projects.
+//! - [`transfers`]: volume transfers between projects. [`messages`]: failed operations.
 //! - [`types`], [`qos`], [`hosts`], [`quotas`]: the supporting resources.
 //! - [`unsupported`]: empty lists for unsupported resources.
 //!
@@ -26,6 +26,7 @@ mod hosts;
 mod image;
 mod info;
 mod list;
+mod messages;
 mod metadata;
 mod qos;
 mod query;
@@ -130,5 +131,6 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
         .merge(hosts::routes(at))
         .merge(quotas::routes(at))
         .merge(transfers::routes(at))
+        .merge(messages::routes(at))
         .merge(unsupported::routes(at))
 }

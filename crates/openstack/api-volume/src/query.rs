@@ -176,20 +176,14 @@ impl Query {
         check_known_params::<S::ListParameters>(pairs, version)?;
         let of_all = flag(pairs, "all_tenants")? && caller.is_admin();
         let named = last(pairs, "project_id").and_then(|project| project.parse().ok());
-        let number = |name: &str, otherwise: usize| match last(pairs, name) {
-            Some(text) => {
-                text.parse().map_err(|_| Fault::bad_request(format!("{name} must be a non-negative integer.")))
-            }
-            None => Ok(otherwise),
-        };
         Ok(Query {
             resource_kind: S::RESOURCE_KIND,
             project: if of_all { named } else { Some(own) },
             filters: all_filters(pairs, version)?,
-            order: order(pairs)?,
-            limit: number("limit", PAGE_ENTRIES_MAX)?.min(PAGE_ENTRIES_MAX),
+            order: order(pairs, &SORT_KEYS)?,
+            limit: number(pairs, "limit", PAGE_ENTRIES_MAX)?.min(PAGE_ENTRIES_MAX),
             is_limited: last(pairs, "limit").is_some(),
-            offset: number("offset", 0)?,
+            offset: number(pairs, "offset", 0)?,
             marker: last(pairs, "marker").filter(|marker| !marker.is_empty()).map(str::to_owned),
             counts: version.at_least(3, 45) && flag(pairs, "with_count")?,
         })
@@ -223,6 +217,12 @@ impl Query {
         let list = QueryList { reader, query: self };
         try_filter(list.read(None, true)?, |info| list.matches(info)).collect()
     }
+}
+
+/// A numeric query parameter.
+pub(crate) fn number(pairs: &[(String, String)], name: &str, otherwise: usize) -> Result<usize, Fault> {
+    let Some(text) = last(pairs, name) else { return Ok(otherwise) };
+    text.parse().map_err(|_| Fault::bad_request(format!("{name} must be a non-negative integer.")))
 }
 
 /// The distinct filters of a query. A parameter for a time can have several.
@@ -282,8 +282,8 @@ fn time_filter(name: &str, value: &str) -> Result<Filter, Fault> {
     Ok(Filter::Time { of, compared, to: api::time::parse(time).ok_or_else(wrong)?, holds })
 }
 
-/// The query's sort order; newest first by default.
-fn order(pairs: &[(String, String)]) -> Result<Order, Fault> {
+/// The query's sort order, by some of `sort_keys`; newest first by default.
+pub(crate) fn order(pairs: &[(String, String)], sort_keys: &[&str]) -> Result<Order, Fault> {
     let every = |wanted: &'static str| pairs.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value);
     let mut by: Vec<(&str, &str)> = Vec::new();
     for pair in every("sort").flat_map(|sort| sort.split(',')) {
@@ -295,7 +295,7 @@ fn order(pairs: &[(String, String)]) -> Result<Order, Fault> {
     let directions = every("sort_dir").map(String::as_str).chain(std::iter::repeat("desc"));
     by.extend(every("sort_key").map(String::as_str).zip(directions));
     let attribute = |(key, direction): &(&str, &str)| {
-        let known = SORT_KEYS.iter().find(|known| *known == key);
+        let known = sort_keys.iter().find(|known| *known == key);
         let known = known.ok_or_else(|| Fault::bad_request(format!("Invalid sort key: {key:.64}")))?;
         let descends = match *direction {
             "asc" => false,

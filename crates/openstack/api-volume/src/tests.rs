@@ -3,6 +3,7 @@
 mod backups;
 mod dashboards;
 mod encryption;
+mod messages;
 mod transfers;
 mod types;
 
@@ -516,13 +517,13 @@ async fn copies_are_independent_and_count_against_quota() {
     // A failed copy is unusable, and reports why.
     cloud
         .change(of_volume_id(&cloud).await.as_str(), |volume| {
-            (volume.is_failed_copy, volume.fault) = (true, Some("no space".into()));
+            (volume.is_failed_copy, volume.fault) = (true, Some("cannot copy /srv/a: no space left".into()));
         })
         .await;
     let failed = of_volume_id(&cloud).await;
     assert_eq!(cloud.get(BLUE, &format!("volumes/{failed}")).await.is(200)["volume"]["status"], "error");
     let refused = copy(json!({ "source_volid": failed })).await.is(400);
-    assert!(refused["badRequest"]["message"].as_str().unwrap().contains("no space"), "{refused}");
+    assert!(refused["badRequest"]["message"].as_str().unwrap().contains("too little free space"), "{refused}");
     cloud
         .call(ADMIN, &format!("POST volumes/{failed}/action"), json!({ "os-reset_status": { "status": "available" } }))
         .await

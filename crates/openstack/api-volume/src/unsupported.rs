@@ -10,7 +10,7 @@ use crate::BlockStorage;
 use crate::common::ScopedCaller;
 
 /// The paths of the lists, and their keys in the responses.
-const LISTS: [(&str, &str); 9] = [
+const LISTS: [(&str, &str); 8] = [
     ("/groups", "groups"),
     ("/groups/detail", "groups"),
     ("/group_snapshots", "group_snapshots"),
@@ -18,7 +18,6 @@ const LISTS: [(&str, &str); 9] = [
     ("/group_types", "group_types"),
     ("/consistencygroups", "consistencygroups"),
     ("/consistencygroups/detail", "consistencygroups"),
-    ("/messages", "messages"),
     ("/clusters", "clusters"),
 ];
 

@@ -62,6 +62,8 @@ pub(crate) fn detail(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Valu
 
 fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -> Value {
     let (record, version) = (&info.volume, cx.microversion);
+    let fail_reason =
+        |reason: &str| if caller.is_admin() { reason.to_owned() } else { user_error::explain(reason).to_string() };
     let mut out = json!({
         "id": record.id.to_string(),
         "name": record.name,
@@ -76,7 +78,7 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
-        "fail_reason": record.fault,
+        "fail_reason": record.fault.as_deref().map(fail_reason),
         "created_at": iso_micro(record.created),
         "updated_at": iso_micro(record.updated),
         "data_timestamp": iso_micro(record.created),

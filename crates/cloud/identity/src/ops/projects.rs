@@ -110,6 +110,10 @@ impl Identity {
             keys.extend(self.project_limit_keys(reader, &project.id));
             keys.extend(reader.range(ProjectEndpoint::of(&project.id)).map(|(key, _)| key.clone()));
             keys.extend(reader.keys_by(SECRETS_BY_PROJECT, project.id.as_str()).cloned());
+            for table in self.project_tables {
+                let of_project = store::KeyRange::prefix(format!("{table}{}/", project.id).as_bytes());
+                keys.extend(reader.range(of_project).map(|(key, _)| key.clone()));
+            }
             Ok(keys)
         };
         let names = |project: &Project| vec![NameOf::Project.key(project.domain.as_str(), &project.name)];

@@ -26,7 +26,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .undoable(Allocate(context.clone()))
         .undoable(Plug(context.clone()))
         .step(MarkAttached)
-        .build(AttachConclusion)
+        .build(volume_step::WithMessage(volumes::FailedAction::Attach, AttachConclusion))
 }
 
 /// The volume's attachment to the server. It exists until this operation has ended.

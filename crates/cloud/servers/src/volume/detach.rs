@@ -34,7 +34,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .step(HotUnplug(context.clone()))
         .no_return()
         .step(ReleaseVolume)
-        .build(DetachConclusion)
+        .build(volume_step::WithMessage(volumes::FailedAction::Detach, DetachConclusion))
 }
 
 /// Nothing to undo: a guest that has not released the volume still has it.

@@ -12,13 +12,17 @@ use super::Context;
 use super::step::{self, OnFailure};
 use super::upload::send;
 use crate::fields::uuid;
+use crate::message::FailedAction;
 use crate::operation::VOLUME_BACKUP;
 use crate::resource::Backup;
 use crate::volume::{Origin, VolumeRecord};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     let failed = OnFailure(|_, backup, why| VolumeRecord { is_failed_copy: true, fault: Some(why), ..backup });
-    Workflow::builder(VOLUME_BACKUP, VERSION).step(Upload(context.clone())).step(RecordBackup).build(failed)
+    Workflow::builder(VOLUME_BACKUP, VERSION)
+        .step(Upload(context.clone()))
+        .step(RecordBackup)
+        .build(step::WithMessage(FailedAction::BackUp, failed))
 }
 
 /// Nothing to undo: partly uploaded data is deleted with the image.

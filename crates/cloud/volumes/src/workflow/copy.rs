@@ -12,12 +12,16 @@ use store::{Record, Txn};
 
 use super::{Context, step};
 use crate::fields::bytes;
+use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_COPY;
 use crate::volume::VolumeRecord;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    Workflow::builder(VOLUME_COPY, VERSION).undoable(Copy(context.clone())).step(MarkAvailable).build(CopyConclusion)
+    Workflow::builder(VOLUME_COPY, VERSION)
+        .undoable(Copy(context.clone()))
+        .step(MarkAvailable)
+        .build(step::WithMessage(FailedAction::Copy, CopyConclusion))
 }
 
 struct Copy(Context);

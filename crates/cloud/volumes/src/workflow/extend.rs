@@ -15,6 +15,7 @@ use store::{Record, Txn};
 use super::{Context, step};
 use crate::attachment::Attachment;
 use crate::fields::bytes;
+use crate::message::FailedAction;
 use crate::operation::VOLUME_EXTEND;
 use crate::volume::VolumeRecord;
 
@@ -23,7 +24,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .undoable(ClaimCapacity)
         .step(Extend(context.clone()))
         .step(MarkExtended)
-        .build(ExtendConclusion)
+        .build(step::WithMessage(FailedAction::Extend, ExtendConclusion))
 }
 
 struct ClaimCapacity;

@@ -16,11 +16,13 @@ use super::Context;
 use super::delete::Erase;
 use super::step::{self, RECORD_FAULT};
 use crate::fields::uuid;
+use crate::message::FailedAction;
 use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
 use crate::volume::VolumeRecord;
 
 /// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
 const VERIFIER: &str = "image service";
+const BACKUP_DELETED: &str = "the backup was deleted before the volume had its data";
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RESTORE, RESTORE_VERIFIED)
@@ -28,7 +30,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .no_return()
         .step(Erase(context.clone()))
         .step(ResetToBackup)
-        .build(RECORD_FAULT)
+        .build(step::WithMessage(FailedAction::Restore, RECORD_FAULT))
 }
 
 pub(super) fn first_version(context: &Context) -> Workflow {
@@ -93,7 +95,7 @@ impl Step<()> for ResetToBackup {
                     volume.restored_from(&backup, now)
                 }
                 None => {
-                    let fault = Some("the backup was deleted before the volume had its data".to_owned());
+                    let fault = Some(BACKUP_DELETED.to_owned());
                     VolumeRecord {
                         image: None,
                         node: None,
@@ -105,8 +107,12 @@ impl Step<()> for ResetToBackup {
                 }
             };
             txn.replace(next.key(), revision, next.encode());
-            Ok::<_, DecodeError>(txn)
+            Ok::<_, DecodeError>((txn, reader.entry(&VolumeRecord::key_of(&backup)).is_none()))
         });
-        Ok(Advance::Done(decided.await??))
+        let (mut txn, has_failed) = decided.await??;
+        if has_failed {
+            txn.merge(step::failure_message(cx, FailedAction::Restore, BACKUP_DELETED).await?);
+        }
+        Ok(Advance::Done(txn))
     }
 }

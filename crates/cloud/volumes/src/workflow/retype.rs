@@ -16,6 +16,7 @@ use super::Context;
 use super::step::{self, End};
 use crate::charge::recharge;
 use crate::fields::{bytes, optional_uuid};
+use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_RETYPE;
 use crate::volume::VolumeRecord;
@@ -29,7 +30,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .no_return()
         .step(Erase(context.clone()))
         .step(End)
-        .build(RetypeConclusion)
+        .build(step::WithMessage(FailedAction::Retype, RetypeConclusion))
 }
 
 /// The volume's record after the migration.

@@ -12,6 +12,7 @@ use proto::agent::v1::{self as wire, perform_request::Action};
 use super::Context;
 use super::step::{self, RECORD_FAULT, ReleaseVolume};
 use crate::fields::bytes;
+use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_REVERT;
 use crate::reach;
@@ -21,7 +22,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .step(Copy(context.clone()))
         .no_return()
         .step(ReleaseVolume)
-        .build(RECORD_FAULT)
+        .build(step::WithMessage(FailedAction::Revert, RECORD_FAULT))
 }
 
 /// Nothing to undo: the replacement is atomic, so the data is either old or new.

@@ -11,6 +11,7 @@ use store::{Record, Revision, Txn};
 use super::Context;
 use crate::attachment::{Attachment, Phase};
 use crate::fields::uuid;
+use crate::message::{FailedAction, MessageId, UserMessage};
 use crate::reach;
 use crate::volume::VolumeRecord;
 
@@ -144,6 +145,39 @@ impl<S: Send> Step<S> for ReleaseVolume {
         // The volume may have been deleted with its server.
         let Some((volume, revision)) = volume(cx).await? else { return Ok(Advance::nothing()) };
         Ok(Advance::Done(save(&VolumeRecord { fault: None, ..volume }, revision)))
+    }
+}
+
+/// A transaction that tells the project of the operation's volume that `action` failed. The message has the operation's id.
+pub(super) async fn failure_message(cx: &StepCx, action: FailedAction, reason: &str) -> Result<Txn, StepError> {
+    let (id, now) = (subject(cx)?, cx.cx.world().wall());
+    let request_id = cx.cx.request().map(|request| request.to_string()).unwrap_or_default();
+    let added = cx.view.read(|reader| {
+        let mut txn = Txn::new();
+        if let Some((volume, _)) = reader.get::<VolumeRecord>(&id)? {
+            let message = UserMessage::new(MessageId::from_uuid(*cx.operation.as_uuid()), &volume, action, reason, now);
+            UserMessage { request_id: request_id.clone(), ..message }.add(reader, &mut txn);
+        }
+        Ok::<_, StepError>(txn)
+    });
+    added.await?
+}
+
+/// Adds a user message about this action to the commit with which a conclusion ends a failed operation.
+pub struct WithMessage<C>(pub FailedAction, pub C);
+
+#[async_trait]
+impl<S: Send + Sync, C: Conclusion<S>> Conclusion<S> for WithMessage<C> {
+    async fn failing(&self, cx: &StepCx, state: &mut S, reason: &str) -> Result<Txn, StepError> {
+        self.1.failing(cx, state, reason).await
+    }
+
+    async fn ended(&self, cx: &StepCx, state: &S, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
+        let mut txn = self.1.ended(cx, state, outcome, times).await?;
+        if let Outcome::Failed(reason) = outcome {
+            txn.merge(failure_message(cx, self.0, reason).await?);
+        }
+        Ok(txn)
     }
 }
 

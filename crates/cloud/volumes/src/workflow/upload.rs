@@ -16,13 +16,17 @@ use store::Txn;
 use super::Context;
 use super::step::{self, RECORD_FAULT, ReleaseVolume};
 use crate::fields::bytes;
+use crate::message::FailedAction;
 use crate::node::{detached_disk, format_on_node};
 use crate::operation::VOLUME_UPLOAD;
 use crate::reach;
 use crate::volume::VolumeRecord;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    Workflow::builder(VOLUME_UPLOAD, VERSION).step(Upload(context.clone())).step(ReleaseVolume).build(RECORD_FAULT)
+    Workflow::builder(VOLUME_UPLOAD, VERSION)
+        .step(Upload(context.clone()))
+        .step(ReleaseVolume)
+        .build(step::WithMessage(FailedAction::Upload, RECORD_FAULT))
 }
 
 /// Nothing to undo: its owner retains a finished image.

@@ -1,0 +1,70 @@
+//! Translates "No valid host was found", which counts the hosts by the reason for their rejection.
+
+use crate::{Explanation, FailureKind};
+
+const START: &str = "No valid host was found";
+const LAST_HOST: &str = "; the last host tried: ";
+const ADVICE: &str = "Try a smaller flavor, another zone or fewer constraints, or ask your operator for capacity.";
+
+/// Reasons that follow from the request, and name no host.
+const PLAIN: [&str; 8] = [
+    "the request names another host",
+    "the request names another availability zone",
+    "its server group allows no other member there",
+    "its server group is elsewhere",
+    "a server is there that the hint different_host names",
+    "no server is there that the hint same_host names",
+    "it is in none of the requested aggregates",
+    "it is reserved for other projects",
+];
+
+/// Reasons that end with the name of a resource class or a trait.
+const NAMING: [&str; 3] = ["too little ", "it lacks the trait ", "it has the forbidden trait "];
+
+/// `None` if `reason` is about something else. `explain_host` translates the error of a host that was tried.
+pub(crate) fn explain(reason: &str, explain_host: fn(&str) -> Explanation) -> Option<Explanation> {
+    let (_, rest) = reason.split_once(START)?;
+    if let Some((_, error)) = rest.split_once(LAST_HOST) {
+        let last = explain_host(error);
+        return Some(match last.kind {
+            // No other host would do better.
+            FailureKind::Tenant => last,
+            FailureKind::Capacity | FailureKind::Infrastructure => {
+                Explanation { cause: format!("{START}. {}", last.cause), ..last }
+            }
+        });
+    }
+    let counts: Vec<String> = counts(rest).iter().map(|(count, reason)| format!("{count} × {reason}")).collect();
+    let cause = if counts.is_empty() { START.to_owned() } else { format!("{START}. {}", counts.join(", ")) };
+    Some(Explanation { kind: FailureKind::Capacity, cause, advice: ADVICE })
+}
+
+/// The items of `2 × too little VCPU, 1 × disabled: TEXT`, merged by the reason that a tenant sees.
+fn counts(list: &str) -> Vec<(u64, &str)> {
+    let mut merged: Vec<(u64, &str)> = Vec::new();
+    // An operator's text may contain commas. Its further parts have no count.
+    for (count, reason) in list.trim_start_matches(['.', ' ']).split(", ").filter_map(|item| item.split_once(" × ")) {
+        let (Ok(count), reason) = (count.parse::<u64>(), for_tenants(reason)) else { continue };
+        match merged.iter_mut().find(|(_, known)| *known == reason) {
+            Some((sum, _)) => *sum = sum.saturating_add(count),
+            None => merged.push((count, reason)),
+        }
+    }
+    merged
+}
+
+fn for_tenants(reason: &str) -> &str {
+    let is_name =
+        |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
+    if PLAIN.contains(&reason) || NAMING.iter().any(|start| reason.strip_prefix(start).is_some_and(is_name)) {
+        reason
+    } else if reason.starts_with("its address is not in") {
+        "its address is not in the range of the hint build_near_host_ip"
+    } else if reason.starts_with("none of its aggregates") {
+        "it is in no aggregate that the flavor requires"
+    } else if reason.contains("it cannot start guests") {
+        "it cannot start guests"
+    } else {
+        "unavailable"
+    }
+}

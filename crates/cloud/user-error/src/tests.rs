@@ -1,0 +1,57 @@
+//! Tests with the reasons that nodes and workflows store.
+
+use super::*;
+
+#[test]
+fn details_of_hosts_are_never_shown() {
+    for reason in [
+        "QEMU did not start: /usr/bin/qemu-system-x86_64: error while loading shared libraries: secret.so",
+        "No valid host was found. 3 × it was tried already; the last host tried: QEMU did not start: secret",
+        "No valid host was found. 1 × disabled: secret, rack 7, 2 × its agent on secret is dead",
+        "No valid host was found. 1 × too little secret",
+        "the node secret is unreachable",
+        "secret: cannot copy: rbd: error opening /etc/ceph/secret.keyring",
+        "secret has 3 DISK_GB left, 9 wanted",
+        "secret: the flavor's disk of 1 GiB is smaller than the image's disk of 5 bytes: /var/lib/secret",
+        "the flavor's disk of secret GiB is smaller than the image's disk of 5 bytes",
+        "an error of a later release about /secret",
+        "",
+    ] {
+        let shown = explain(reason).to_string();
+        assert!(!shown.contains("secret") && !shown.contains('/') && !shown.contains("QEMU"), "{shown}");
+        assert!(shown.ends_with('.') && shown.contains(". "), "a cause and a next step: {shown}");
+    }
+}
+
+#[test]
+fn errors_of_the_tenant_stay_specific() {
+    let small = "the flavor's disk of 1 GiB is smaller than the image's disk of 2147483648 bytes";
+    let shown = explain(&format!("No valid host was found. 1 × it was tried already; the last host tried: {small}"));
+    assert_eq!(
+        (shown.kind, shown.with_request("req-1").as_str()),
+        (
+            FailureKind::Tenant,
+            "The flavor's disk of 1 GiB is smaller than the image's disk of 2147483648 bytes. Choose a flavor with a larger \
+             disk. Request ID: req-1"
+        )
+    );
+    assert_eq!(explain("the address 10.0.0.7 is in use").cause, "The address 10.0.0.7 is in use");
+    assert_eq!(explain("Quota exceeded for resources: ['port']").kind, FailureKind::Tenant);
+}
+
+#[test]
+fn no_valid_host_retains_counts_and_resources() {
+    let shown = explain("No valid host was found. 2 × too little DISK_GB, 1 × disabled: a, b, 3 × its agent is dead");
+    assert_eq!(shown.cause, "No valid host was found. 2 × too little DISK_GB, 4 × unavailable");
+    assert_eq!(explain("No valid host was found. There are no hosts").cause, "No valid host was found");
+}
+
+#[test]
+fn every_pattern_selects_its_own_rule() {
+    for rule in RULES {
+        for pattern in rule.patterns {
+            let shown = explain(&format!("ü: {}: é", pattern.replace("{}", "12")));
+            assert_eq!((shown.kind, shown.advice), (rule.kind, rule.advice), "an earlier rule hides {pattern}");
+        }
+    }
+}
