@@ -200,7 +200,7 @@ impl Admin {
     /// The fault message of one server in the state ERROR.
     pub async fn fault(&mut self) -> anyhow::Result<String> {
         let list = self.get("/compute/v2.1/servers/detail?status=ERROR&limit=1").await?;
-        Ok(list["servers"][0]["fault"]["message"].to_string())
+        Ok(list["servers"][0]["fault"]["details"].to_string())
     }
 }
 

@@ -65,7 +65,7 @@ impl Guests {
         id
     }
 
-    /// Creates a server and waits until it has no task state. Returns its id, status and fault message.
+    /// Creates a server and waits until it has no task state. Returns its id, status and the details of its fault.
     pub fn try_create(&mut self, name: &str) -> (String, String, String) {
         let id = self.create(name, "");
         let server = until("the create has ended", SETTLES_WITHIN, || {
@@ -74,7 +74,7 @@ impl Guests {
             if ended { Ok(shown) } else { Err(shown.to_string()) }
         });
         let text = |pointer: &str| server.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-        (id, text("/status"), text("/fault/message"))
+        (id, text("/status"), text("/fault/details"))
     }
 
     /// The first IPv4 address of a server.

@@ -36,7 +36,7 @@ pub(super) fn verify(harness: &mut Harness<'_>, tenants: &Tenants, event_log: &E
         for server in servers {
             let status = text(server, "status");
             violations.extend(node_mismatch(server, guests.get(text(server, "id"))));
-            let label = match server["fault"]["message"].as_str() {
+            let label = match server["fault"]["details"].as_str() {
                 Some(reason) if status == "ERROR" => format!("{status}: {reason:.60}"),
                 _ => status.to_owned(),
             };

@@ -180,6 +180,9 @@ fn compare(location: &str, recorded: &Value, now: &Value, grows: bool, found: &m
             }
         }
         (Value::String(recorded), Value::String(now)) if recorded.replace(ENDPOINT_TEMPLATE, HERE) == *now => {}
+        // A fault's message has gained the next step and the request id.
+        (Value::String(recorded), Value::String(now))
+            if location.ends_with("fault message") && now.starts_with(recorded) => {}
         _ if recorded == now => {}
         _ => found.push(format!("{location}: it was {recorded} and is {now}")),
     }

@@ -1,4 +1,4 @@
-//! When no host fits, the fault message counts the hosts by the reason for their rejection.
+//! When no host fits, the fault counts the hosts by the reason for their rejection.
 
 use cell_tests::{Cell, until};
 use serde_json::json;
@@ -26,7 +26,7 @@ fn no_valid_host_fault_has_counts_by_reason() {
     let id = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
     let fault = until("the server is in error", std::time::Duration::from_secs(20), || {
         let shown = admin.show(&id).body;
-        let fault = shown.pointer("/server/fault/message").and_then(|message| message.as_str());
+        let fault = shown.pointer("/server/fault/details").and_then(|message| message.as_str());
         fault.map(str::to_owned).ok_or_else(|| shown.to_string())
     });
     assert!(fault.contains("No valid host was found"), "{fault}");

@@ -4,6 +4,8 @@ mod action;
 mod actions;
 mod consoles;
 mod create;
+mod diagnostics;
+mod failure;
 mod filter;
 mod interfaces;
 mod list;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 
 use ::servers::Server;
 use ::volumes::Attachment;
-use api::{Dialect, Repeat, ReplayPath, Routes, Support};
+use api::{Dialect, Repeat, ReplayPath, Routes};
 use http::StatusCode;
 use store::Record;
 
@@ -76,8 +78,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .delete("/servers/{id}/migrations/{number}", migrations::abort)
         .post("/servers/{id}/migrations/{number}/action", migrations::force, Repeat::custom())
         .replay("/servers/{id}/migrations/{number}/action", migrations::replay_force)
-        .get("/servers/{id}/diagnostics", parts::diagnostics)
-        .is(Support::Refused)
+        .get("/servers/{id}/diagnostics", diagnostics::show)
         .post("/servers/{id}/remote-consoles", consoles::create, Repeat::custom())
         .replay("/servers/{id}/remote-consoles", consoles::replay)
         .get("/servers/{id}/os-server-password", parts::password)

@@ -5,6 +5,7 @@ mod creating;
 mod credentials;
 mod declared;
 mod deleted;
+mod failures;
 mod floating;
 mod interfaces;
 mod legacy;

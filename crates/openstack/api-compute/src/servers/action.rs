@@ -184,6 +184,12 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
     }
 }
 
+/// The actions that fail without the server's host.
+const NEED_HOST: [&str; 12] = [
+    "os-start", "os-stop", "pause", "unpause", "reboot", "rebuild", "rescue", "unrescue", "suspend", "resume",
+    "shelve", "resize",
+];
+
 /// `POST /servers/{id}/action`
 pub(crate) async fn run_action(
     State(cloud): Cloud,
@@ -196,10 +202,16 @@ pub(crate) async fn run_action(
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
     // A caller that may not see the server learns nothing else about the request.
-    with_server(&cloud, &caller, &id, |_, _| Ok(())).await?;
+    let boots_from_volume = with_server(&cloud, &caller, &id, |_, server| Ok(server.boots_from_volume())).await?;
     permit(&caller, &verb)?;
     let at = ActionContext { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
-    match api::body::read::<Action>(body, &cx)? {
+    let action = api::body::read::<Action>(body, &cx)?;
+    // The image of a server that boots from a volume is made by the volume's host.
+    let is_upload = ["createImage", "createBackup"].contains(&verb.as_str()) && !boots_from_volume;
+    if is_upload || NEED_HOST.contains(&verb.as_str()) {
+        super::failure::require_host(&cloud, &cx, &caller, &id, &verb).await?;
+    }
+    match action {
         Action { start: Some(()), .. } => at.power_action("start", ServerAction::Start).await,
         Action { stop: Some(()), .. } => at.power_action("stop", ServerAction::Stop).await,
         Action { pause: Some(()), .. } => at.power_action("pause", ServerAction::Pause).await,

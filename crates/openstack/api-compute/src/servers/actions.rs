@@ -8,6 +8,7 @@ use servers::{Action, ActionStep, DeletedServer, Server, ServerId};
 use store::{Reader, Record};
 use world::Wall;
 
+use super::failure::reason_for;
 use super::render::host_id;
 use crate::common::{self, Cloud, LIMIT};
 use crate::fault;
@@ -39,7 +40,7 @@ fn visible_actions(
     Ok((server, actions))
 }
 
-fn summary(action: &Action, version: Microversion) -> Value {
+fn summary(action: &Action, caller: &Caller, version: Microversion) -> Value {
     let mut out = json!({
         "action": action.action,
         "instance_uuid": action.server.to_string(),
@@ -47,7 +48,7 @@ fn summary(action: &Action, version: Microversion) -> Value {
         "user_id": action.user,
         "project_id": action.project,
         "start_time": iso_micro(action.start),
-        "message": action.message,
+        "message": action.message.as_deref().map(|reason| reason_for(caller, reason, &action.request_id)),
     });
     if version.at_least(2, 58) {
         out["updated_at"] = Value::from(iso_micro(action.finish.unwrap_or(action.start)));
@@ -79,7 +80,7 @@ pub(crate) async fn list(
     common::check_known_params::<ListParameters>(&pairs, version, 58)?;
     let (_, mut actions) = cloud.view.read(|reader| visible_actions(reader, &caller, &cx, &id)).await??;
     if !version.at_least(2, 58) {
-        let all: Vec<_> = actions.iter().map(|action| summary(action, version)).collect();
+        let all: Vec<_> = actions.iter().map(|action| summary(action, &caller, version)).collect();
         return Ok(Json(json!({ "instanceActions": all })));
     }
     let time_param = |name: &str| -> Result<Option<Wall>, Fault> {
@@ -96,7 +97,7 @@ pub(crate) async fn list(
         actions.retain(|action| action.finish.unwrap_or(action.start) <= before);
     }
     let paged = common::page(&pairs).cut(actions, PAGE_ENTRIES_MAX, |action| action.request_id.clone())?;
-    let all: Vec<_> = paged.entries.iter().map(|action| summary(action, version)).collect();
+    let all: Vec<_> = paged.entries.iter().map(|action| summary(action, &caller, version)).collect();
     let mut body = json!({ "instanceActions": all });
     if let Some(last) = paged.entries.last().filter(|_| paged.more) {
         let path = format!("servers/{id}/os-instance-actions");
@@ -117,15 +118,15 @@ pub(crate) async fn show(
     let action = actions.iter().find(|action| action.request_id == request);
     let action = action
         .ok_or_else(|| Fault::not_found(format!("Action for request_id {request} on instance {id} not found")))?;
-    let mut out = summary(action, version);
+    let mut out = summary(action, &caller, version);
     if caller.is_admin() || version.at_least(2, 51) {
-        let events = action.steps.iter().map(|step| event(step, &server, &caller, version));
+        let events = action.steps.iter().map(|step| event(step, &server, &request, &caller, version));
         out["events"] = events.collect();
     }
     Ok(Json(json!({ "instanceAction": out })))
 }
 
-fn event(step: &ActionStep, server: &Server, caller: &Caller, version: Microversion) -> Value {
+fn event(step: &ActionStep, server: &Server, request_id: &str, caller: &Caller, version: Microversion) -> Value {
     let finish = Wall::from_micros(step.start.as_micros().saturating_add(step.took_us));
     let name = if step.undo { format!("undo: {}", step.name) } else { step.name.clone() };
     let mut out = json!({
@@ -145,7 +146,7 @@ fn event(step: &ActionStep, server: &Server, caller: &Caller, version: Microvers
         }
     }
     if version.at_least(2, 84) {
-        out["details"] = json!(step.error);
+        out["details"] = json!(step.error.as_deref().map(|reason| reason_for(caller, reason, request_id)));
     }
     out
 }

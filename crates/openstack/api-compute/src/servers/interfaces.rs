@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use servers::{AcceptError, Action, NewNic, VmState, is_attaching};
 use store::{Reader, Record};
 
+use super::failure;
 use super::records::{gather, with_server};
 use super::render::{Depth, Renderer};
 use crate::body_types::{Id, Ip, Tag};
@@ -82,7 +83,8 @@ fn shown(reader: &Reader<'_>, port: &Port, tag: Option<&str>, active: bool, cx: 
 async fn all(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str) -> Result<Vec<Value>, Fault> {
     let mut around = Renderer::new(cx, caller, Depth::Update);
     let server = gather(cloud, caller, &mut around, id).await?;
-    let active = matches!(server.server.state, VmState::Active | VmState::Paused);
+    let is_unreachable = server.server.node.as_deref().is_some_and(|node| failure::is_unreachable(cloud, node));
+    let active = matches!(server.server.state, VmState::Active | VmState::Paused) && !is_unreachable;
     let ports: Vec<&Port> = server.ports().collect();
     let shown = cloud.view.read(|reader| {
         let one = |(at, port): (usize, &&Port)| shown(reader, port, server.server.tag_of(at, port), active, cx);
@@ -128,6 +130,7 @@ pub(crate) async fn attach(
 ) -> Result<Json<Value>, Fault> {
     common::member(&caller)?;
     let nic = requested_nic(new)?;
+    failure::require_host(&cloud, &cx, &caller, &id, "attach_interface").await?;
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-interface", Some(&id));
     let port = span.note(cloud.servers.attach_port(&call, &caller, &id, &nic).await).map_err(attach_fault)?;
     cx.release_slot();
@@ -156,7 +159,8 @@ async fn failure_reason(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &s
         let action = reader.entry(&key).map(Action::decode_entry).transpose()?;
         Ok(action.and_then(|(action, _)| action.message))
     });
-    let reason = reason.await?.unwrap_or_else(|| "it was detached again".to_owned());
+    let reason = reason.await?.map(|reason| failure::reason_for(caller, &reason, &cx.request_id.to_string()));
+    let reason = reason.unwrap_or_else(|| "it was detached again".to_owned());
     Ok(format!("Failed to attach network adapter device to {id}: {reason}"))
 }
 

@@ -16,7 +16,6 @@ use super::params::ListParameters;
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use crate::Compute;
 use crate::common::{self, Cloud};
-use crate::presence::presence;
 
 /// The maximum number of entries per page.
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -54,9 +53,9 @@ async fn list_response(
     let query = ServerQuery::parse(cx, caller, pairs)?;
     let page = common::page(pairs);
     page.limit(PAGE_ENTRIES_MAX)?;
-    let renderer = Renderer::new(cx, caller, depth).for_list();
+    let renderer = Renderer::new(cx, caller, depth).for_list().with_liveness(&cloud.directory);
     let now = cloud.world.wall();
-    let (shown, more, mut renderer) = cloud
+    let (shown, more, renderer) = cloud
         .view
         .read(|reader| {
             let mut renderer = renderer.clone();
@@ -67,9 +66,6 @@ async fn list_response(
         .await??;
     if shown.len() > INLINE_ENTRIES_MAX {
         api::serve::offload().await;
-    }
-    if renderer.needs_presence() && shown.iter().any(|shown| shown.server.node.is_some()) {
-        renderer.with_presence(presence(cloud));
     }
     let last = shown.last().filter(|_| more).map(|shown| shown.server.id.to_string());
     let links = last.map(|id| common::next(cx, path, pairs, &id));

@@ -12,7 +12,6 @@ use store::Reader;
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use crate::body_types::{AccessV4, AccessV6, Choice, OneOf};
 use crate::common::{self, Cloud};
-use crate::presence::presence;
 use crate::{Compute, fault};
 
 /// `{"server": …}`
@@ -67,10 +66,7 @@ pub(crate) async fn show(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Response, Fault> {
-    let mut renderer = Renderer::new(&cx, &caller, Depth::Full);
-    if renderer.needs_presence() {
-        renderer.with_presence(presence(&cloud));
-    }
+    let mut renderer = Renderer::new(&cx, &caller, Depth::Full).with_liveness(&cloud.directory);
     let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
 }
@@ -167,10 +163,7 @@ pub(crate) async fn update(
     };
     span.note(cloud.servers.update(&call, &caller, &id, apply).await).map_err(fault::accept)?;
     let depth = if cx.microversion.at_least(2, 75) { Depth::Full } else { Depth::Update };
-    let mut renderer = Renderer::new(&cx, &caller, depth);
-    if renderer.needs_presence() {
-        renderer.with_presence(presence(&cloud));
-    }
+    let mut renderer = Renderer::new(&cx, &caller, depth).with_liveness(&cloud.directory);
     let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
 }

@@ -13,8 +13,9 @@ use api::time::{iso_micro, rfc3339};
 use api::{Caller, Fault, Microversion, RequestCx};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use names::Status;
+use names::{Directory, Status};
 use networks::{GroupId, NetworkId, Port, ProjectId, SecurityGroup, floating};
+use pki::Role;
 use placement::Node;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -23,8 +24,8 @@ use servers::{Server, Task, UserData, VmState};
 use store::{Reader, Record};
 use volumes::Attachment;
 
+use super::failure::fault_message;
 use crate::fault;
-use crate::presence::Presence;
 use fragments::{Address, Disk, EmbeddedFlavor, NameOnly, Reference, Text, links};
 
 /// The root disk of every server.
@@ -51,7 +52,7 @@ pub(crate) struct Renderer<'a> {
     /// Whether the response is a server list.
     for_list: bool,
     /// Agent liveness, if the response includes it.
-    presence: Presence,
+    directory: Option<Arc<Directory>>,
     networks: BTreeMap<NetworkId, Arc<str>>,
     groups: BTreeMap<GroupId, Arc<str>>,
     nodes: BTreeMap<String, Option<Node>>,
@@ -67,7 +68,7 @@ impl<'a> Renderer<'a> {
             public_url: &cx.platform.public_url,
             depth,
             for_list: false,
-            presence: Presence::new(),
+            directory: None,
             networks: BTreeMap::new(),
             groups: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -81,13 +82,10 @@ impl<'a> Renderer<'a> {
         self
     }
 
-    /// Whether the response includes host status.
-    pub(crate) fn needs_presence(&self) -> bool {
-        self.admin && self.depth == Depth::Full && self.version.at_least(2, 16)
-    }
-
-    pub(crate) fn with_presence(&mut self, presence: Presence) {
-        self.presence = presence;
+    /// Adds the liveness of agents, for the host status.
+    pub(crate) fn with_liveness(mut self, directory: &Arc<Directory>) -> Renderer<'a> {
+        self.directory = Some(Arc::clone(directory));
+        self
     }
 
     /// Looks up the records related to `server`.
@@ -99,11 +97,14 @@ impl<'a> Renderer<'a> {
             zone: String::new(),
             user_data: None,
             volumes: Vec::new(),
+            fault_message: None,
         };
         if self.depth == Depth::Brief {
             return Ok(shown);
         }
         let server = &shown.server;
+        let fault = server.fault.as_ref().filter(|_| server.state == VmState::Error);
+        shown.fault_message = fault.map(|fault| fault_message(reader, server, fault));
         let has_floating_ips =
             *self.has_floating_ips.entry(server.project.clone()).or_insert_with_key(|it| floating::serves(reader, it));
         for port in servers::ports_of(reader, server).map_err(fault::network)? {
@@ -173,7 +174,8 @@ impl<'a> Renderer<'a> {
     fn host_status(&self, server: &Server) -> &'static str {
         let Some(name) = &server.node else { return "" };
         let disabled = self.nodes.get(name).and_then(Option::as_ref).is_some_and(|node| node.disabled.is_some());
-        match self.presence.get(name) {
+        let agent = self.directory.as_ref().and_then(|directory| directory.get(Role::Agent, name));
+        match agent.as_ref().map(|agent| &agent.status) {
             None | Some(Status::Suspected { .. }) => "UNKNOWN",
             Some(Status::Unreachable { .. } | Status::Dead { .. } | Status::Left { .. }) => "DOWN",
             Some(Status::Alive) if disabled => "MAINTENANCE",
@@ -199,6 +201,8 @@ pub(crate) struct ServerDetails {
     zone: String,
     user_data: Option<String>,
     volumes: Vec<Attachment>,
+    /// The explanation of its fault, while it is in error.
+    fault_message: Option<String>,
 }
 
 /// A server and its renderer, ready to serialize.
@@ -254,8 +258,11 @@ impl ServerJson<'_> {
         if matches!(status, "ACTIVE" | "BUILD") {
             map.serialize_entry("progress", &if status == "ACTIVE" { 100 } else { 0 })?;
         }
-        if let Some(fault) = server.fault.as_ref().filter(|_| server.state == VmState::Error) {
-            let shown = json!({ "code": fault.code, "message": fault.message, "created": rfc3339(fault.at) });
+        if let Some((fault, message)) = server.fault.as_ref().zip(shown.fault_message.as_ref()) {
+            let mut shown = json!({ "code": fault.code, "message": message, "created": rfc3339(fault.at) });
+            if renderer.admin {
+                shown["details"] = json!(fault.message);
+            }
             map.serialize_entry("fault", &shown)?;
         }
         Ok(())
@@ -319,6 +326,10 @@ impl ServerJson<'_> {
         let ServerJson(renderer, shown) = self;
         let server = &shown.server;
         if !renderer.admin {
+            // Nova's policy `show:host_status:unknown-only`: tenants learn only that the server's state may be stale.
+            if renderer.version.at_least(2, 16) && matches!(renderer.host_status(server), "UNKNOWN" | "DOWN") {
+                map.serialize_entry("host_status", "UNKNOWN")?;
+            }
             return Ok(());
         }
         map.serialize_entry("OS-EXT-SRV-ATTR:host", &server.node)?;

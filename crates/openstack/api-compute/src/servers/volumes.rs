@@ -109,7 +109,7 @@ pub(crate) async fn attach(
     Path(id): Path<String>,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    common::member(&caller)?;
+    super::failure::require_host(&cloud, &cx, &caller, &id, "attach_volume").await?;
     let new = NewAttachment {
         volume: new.volume,
         device: new.device,

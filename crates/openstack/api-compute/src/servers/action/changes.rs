@@ -14,8 +14,8 @@ use servers::{AcceptError, Access, Rebuild, Server, ServerChange, VmState};
 use super::{ActionContext, with_password};
 use crate::body_types::{AccessV4, AccessV6, Metadata, OneOf};
 use crate::fault;
-use crate::presence::presence;
 use crate::servers::create::password;
+use crate::servers::failure::reason_for;
 use crate::servers::records::{DiskConfig, checked_host_name, gather, with_server};
 use crate::servers::render::{Depth, Renderer, ServerJson};
 use crate::servers::request::{NO_SIGNATURES, NewFile, file, id_from_ref, user_data};
@@ -108,10 +108,8 @@ impl ActionContext<'_> {
     ) -> Result<Response, Fault> {
         let version = self.cx.microversion;
         let mut around =
-            Renderer::new(self.cx, self.caller, if version.at_least(2, 75) { Depth::Full } else { Depth::Update });
-        if around.needs_presence() {
-            around.with_presence(presence(self.cloud));
-        }
+            Renderer::new(self.cx, self.caller, if version.at_least(2, 75) { Depth::Full } else { Depth::Update })
+                .with_liveness(&self.cloud.directory);
         let mut shown = gather(self.cloud, self.caller, &mut around, self.id).await?;
         if let Some(pending) = pending {
             shown.server.content.clone_from(&pending.content);
@@ -171,9 +169,12 @@ impl ActionContext<'_> {
         let mut client = ServersServiceClient::new(self.cloud.coordinator(&call));
         let id = server.id.as_uuid().as_bytes().to_vec().into();
         let answer = client.set_password(SetPasswordRequest { server: id, user, password: request.password }).await;
-        span.note(answer.map_err(rpc::Error::from)).map_err(|error| match error.verdict {
-            Verdict::No => Fault::conflict(format!("The password of {} was not changed: {}", server.id, error.reason)),
-            Verdict::NotNow | Verdict::Unknown => Fault::unavailable(error.reason),
+        span.note(answer.map_err(rpc::Error::from)).map_err(|error| {
+            let reason = reason_for(self.caller, &error.reason, "");
+            match error.verdict {
+                Verdict::No => Fault::conflict(format!("The password of {} was not changed: {reason}", server.id)),
+                Verdict::NotNow | Verdict::Unknown => Fault::unavailable(reason),
+            }
         })?;
         Ok(StatusCode::ACCEPTED.into_response())
     }

@@ -41,9 +41,12 @@ impl ActionContext<'_> {
         let bytes = server.id.as_uuid().as_bytes().to_vec();
         let request = ReadConsoleRequest { server: bytes.into(), bytes_max: guess };
         let answer = client.read_console(request).await.map_err(rpc::Error::from);
-        let text = span.note(answer).map_err(|error| match error.verdict {
-            Verdict::No => Fault::conflict(format!("The console of {} cannot be read: {}", server.id, error.reason)),
-            Verdict::NotNow | Verdict::Unknown => Fault::unavailable(error.reason),
+        let text = span.note(answer).map_err(|error| {
+            let reason = crate::servers::failure::reason_for(self.caller, &error.reason, "");
+            match error.verdict {
+                Verdict::No => Fault::conflict(format!("The console of {} cannot be read: {reason}", server.id)),
+                Verdict::NotNow | Verdict::Unknown => Fault::unavailable(reason),
+            }
         })?;
         let text = text.into_inner().text;
         Ok(Json(json!({ "output": lines.map_or(text.as_str(), |lines| last_lines(&text, lines)) })).into_response())

@@ -19,7 +19,8 @@ export interface Server extends NamedResource {
   locked: boolean;
   image: { id: string } | "";
   flavor: Omit<Flavor, keyof NamedResource> & { original_name: string };
-  fault?: { message: string };
+  fault?: { message: string; details?: string };
+  host_status?: string;
   security_groups?: { name: string }[];
   addresses: Record<string, { addr: string; version: number; "OS-EXT-IPS:type": "fixed" | "floating" }[]>;
   "OS-EXT-STS:task_state": string | null;

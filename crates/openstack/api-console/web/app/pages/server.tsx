@@ -9,7 +9,7 @@ import { isOperator, mayChange } from "../lib/session";
 import { JobButton, JobMenu } from "../parts/jobs";
 import { Facts, Page, Problem, Section, Tabs, When } from "../parts/page";
 import { Table } from "../parts/table";
-import { Ago, Name, ServerState } from "../parts/values";
+import { Ago, isHostUnreachable, Name, ServerState } from "../parts/values";
 import { Console, Log } from "./server/guest";
 import { History } from "./server/history";
 import { jobsOf } from "./server/jobs";
@@ -19,7 +19,7 @@ import { volumeColumns } from "./volumes";
 const PARTS: Record<string, string> = { "": "Overview", history: "History", log: "Log", console: "Console" };
 
 export function ServerPage({ id, part = "" }: { id: string; part?: string | undefined }) {
-  const loaded = useGet<{ server: Server }>(compute(`servers/${id}`), [`server/${id}`, "floating IP"]);
+  const loaded = useGet<{ server: Server }>(compute(`servers/${id}`), [`server/${id}`, "floating IP", "liveness"]);
   const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
   const server = loaded.value?.server;
   const commands: Record<string, string> = {
@@ -67,8 +67,19 @@ export function ServerPage({ id, part = "" }: { id: string; part?: string | unde
       <Problem error={loaded.error} />
       {server.fault && (
         <p class="note bad">
-          <bdi>{formatReason(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>,
-          then reboot it or recreate it.
+          <bdi>{formatReason(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>.
+          {server.fault.details && (
+            <>
+              <br />
+              Details: <bdi>{server.fault.details}</bdi>
+            </>
+          )}
+        </p>
+      )}
+      {isHostUnreachable(server) && (
+        <p class="note bad">
+          The server's host is unreachable. The server may still run; its last known status is {server.status}. Contact
+          your operator if this lasts.
         </p>
       )}
       <Tabs

@@ -35,7 +35,10 @@ export function State({ state, tone }: { state: string; tone?: Tone | undefined 
   );
 }
 
+export const isHostUnreachable = (server: Server) => ["UNKNOWN", "DOWN"].includes(server.host_status ?? "");
+
 export function ServerState({ server }: { server: Server }) {
+  if (isHostUnreachable(server)) return <State state="host unreachable" tone="bad" />;
   const task = server.status === "BUILD" ? null : server["OS-EXT-STS:task_state"];
   return <State state={task ?? server.status} tone={task ? "busy" : undefined} />;
 }
