@@ -15,7 +15,7 @@ use crate::status::{Answer, GuestStatus, Outcome, PowerState, Refusal};
 impl Core {
     pub(crate) fn command(&mut self, ticket: Ticket, command: Command, out: &mut Vec<Effect>) {
         if let Some(refusal) = self.check_generation(Generation::of(command.epoch.0)) {
-            return out.push(Effect::Reply(ticket, Err(refusal)));
+            return self.reply(ticket, Err(refusal), out);
         }
         let generation_rose = self.state.served(command.epoch.0);
         let floor_rose = command.floor > self.state.floor;
@@ -25,7 +25,7 @@ impl Core {
         }
         let known = self.state.operations.get(&command.operation);
         if let Some(refusal) = fenced(known.map(|operation| operation.epoch), &command, self.state.floor) {
-            return out.push(Effect::Reply(ticket, Err(refusal)));
+            return self.reply(ticket, Err(refusal), out);
         }
         let rose = known.is_some_and(|operation| command.epoch > operation.epoch);
         let begun_max = known.map(|operation| operation.step);
@@ -34,7 +34,7 @@ impl Core {
             && command.action.rules().plan().removes
             && self.state.guest(command.subject.id()).is_none()
         {
-            return out.push(Effect::Reply(ticket, Ok(GuestStatus { power_state: PowerState::Absent, run: Run(0) })));
+            return self.reply(ticket, Ok(GuestStatus { power_state: PowerState::Absent, run: Run(0) }), out);
         }
         self.state.operation(command.operation, command.created, command.epoch);
 
@@ -51,7 +51,7 @@ impl Core {
         }
         if begun_max.is_some_and(|begun| command.step < begun) && !planted::is(Bug::AcceptsStaleCommands) {
             let reason = "a later step of this operation has begun on this node: this command is superseded";
-            return out.push(Effect::Reply(ticket, Err(Refusal::No(reason.into()))));
+            return self.reply(ticket, Err(Refusal::No(reason.into())), out);
         }
         self.enqueue(ticket, command, out);
     }
@@ -74,7 +74,7 @@ impl Core {
         if log {
             self.append(vec![seen_entry(command)], Continuation::Answer(vec![ticket], answer), out);
         } else {
-            out.push(Effect::Reply(ticket, answer));
+            self.reply(ticket, answer, out);
         }
     }
 
@@ -91,11 +91,11 @@ impl Core {
                 tickets
             }
         };
-        if tickets.len() >= TICKETS_MAX {
-            let refusal = Refusal::Unknown("too many callers wait for this step".into());
-            out.push(Effect::Reply(tickets.remove(0), Err(refusal)));
-        }
         tickets.push(ticket);
+        if tickets.len() > TICKETS_MAX {
+            let oldest = tickets.remove(0);
+            self.reply(oldest, Err(Refusal::Unknown("too many callers wait for this step".into())), out);
+        }
         true
     }
 
@@ -110,7 +110,7 @@ impl Core {
         let queue = self.queues.entry(subject).or_default();
         if queue.len() >= QUEUE_MAX {
             let reason = "too many commands are queued for this guest";
-            return out.push(Effect::Reply(ticket, Err(Refusal::NotNow(reason.into()))));
+            return self.reply(ticket, Err(Refusal::NotNow(reason.into())), out);
         }
         let removes = command.action.rules().plan().removes;
         let operation = self.state.operation(command.operation, command.created, command.epoch);
@@ -144,7 +144,8 @@ impl Core {
         let guest = self.state.guest(subject);
         let command = Command { action: command.action.resolved(guest.map(|guest| &*guest.spec)), ..command };
         let (power_state, run) = (self.state.power_state(subject), guest.map_or(Run(0), |guest| guest.run));
-        let run = match self.decide(&command) {
+        let conflicts = self.recorded_conflicts(subject, self.conflicts(&command));
+        let run = match self.decide(&command, conflicts) {
             Decision::Done => {
                 return self.conclude(&command, Outcome::Done(GuestStatus::new(power_state, run)), tickets, out);
             }

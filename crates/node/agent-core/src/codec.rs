@@ -36,7 +36,7 @@ pub fn decode(bytes: Bytes) -> Result<(String, Entry), CodecError> {
     Ok((record.node, entry.and_then(decode_entry).map_err(CodecError)?))
 }
 
-fn encode_entry(entry: &Entry) -> stored::record::Entry {
+pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
     use stored::record::Entry as To;
     match entry {
         Entry::Boot(boot) => To::Boot(stored::Boot { boot_id: boot.clone() }),
@@ -100,7 +100,7 @@ fn encode_ended_step((step, outcome): &(Step, Outcome)) -> stored::ActionEnded {
     stored::ActionEnded { step: step.0, outcome: Some(encode_outcome(outcome)), ..stored::ActionEnded::default() }
 }
 
-fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
+pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
     use stored::record::Entry as From;
     Ok(match entry {
         From::Boot(boot) => Entry::Boot(boot.boot_id),
@@ -169,7 +169,7 @@ fn decode_ended_step(ended: stored::ActionEnded) -> Result<(Step, Outcome)> {
     Ok((Step(ended.step), decode_outcome(ended.outcome)?))
 }
 
-fn encode_begun(begun: &ActionBegun) -> stored::ActionBegun {
+pub(crate) fn encode_begun(begun: &ActionBegun) -> stored::ActionBegun {
     let mut record = stored::ActionBegun {
         operation: bytes(begun.operation.as_uuid()),
         epoch: begun.epoch.0,
@@ -194,7 +194,7 @@ fn decode_networks(networks: &[Bytes]) -> Result<Vec<NetworkId>> {
     networks.iter().map(|network| id(network).map(NetworkId::from_uuid)).collect()
 }
 
-fn decode_begun(mut begun: stored::ActionBegun) -> Result<ActionBegun> {
+pub(crate) fn decode_begun(mut begun: stored::ActionBegun) -> Result<ActionBegun> {
     let action = Action::from_log(&mut begun)?.ok_or_else(|| decode_error("an action of a newer release"))?;
     let networks = begun.networks.into_iter().map(legacy::network).chain(begun.network_states);
     let ports =

@@ -12,6 +12,7 @@ use crate::effect::{AppendId, CallFor, CallId, Continuation, Effect, Input, Tick
 use crate::entry::Entry;
 use crate::ids::{Generation, OperationId, Subject, SubjectId};
 use crate::nets::{Net, NetworkCall};
+use crate::recording::{Decision, RawEvent, Recorder};
 use crate::remote::{RemoteCache, RemoteSnapshot};
 use crate::running::RunningAction;
 use crate::state::{Guest, State};
@@ -61,6 +62,7 @@ pub struct Core {
     pub(crate) calls: BTreeMap<CallId, CallFor>,
     timers: BTreeSet<(Mono, Timer)>,
     next: u64,
+    pub(crate) recorder: Recorder,
 }
 
 impl Core {
@@ -100,6 +102,7 @@ impl Core {
             calls: BTreeMap::new(),
             timers: BTreeSet::new(),
             next: 0,
+            recorder: Recorder::default(),
         };
         core.apply_known_networks(out);
         out.push(Effect::Find);
@@ -109,6 +112,7 @@ impl Core {
     /// Feeds one input, and appends the resulting effects to `out`.
     pub fn on(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
         self.now = now;
+        self.record_input(&input);
         match input {
             Input::Command(ticket, _) if self.early_is_full() => out.push(Effect::Reply(ticket, Err(too_early()))),
             Input::Networks(ticket, _) if self.early_is_full() => {
@@ -144,6 +148,7 @@ impl Core {
             Input::PlacedElsewhere(elsewhere) => self.placement_received(elsewhere, out),
             Input::Tick => self.tick(out),
         }
+        self.finish_recordings();
     }
 
     /// Pins a later cell generation: commands of earlier generations are refused from here on.
@@ -170,6 +175,11 @@ impl Core {
     /// The specification of a guest of this node.
     pub fn described(&self, guest: GuestId) -> Option<Arc<GuestSpec>> {
         self.state.guests.get(&guest).map(|guest| Arc::clone(&guest.spec))
+    }
+
+    /// The operation whose action is running on `subject`.
+    pub fn running_operation(&self, subject: SubjectId) -> Option<OperationId> {
+        self.actions.get(&subject)?.step().map(|(operation, _)| operation)
     }
 
     /// The state of `subject`, as the rules of an action see it.
@@ -231,6 +241,7 @@ impl Core {
     pub(crate) fn append(&mut self, entries: Vec<Entry>, then: Continuation, out: &mut Vec<Effect>) {
         self.next += 1;
         let id = AppendId(self.next);
+        self.record_append(&entries, &then);
         self.appends.insert(id, (entries.clone(), then));
         if self.unlogged.is_empty() {
             return out.push(Effect::Append(id, entries));
@@ -245,6 +256,9 @@ impl Core {
         let id = CallId(self.next);
         self.calls.insert(id, purpose);
         let subject = if let CallFor::Action(subject) = purpose { Some(subject) } else { None };
+        if let Some(subject) = subject {
+            self.record_decision(subject, Decision::Call(op.clone()));
+        }
         out.push(Effect::Call(id, subject, op));
     }
 
@@ -252,6 +266,7 @@ impl Core {
         self.next += 1;
         let id = CallId(self.next);
         self.calls.insert(id, CallFor::Action(guest.into()));
+        self.record_decision(guest.into(), Decision::Observe);
         out.push(Effect::Observe(id, guest));
     }
 
@@ -271,7 +286,10 @@ impl Core {
             }
             self.timers.remove(&(when, timer));
             match timer {
-                Timer::Action(subject) => self.backoff_elapsed(subject, out),
+                Timer::Action(subject) => {
+                    self.record_event(subject, RawEvent::BackoffElapsed);
+                    self.backoff_elapsed(subject, out);
+                }
                 Timer::Network(network) => self.network_backoff_elapsed(network, out),
                 Timer::Find => out.push(Effect::Find),
             }
@@ -325,8 +343,13 @@ impl Core {
         }
     }
 
-    pub(crate) fn answer(&self, tickets: Vec<Ticket>, answer: &Answer, out: &mut Vec<Effect>) {
-        out.extend(tickets.into_iter().map(|ticket| Effect::Reply(ticket, answer.clone())));
+    pub(crate) fn answer(&mut self, tickets: Vec<Ticket>, answer: &Answer, out: &mut Vec<Effect>) {
+        tickets.into_iter().for_each(|ticket| self.reply(ticket, answer.clone(), out));
+    }
+
+    pub(crate) fn reply(&mut self, ticket: Ticket, answer: Answer, out: &mut Vec<Effect>) {
+        self.record_reply(ticket, &answer);
+        out.push(Effect::Reply(ticket, answer));
     }
 
     /// Forgets operations below the floor that are not in progress.

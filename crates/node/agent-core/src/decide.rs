@@ -7,34 +7,54 @@ use crate::command::Command;
 use crate::core::Core;
 use crate::ids::{Subject, SubjectId};
 
+/// A command's conflicts with the other subjects of the node.
+#[derive(Clone, Debug)]
+pub(crate) struct Conflicts {
+    pub(crate) volume: Option<VolumeConflict>,
+    /// Why its ports cannot be on this node, if another guest has one of their addresses.
+    pub(crate) address: Option<String>,
+}
+
+/// Why a command cannot claim one of its volumes.
+#[derive(Clone, Debug)]
+pub(crate) enum VolumeConflict {
+    /// Another guest has it.
+    Attached(String),
+    /// Another action is in progress on it.
+    Busy(String),
+}
+
 impl Core {
     /// Decides a command, as far as possible without the driver.
-    pub(crate) fn decide(&self, command: &Command) -> Decision {
+    pub(crate) fn decide(&self, command: &Command, conflicts: Conflicts) -> Decision {
         let (rules, context) = (command.action.rules(), self.context(command.subject));
-        rules.decide_placement(&context).or_else(|| self.volume_conflict(command)).unwrap_or_else(|| {
-            let misdescribed = &|nics: &[Nic]| self.misdescribed(command, nics);
-            rules.decide(&context, PortChecks { address_conflict: self.address_conflict(command), misdescribed })
+        let plan = rules.plan();
+        rules.decide_placement(&context).unwrap_or_else(|| match conflicts.volume {
+            // An action that insists is not refused permanently: the other guest may release the volume. A read-only
+            // action must be resent to the guest that has it.
+            Some(VolumeConflict::Attached(reason)) if !plan.insists && !plan.reads_volume => Decision::Refused(reason),
+            Some(VolumeConflict::Attached(reason) | VolumeConflict::Busy(reason)) => Decision::Later(reason),
+            None => {
+                let misdescribed = &|nics: &[Nic]| self.misdescribed(command, nics);
+                rules.decide(&context, PortChecks { address_conflict: conflicts.address, misdescribed })
+            }
         })
     }
 
-    /// Decides a command that claims a volume of another guest or action.
-    fn volume_conflict(&self, command: &Command) -> Option<Decision> {
-        let (rules, subject) = (command.action.rules(), command.subject.id());
-        let (claimed, plan) = (rules.claimed_volumes(), rules.plan());
+    pub(crate) fn conflicts(&self, command: &Command) -> Conflicts {
+        Conflicts { volume: self.volume_conflict(command), address: self.address_conflict(command) }
+    }
+
+    fn volume_conflict(&self, command: &Command) -> Option<VolumeConflict> {
+        let (claimed, subject) = (command.action.rules().claimed_volumes(), command.subject.id());
         if let Some(reason) = claimed.iter().find_map(|volume| self.in_use(*volume, subject)) {
-            // An action that insists is not refused permanently: the other guest may release the volume. A read-only
-            // action must be resent to the guest that has it.
-            return Some(if plan.insists || plan.reads_volume {
-                Decision::Later(reason)
-            } else {
-                Decision::Refused(reason)
-            });
+            return Some(VolumeConflict::Attached(reason));
         }
         let volume = claimed.iter().find(|volume| {
             let mut others = self.actions.iter().filter(|(id, _)| **id != subject);
             others.any(|(_, running)| running.action.rules().claimed_volumes().contains(volume))
         })?;
-        Some(Decision::Later(format!("another action is in progress on the volume {volume}")))
+        Some(VolumeConflict::Busy(format!("another action is in progress on the volume {volume}")))
     }
 
     /// Why `subject` cannot claim `volume`, if another guest of this node has it.

@@ -222,6 +222,12 @@ impl NetworkStore {
         self.networks.values().cloned().map(Entry::Network).chain(groups).chain(routers)
     }
 
+    /// The entries of the network and the port of `nic`, as far as they are known.
+    pub(crate) fn nic_entries(&self, nic: &Nic) -> impl Iterator<Item = Entry> + use<> {
+        let port = self.ports.get(&nic.network).and_then(|ports| ports.get(&nic.port));
+        self.networks.get(&nic.network).cloned().map(Entry::Network).into_iter().chain(port.cloned().map(Entry::Port))
+    }
+
     pub(crate) fn live_ports(&self) -> impl Iterator<Item = Entry> {
         self.all_ports().cloned().map(Entry::Port)
     }

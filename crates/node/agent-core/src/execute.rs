@@ -286,8 +286,8 @@ impl Core {
         let guest = self.state.guest(subject).map(|guest| guest.spec.id);
         if let Trigger::Command { operation, created, step, .. } = running.trigger {
             let ended = self.state.operations.get(&operation).and_then(|operation| operation.ended.get(&step));
-            if let Some(outcome) = ended {
-                self.answer(running.tickets, &outcome.answer(), out);
+            if let Some(answer) = ended.map(Outcome::answer) {
+                self.answer(running.tickets, &answer, out);
             }
             if created < self.state.floor {
                 self.forget();
@@ -318,10 +318,11 @@ impl Core {
         }
         let mut pending: Vec<_> = running.needs.iter().map(|(network, version)| (*network, *version)).collect();
         pending.retain(|(network, version)| !self.is_applied(*network, *version));
+        let pending = self.recorded_networks(subject, pending.into_iter().map(|(network, _)| network).collect());
         if pending.is_empty() {
             return self.advance(subject, out);
         }
-        for (network, _) in pending {
+        for network in pending {
             self.await_network(network, Waiter::Action(subject), out);
         }
     }
@@ -352,6 +353,7 @@ impl Core {
     fn remove_unused_networks(&mut self, subject: SubjectId, out: &mut Vec<Effect>) {
         let mut pending = self.orphaned_networks(subject);
         pending.retain(|network| !self.is_used(*network) && !self.is_gone(*network));
+        let pending = self.recorded_networks(subject, pending);
         if pending.is_empty() {
             return self.advance(subject, out);
         }

@@ -22,6 +22,7 @@
 //!   host boot nothing is started until a coordinator has listed the guests that were placed on other nodes.
 //! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
 //!   per network; actions wait until their networks are new enough.
+//! - The inputs and decisions of each subject are recorded, and can be replayed elsewhere ([`recording`]).
 //!
 //! Out of scope: I/O, clocks and tasks.
 
@@ -40,6 +41,7 @@ mod hand_over;
 mod ids;
 mod legacy;
 mod nets;
+pub mod recording;
 mod recover;
 mod remote;
 mod reports;

@@ -14,6 +14,7 @@ use crate::described::Descriptions;
 use crate::effect::{CallFor, Continuation, Effect, Ticket, Timer};
 use crate::entry::Entry;
 use crate::ids::SubjectId;
+use crate::recording::RawEvent;
 use crate::running::backoff;
 use crate::status::Refusal;
 
@@ -295,7 +296,10 @@ impl Core {
         let waiting = self.nets.get_mut(&network).map(|net| std::mem::take(&mut net.waiting)).unwrap_or_default();
         for waiter in waiting {
             match waiter {
-                Waiter::Action(subject) => self.networks_changed(subject, result.clone(), out),
+                Waiter::Action(subject) => {
+                    self.record_event(subject, RawEvent::NetworkCalled(result.clone()));
+                    self.networks_changed(subject, result.clone(), out);
+                }
                 Waiter::Call(ticket) => {
                     let Some(call) = self.network_calls.remove(&ticket) else { continue };
                     match &result {

@@ -70,6 +70,9 @@ impl Core {
     /// A coordinator has listed the guests that were placed on other nodes.
     pub(crate) fn placement_received(&mut self, elsewhere: BTreeSet<GuestId>, out: &mut Vec<Effect>) {
         self.elsewhere.get_or_insert_with(|| elsewhere.into_iter().map(SubjectId::from).collect());
+        if let Phase::Up { resuming } = &self.phase {
+            resuming.clone().into_iter().for_each(|subject| self.record_placement(subject));
+        }
         for subject in std::mem::take(&mut self.awaiting_placement) {
             self.resume(subject, out);
         }
@@ -95,7 +98,7 @@ impl Core {
         self.state.boot != self.boot
     }
 
-    fn adopt(&mut self, id: GuestId, observed: Option<ObservedState>, out: &mut Vec<Effect>) {
+    pub(crate) fn adopt(&mut self, id: GuestId, observed: Option<ObservedState>, out: &mut Vec<Effect>) {
         let (booted, busy) = (self.booted(), self.state.unfinished.contains_key(&id.into()));
         let Some(guest) = self.state.guests.get_mut(&id) else { return };
         let (power_state, run) = observed.map_or((PowerState::Stopped, Run(0)), state_and_run);
@@ -113,7 +116,9 @@ impl Core {
         if !guest.power_state.is_up() {
             return self.report_end(id, out);
         }
-        if booted && self.resume_after_boot && guest.spec.migration_state == MigrationState::Resident {
+        let is_resident = guest.spec.migration_state == MigrationState::Resident;
+        self.record_recovery(id.into(), observed);
+        if booted && self.resume_after_boot && is_resident {
             let run = self.state.next_run();
             self.will_resume(id.into());
             self.actions.insert(id.into(), RunningAction::after_boot(id, run));
@@ -127,11 +132,17 @@ impl Core {
         }
     }
 
-    fn roll_forward(&mut self, begun: ActionBegun, found: &BTreeMap<GuestId, ObservedState>, out: &mut Vec<Effect>) {
+    pub(crate) fn roll_forward(
+        &mut self,
+        begun: ActionBegun,
+        found: &BTreeMap<GuestId, ObservedState>,
+        out: &mut Vec<Effect>,
+    ) {
         let subject = begun.subject.id();
         let logged_state = self.state.guest(subject).map(|guest| (guest.spec.id, guest.power_state, guest.run));
         let guest = logged_state.map(|(guest, ..)| guest).or(begun.subject.guest());
         let observed = guest.and_then(|guest| found.get(&guest).copied());
+        self.record_recovery(subject, observed);
         let (power_state, run) = observed.map_or((PowerState::Stopped, Run(0)), state_and_run);
         let mut running = RunningAction::new(begun.clone(), Vec::new());
         if let Some(reason) = self.state.undoing.get(&subject) {

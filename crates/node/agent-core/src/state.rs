@@ -21,6 +21,14 @@ pub(crate) struct Guest {
     pub(crate) unreported_end: Option<(Run, String)>,
 }
 
+impl Guest {
+    /// The entry that reproduces it.
+    pub(crate) fn entry(&self) -> Entry {
+        let Guest { spec, run, power_state, unreported_end } = self.clone();
+        Entry::Guest { spec, run, power_state, unreported_end }
+    }
+}
+
 /// An operation that has sent commands to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Operation {
@@ -304,24 +312,20 @@ impl State {
         self.generation
     }
 
+    /// The entry that reproduces `operation`, if it is known.
+    pub(crate) fn operation_entry(&self, operation: OperationId) -> Option<Entry> {
+        let Operation { created, epoch, step, ended } = self.operations.get(&operation)?;
+        let ended = ended.iter().map(|(step, outcome)| (*step, outcome.clone())).collect();
+        Some(Entry::Operation { operation, created: *created, epoch: *epoch, step: *step, ended })
+    }
+
     /// The entries that a compacted log needs to reproduce this state.
     pub fn live(&self) -> Vec<Entry> {
         let counters = Entry::Counters { floor: self.floor, run: self.run, generation: self.generation };
         let mut entries = vec![Entry::Boot(self.boot.clone()), counters];
         entries.extend(self.described.live_networks());
-        entries.extend(self.operations.iter().map(|(operation, known)| Entry::Operation {
-            operation: *operation,
-            created: known.created,
-            epoch: known.epoch,
-            step: known.step,
-            ended: known.ended.iter().map(|(step, outcome)| (*step, outcome.clone())).collect(),
-        }));
-        entries.extend(self.guests.values().map(|guest| Entry::Guest {
-            spec: Arc::clone(&guest.spec),
-            run: guest.run,
-            power_state: guest.power_state,
-            unreported_end: guest.unreported_end.clone(),
-        }));
+        entries.extend(self.operations.keys().filter_map(|operation| self.operation_entry(*operation)));
+        entries.extend(self.guests.values().map(Guest::entry));
         entries.extend(self.described.live_ports());
         entries.extend(self.unfinished.values().cloned().map(Entry::Begun));
         let undoing = self.undoing.clone().into_iter();

@@ -2,5 +2,6 @@
 
 mod codec;
 mod model;
+mod recording;
 mod script;
 mod sweep;

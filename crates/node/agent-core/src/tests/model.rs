@@ -8,9 +8,10 @@ use driver::{
     PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
 };
 use node_spec::VersionedState;
-use world::Mono;
 use world::ids::uuid::Uuid;
+use world::{Mono, Wall};
 
+use crate::recording::{Recording, replay};
 use crate::{
     Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, GuestAction, Input, OperationId, PortAction,
     Refusal, RemoteSnapshot, State, StatusReport, Step, Ticket, VolumeAction,
@@ -348,6 +349,9 @@ pub(super) struct World {
     pub(super) steps: usize,
     /// The seed for choosing the next effect; `None`: oldest first.
     pub(super) shuffle: Option<u64>,
+    /// Whether each recording is retained, and must replay without a divergence.
+    pub(super) replays: bool,
+    pub(super) recordings: Vec<Recording>,
 }
 
 impl World {
@@ -372,6 +376,8 @@ impl World {
             erasable: BTreeSet::new(),
             steps: 0,
             shuffle: None,
+            replays: false,
+            recordings: Vec::new(),
         }
     }
 
@@ -379,6 +385,12 @@ impl World {
         let mut out = Vec::new();
         self.core.on(self.now, input, &mut out);
         self.effects.extend(out);
+        for raw in self.core.take_recordings().iter().filter(|_| self.replays) {
+            let recording = raw.encode("n", "test", Wall::default());
+            let replayed = replay(&recording);
+            assert_eq!(replayed.divergence, None, "{:#?}", replayed.lines);
+            self.recordings.push(recording);
+        }
     }
 
     pub(super) fn send(&mut self, command: Command) -> Ticket {

@@ -11,6 +11,7 @@ use crate::{Action, Answer, Descriptions, GuestAction, Input, PortAction, PowerS
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let mut world = World::new();
+    world.replays = true;
     let mut sent = Vec::new();
     world.settle();
     for line in script.split('|').map(str::trim) {

@@ -95,6 +95,7 @@ fn crash_between_any_two_effects_changes_no_answer() {
 fn an_undone_build_leaves_nothing_wherever_it_crashes() {
     for (at, kind) in (1..40).flat_map(|at| [(at, Crash::Kill), (at, Crash::Torn), (at, Crash::Power)]) {
         let mut world = World::new();
+        world.replays = true;
         let refused = driver::DriverError::Refused("no such image".into());
         world.machine.faults.insert("prepare", std::iter::repeat_n(refused, 3).collect());
         let answers =
@@ -255,6 +256,7 @@ fn nic_attachments_survive_any_crash() {
 fn attach_racing_a_removal_leaves_nothing() {
     for (steps, faults) in (0..30).flat_map(|steps| [(steps, 0), (steps, 2), (steps, 9)]) {
         let mut world = World::new();
+        world.replays = true;
         play(&mut world, &[command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11))))], &[], Crash::Kill);
         for call in ["attach", "detach", "erase"] {
             let fault = driver::DriverError::Failed("fault".into());
@@ -282,6 +284,7 @@ proptest! {
         crashes.sort_unstable();
         let mut world = World::new();
         world.resume = resume;
+        world.replays = true;
         let commands = [
             command(1, 1, 1, 11, Action::Guest(GuestAction::Build(spec(11)))),
             command(2, 1, 1, 11, Action::Guest(GuestAction::Stop(None))),
@@ -341,6 +344,7 @@ proptest! {
         crashes.sort_unstable();
         let mut world = World::new();
         world.shuffle = Some(seed);
+        world.replays = seed % 4 == 0;
         for (call, refused, times) in faults {
             let call = [
                 "network", "no_network", "prepare", "run", "absent", "stop", "attach", "detach", "erase", "plug", "unplug",
