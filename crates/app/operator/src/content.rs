@@ -1,22 +1,24 @@
 //! The stored content of images and backups, for `status` and `audit`: missing replicas, and verification.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use audit::content::{findings, users_of};
+use audit::content::{describe_volume, findings, users_of};
 use audit::{Finding, FindingKind};
 use futures_util::future::join_all;
 use images::verify::{self, Health};
 use images::{Sha256, UnderReplicatedBlob};
 use pki::Role;
+use placement::Node;
+use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
 use store::Reader;
 use telemetry::Cx;
 use tonic::Status;
-use volumes::VolumeRecord;
+use volumes::volume::BY_HOST;
 
-use crate::context::{ANSWER_WAIT_MAX, Context, unavailable};
+use crate::context::{ANSWER_WAIT_MAX, Context, Detail, unavailable};
 
-/// The most resources without content that `status` names.
+/// The most resources that are named for one blob.
 const NAMED_MAX: usize = 10;
 
 /// The blobs with too few replicas, as far as this process can see.
@@ -32,23 +34,24 @@ fn lacking(context: &Context, reader: &Reader<'_>) -> Vec<UnderReplicatedBlob> {
     images::lacking(reader, &membership)
 }
 
-/// The blobs with too few replicas, and one problem for each resource whose data cannot be read.
-pub(crate) fn status(context: &Context) -> (Vec<wire::LackingImage>, Vec<String>) {
+/// The blobs with too few replicas, and the problems of resources whose data lacks a replica or cannot be read.
+pub(crate) fn status(context: &Context, detail: Detail) -> (Vec<wire::LackingImage>, Vec<Problem>) {
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     context.view.peek(|reader| {
         let lacking = lacking(context, reader);
-        let lost = findings(reader, &lacking).into_iter().map(|it| format!("{}: {}", it.about, it.text));
-        let missing = volumes::content::missing_on_hosts(reader).into_iter().map(|volume: VolumeRecord| {
-            let (named, host) = (audit::content::describe_volume(reader, &volume), volume.node.unwrap_or_default());
-            format!("{named}: its data is missing on {host}")
-        });
-        let mut problems: Vec<String> = lost.chain(missing).collect();
-        let more = problems.len().saturating_sub(NAMED_MAX);
-        problems.truncate(NAMED_MAX);
-        problems.iter_mut().for_each(|problem| *problem = format!("{problem}; {}", FindingKind::NoContent.next()));
-        problems
-            .extend((more > 0).then(|| format!("{more} more resources lack their data: `mainstay audit` names them")));
-        let mut users = users_of(reader, &lacking.iter().map(|lack| lack.hash).collect());
+        let (mut users, mut problems) = match detail {
+            Detail::Full => {
+                let users = users_of(reader, &lacking.iter().map(|lack| lack.hash).collect());
+                let lost = findings(reader, &lacking).into_iter().map(|it| data_missing(&it.about, &it.text));
+                let problems: Vec<Problem> = lost.chain(replicas_missing(&lacking, &users)).collect();
+                (users, problems)
+            }
+            Detail::Bounded => (BTreeMap::new(), unnamed_problems(reader, &lacking)),
+        };
+        for volume in volumes::content::missing_on_hosts(reader) {
+            let text = format!("its data is missing on {}", volume.host().unwrap_or_default());
+            problems.push(data_missing(&describe_volume(reader, &volume), &text));
+        }
         let shown = lacking.into_iter().map(|lack| wire::LackingImage {
             sha256: lack.hash.to_string(),
             used_by: users.remove(&lack.hash).unwrap_or_default().into_iter().take(NAMED_MAX).collect(),
@@ -58,6 +61,49 @@ pub(crate) fn status(context: &Context) -> (Vec<wire::LackingImage>, Vec<String>
         });
         (shown.collect(), problems)
     })
+}
+
+fn data_missing(resource: &str, text: &str) -> Problem {
+    Problem::new(ProblemKind::DataMissing, resource, format!("{resource}: {text}; {}", FindingKind::NoContent.next()))
+}
+
+/// One problem for each resource that can be read and lacks a replica. Its blob with the fewest replicas counts.
+fn replicas_missing(lacking: &[UnderReplicatedBlob], users: &BTreeMap<Sha256, BTreeSet<String>>) -> Vec<Problem> {
+    let mut worst: BTreeMap<&str, &UnderReplicatedBlob> = BTreeMap::new();
+    for lack in lacking {
+        for user in users.get(&lack.hash).into_iter().flatten() {
+            let known = worst.entry(user).or_insert(lack);
+            if lack.reachable < known.reachable {
+                *known = lack;
+            }
+        }
+    }
+    let readable = worst.into_iter().filter(|(_, lack)| lack.reachable > 0);
+    let problems = readable.map(|(user, UnderReplicatedBlob { holders, reachable, wanted, .. })| {
+        let holders = holders.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let message = format!(
+            "the content of {user} has {reachable} of {wanted} replicas, on {holders}: start the other control hosts, or \
+             free space on them"
+        );
+        Problem::new(ProblemKind::ReplicasMissing, user, message)
+    });
+    problems.collect()
+}
+
+/// One problem for each kind, without the scans that find the users of a blob.
+fn unnamed_problems(reader: &Reader<'_>, lacking: &[UnderReplicatedBlob]) -> Vec<Problem> {
+    let unreadable = lacking.iter().filter(|lack| lack.reachable == 0).count();
+    let removed = reader.all::<Node>().flatten().filter(|(node, _)| node.is_retired());
+    let on_removed: usize = removed.map(|(node, _)| reader.keys_by(BY_HOST, &node.name).count()).sum();
+    let kinds = [
+        (ProblemKind::DataMissing, unreadable + on_removed, "cannot be read"),
+        (ProblemKind::ReplicasMissing, lacking.len() - unreadable, "lack a replica"),
+    ];
+    let problem = |(kind, count, state): (ProblemKind, usize, &str)| {
+        let message = format!("{count} files of images, backups or volumes {state}: `mainstay status` names them");
+        (count > 0).then(|| Problem::new(kind, "cell", message))
+    };
+    kinds.into_iter().filter_map(problem).collect()
 }
 
 /// The resources whose data cannot be read, after every image service has compared its records with its files.

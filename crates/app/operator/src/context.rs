@@ -16,6 +16,8 @@ use store::View;
 use telemetry::{Cx, Ring};
 use tonic::Status;
 
+use crate::reports::RetainedAnswers;
+
 /// A process that does not respond in time is reported as silent.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -46,12 +48,37 @@ pub struct Context {
     pub settings: Arc<Settings>,
     /// The health of this process.
     pub health: Health,
+    /// The servers that the status probes.
+    pub status: StatusSources,
     /// The event bus.
     pub bus: Arc<dyn Bus>,
     /// Empty until [`Operator::set_coordinator`].
     pub coordinator: OnceLock<Arc<Coordinator>>,
     /// Empty until the first audit.
     pub last_audit: parking_lot::Mutex<Option<LastAudit>>,
+}
+
+/// The sources of the status, apart from the cell's processes and records.
+pub struct StatusSources {
+    pub(crate) etcd: Option<store_etcd::EtcdStore>,
+    pub(crate) nats: Option<bus::nats::Probe>,
+    pub(crate) answers: RetainedAnswers,
+}
+
+impl StatusSources {
+    /// `None`: the store is embedded, or events are not sent to NATS.
+    pub fn new(etcd: Option<store_etcd::EtcdStore>, nats: Option<bus::nats::Probe>) -> StatusSources {
+        StatusSources { etcd, nats, answers: RetainedAnswers::default() }
+    }
+}
+
+/// The extent of a search for problems.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// Every process is asked, and resources are named.
+    Full,
+    /// A limited number of agents is asked, and no table of servers or volumes is scanned.
+    Bounded,
 }
 
 /// The operator service. Clones share state.

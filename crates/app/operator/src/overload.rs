@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use identity::record::{Domain, Project, User};
+use problems::Problem;
 use proto::health::v1 as health;
 use proto::operator::v1 as wire;
 use store::Reader;
@@ -16,6 +17,8 @@ const LIMITED_MAX: usize = 20;
 /// The most projects and users in the status, and in the text of a problem.
 const OWNERS_MAX: usize = 10;
 const OWNERS_NAMED_MAX: usize = 3;
+/// The owner of the cell's own network resources, such as the ports of routers' gateways.
+const NO_PROJECT: &str = "-";
 /// The most domains in the status.
 const DOMAINS_MAX: usize = 3;
 
@@ -54,6 +57,7 @@ pub(crate) fn add_names(reader: &Reader<'_>, clients: &mut [wire::LimitedClient]
 /// The name of a project, user or domain, and the name of its domain.
 fn names(reader: &Reader<'_>, kind: &str, id: &str) -> Option<(String, String)> {
     let (name, domain) = match kind {
+        "project" if id == NO_PROJECT => return Some(("(none)".to_owned(), String::new())),
         "project" => reader.get::<Project>(&id).ok()?.map(|(project, _)| (project.name, project.domain))?,
         "user" => reader.get::<User>(&id).ok()?.map(|(user, _)| (user.name, user.domain))?,
         "domain" => return reader.get::<Domain>(&id).ok()?.map(|(domain, _)| (domain.name, String::new())),
@@ -90,7 +94,7 @@ pub(crate) fn store_size(reader: &Reader<'_>, store: &Assessment) -> wire::Store
 }
 
 /// The problems of a store that is short of space.
-pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<String> {
+pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<Problem> {
     // Owners with less than a tenth of the largest are noise.
     let least = size.largest.first().map_or(0, |owner| owner.bytes / 10);
     let largest =
@@ -100,7 +104,8 @@ pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<String
                 format!("{} {name:?} ({:.1} MiB)", owner.kind, owner.bytes as f64 / f64::from(1 << 20))
             },
         );
-    store.problems(&largest.collect::<Vec<_>>().join(", "))
+    let found = store.problems(&largest.collect::<Vec<_>>().join(", "));
+    found.into_iter().map(|(kind, text)| Problem::new(kind, "cell", text)).collect()
 }
 
 #[cfg(test)]

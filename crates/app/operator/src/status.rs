@@ -1,80 +1,122 @@
-//! The cell's status: counts from the store, and each process's health report.
+//! The cell's status: counts from the store, each process's health report, and all problems.
+//!
+//! [`of`] asks every process and names every resource. [`Operator::survey`] finds the same problems at a bounded cost, for metrics.
+//! Both query processes, etcd and the store concurrently, and work without a quorum.
 
-use futures_util::future::join3;
-use futures_util::{StreamExt, stream};
-use names::Listing;
+mod absent;
+mod certificates;
+mod clocks;
+mod etcd;
+mod log;
+mod node_problems;
+mod processes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::{OptionFuture, join5};
 use pki::Role;
-use proto::health::v1 as health;
-use proto::health::v1::health_service_client::HealthServiceClient;
+use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
-use rpc::Target;
 use store::{Record, Staleness};
-use telemetry::Cx;
 
-use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context};
+use crate::context::{Context, Detail, Operator};
 use crate::{content, operations, overload};
 
-/// Queries all processes concurrently, so unresponsive ones delay the response by one timeout in total.
+use processes::Process;
+
+/// The most problems of one kind that the status lists.
+const LISTED_PER_KIND_MAX: usize = 100;
+
+/// The problems and measurements of the cell.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// All problems, the most severe first.
+    pub problems: Vec<Problem>,
+    /// The members of etcd; none: the store is embedded.
+    pub etcd_members: Vec<wire::EtcdMember>,
+    /// The certificates of all processes, etcd members and NATS servers that answer.
+    pub certificates: Vec<wire::CertificateExpiry>,
+    /// For each process, the least by which its clock is ahead of the control hosts', in microseconds. Negative: behind.
+    pub clock_skews: Vec<(String, i64)>,
+    /// The blobs with too few replicas.
+    pub images_lacking: Vec<wire::LackingImage>,
+    /// The number of operations whose current step has failed.
+    pub failing_operations: usize,
+}
+
+/// A survey, with the data from which it was derived.
+struct Findings {
+    survey: Survey,
+    processes: Vec<Process>,
+    operations: Vec<wire::Operation>,
+    stale: Option<Staleness>,
+    store: wire::StoreSize,
+}
+
+impl Operator {
+    /// Finds the cell's problems at a bounded cost: it asks the control processes and some agents, in rotation, and names no
+    /// servers or images. Only a coordinator may ask other processes.
+    pub async fn survey(&self) -> Survey {
+        collect(&self.0, Detail::Bounded).await.survey
+    }
+
+    /// The processes that belong to the cell, running or not, until they are removed.
+    pub fn expected_processes(&self) -> BTreeSet<(Role, String)> {
+        self.0.view.peek(absent::expected)
+    }
+
+    /// Logs each process that becomes unreachable, for as long as this one runs.
+    pub fn log_unreachable_processes(&self) {
+        self.0.ring.world().spawn("unreachable processes", log::follow(Arc::clone(&self.0)));
+    }
+}
+
+/// The response to `mainstay status`.
 pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
-    let counted = context.view.read_or_peek(|reader| {
-        let servers = reader.range(servers::Server::all()).count();
-        let nodes = reader.range(placement::Node::all()).count();
-        (reader.revision().as_u64(), servers, nodes, operations::all(context, reader))
-    });
-    let ((revision, servers, node_count, mut operations), stale) = counted.await;
+    let Findings { survey, processes, operations, stale, store } = collect(context, Detail::Full).await;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let listed = context.directory.all();
-    let checks = listed.into_iter().map(|listing| async move {
-        let mut answer = match listing.target() {
-            _ if listing.identity == context.own => Some(Ok(context.health.answer())),
-            Some(target) if !listing.status.is_final() => Some(check(context, &target).await),
-            Some(_) | None => None,
-        };
-        let report = answer.as_mut().and_then(|answer| answer.as_mut().ok());
-        // An agent is not trusted to name tenants.
-        let report = report.filter(|_| listing.identity.role != Role::Agent);
-        let limited = report.map(|report| std::mem::take(&mut report.limited)).unwrap_or_default();
-        (process(context, &listing, answer), (listing.identity.to_string(), limited))
-    });
-    let checks = stream::iter(checks).buffer_unordered(CONCURRENT_QUERIES_MAX).unzip();
-    let ((mut processes, reports), (), ()): ((Vec<wire::Process>, Vec<_>), _, _) =
-        join3(checks, context.space.measure(), operations::ask_owners(context, &mut operations)).await;
-    let mut limited = overload::merge(reports, context.ring.world().wall());
-    let space = context.space.assess();
-    let store = context.view.peek(|reader| {
+    let reports = processes.iter().filter_map(|it| Some((it.identity(), it.report()?.response.limited.clone())));
+    let mut limited = overload::merge(reports.collect(), context.ring.world().wall());
+    let (revision, servers, nodes) = context.view.peek(|reader| {
         overload::add_names(reader, &mut limited);
-        overload::store_size(reader, &space)
+        let nodes = reader.all::<placement::Node>().filter(|it| !it.as_ref().is_ok_and(|(node, _)| node.is_retired()));
+        (reader.revision().as_u64(), reader.range(servers::Server::all()).count(), nodes.count())
     });
+    let skews: BTreeMap<String, i64> = survey.clock_skews.into_iter().collect();
+    let row = |process: &Process| wire::Process {
+        clock_skew_us: skews.get(&process.identity()).copied(),
+        ..process.to_wire(&context.own)
+    };
+    let mut rows: Vec<wire::Process> = processes.iter().map(row).collect();
     let own = context.own.to_string();
-    processes.sort_by_key(|process| (process.identity != own, process.identity.clone()));
+    rows.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = context.directory.of(Role::Agent);
-    let up = agents.iter().filter(|listing| listing.status == names::Status::Alive).count();
-    let mut problems =
-        problems(stale.as_ref(), &processes, operations.iter().filter(|operation| operation.failures > 0).count());
-    problems.extend(overload::problems(&space, &store));
-    problems.extend(context.view.peek(|reader| nodes::underlay::concerns(reader, &context.settings)));
-    problems.extend(concerns(context));
-    let (images_lacking, lost) = content::status(context);
-    problems.extend(lost);
+    let problems = abridge(survey.problems);
+    // Scripts of earlier releases wait for an empty list, and must not wait for a node that was stopped on purpose.
+    let listed = problems.iter().filter(|problem| problem.kind != ProblemKind::NodeInMaintenance);
     wire::GetStatusResponse {
         cell: context.cell.clone(),
         release: context.release.to_owned(),
         revision,
-        processes,
+        processes: rows,
         works: count(operations.len()),
-        works_failing: count(operations.iter().filter(|operation| operation.failures > 0).count()),
+        works_failing: count(survey.failing_operations),
         servers: count(servers),
-        nodes_up: count(up),
+        nodes_up: count(agents.iter().filter(|listing| listing.status == names::Status::Alive).count()),
         config: context.view.peek(config::source::document).revision,
-        nodes: count(node_count),
+        nodes: count(nodes),
         generation: context.view.revision().generation().as_u64(),
         as_of_us: as_of_us(stale.as_ref()),
-        troubles: problems,
-        images_lacking,
+        troubles: listed.map(|problem| problem.message.clone()).collect(),
+        images_lacking: survey.images_lacking,
         format: context.view.peek(store_format::mark::level).0.number(),
         last_audit: context.last_audit.lock().clone(),
         store: Some(store),
         limited,
+        problems: problems.into_iter().map(to_wire).collect(),
+        etcd_members: survey.etcd_members,
+        certificates: survey.certificates,
     }
 }
 
@@ -83,98 +125,102 @@ pub(crate) fn as_of_us(stale: Option<&Staleness>) -> u64 {
     stale.map_or(0, |stale| stale.as_of.as_micros())
 }
 
-/// The cell's problems, each with a suggested fix.
-fn problems(stale: Option<&Staleness>, processes: &[wire::Process], failing: usize) -> Vec<String> {
-    let store = stale.map(|stale| {
-        format!(
-            "the store does not answer ({}): nothing can be changed, but guests and their networks keep running; check that most \
-             of its members run and reach each other; the cell then continues by itself",
-            stale.reason
-        )
-    });
-    let gone = processes.iter().filter(|process| !process.up && process.status != "left").map(|process| {
-        let why = if process.evidence.is_empty() { &process.error } else { &process.evidence };
-        format!("{} does not answer ({why}): check its host, and start it again there or elsewhere", process.identity)
-    });
-    let reported = processes
-        .iter()
-        .flat_map(|process| process.troubles.iter().map(|problem| format!("{}: {problem}", process.identity)));
-    let operations = (failing > 0).then(|| {
-        format!("{failing} operations fail and are retried: `mainstay operation list` names them, `operation show ID` says why")
-    });
-    store.into_iter().chain(gone).chain(reported).chain(operations).collect()
-}
-
-/// Node conditions that need an operator's attention.
-fn concerns(context: &Context) -> Vec<String> {
-    let refused = context.sessions.all_refused().into_iter();
-    let mut lines: Vec<_> = refused.map(|(node, reason)| format!("{node} was refused: {reason}")).collect();
-    let unmet = context.view.peek(servers::needs::unmet).unwrap_or_default().into_iter();
-    lines.extend(unmet.map(|((node, lost), count)| {
-        format!(
-            "{node} does not have {lost} any more, and {count} servers there rely on it: they keep running; \
-         migrate or rebuild them"
-        )
-    }));
-    lines.extend(context.view.peek(servers::reports::stalled).into_iter().map(|((node, why), waiting)| {
-        format!("{} servers on {node} wait, such as {}: {why}", waiting.len(), waiting[0])
-    }));
-    for node in context.sessions.all() {
-        let unknown = context.sessions.unknown_guests(&node).into_iter();
-        lines.extend(unknown.map(|guest| {
-            format!(
-                "{node} has the guest {}, which the cell does not know; it is kept",
-                crate::nodes::describe_unknown_guest(&guest)
-            )
-        }));
-    }
-    lines
-}
-
-async fn check(context: &Context, target: &Target) -> Result<health::CheckResponse, rpc::Error> {
-    let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
-    let mut client = HealthServiceClient::new(context.peers.channel(target, &cx));
-    Ok(client.check(health::CheckRequest {}).await.map_err(rpc::Error::from)?.into_inner())
-}
-
-/// One row: a process's listing, with its health report or the error.
-fn process(
-    context: &Context,
-    listing: &Listing,
-    answer: Option<Result<health::CheckResponse, rpc::Error>>,
-) -> wire::Process {
-    let known = wire::Process {
-        identity: listing.identity.to_string(),
-        roles: listing.roles.iter().map(Role::to_string).collect(),
-        endpoint: match listing.identity == context.own {
-            true => String::new(),
-            false => listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default(),
-        },
-        release: listing.release.clone(),
-        status: listing.status.name().to_owned(),
-        evidence: listing.status.evidence(),
-        since_us: listing.status.since().map_or(0, |since| since.as_micros()),
-        config: listing.config,
-        zone: listing.zone.clone(),
-        machine: listing.machine.clone(),
-        load: listing.load,
-        ..wire::Process::default()
+async fn collect(context: &Context, detail: Detail) -> Findings {
+    let (world, sources) = (context.ring.world(), &context.status);
+    let stored = async {
+        let (mut operations, stale) = context.view.read_or_peek(|reader| operations::all(context, reader)).await;
+        operations::ask_owners(context, &mut operations).await;
+        (operations, stale)
     };
-    match answer {
-        Some(Ok(reported)) => wire::Process {
-            up: true,
-            serving: reported.status() == health::ServingStatus::Serving,
-            roles: reported.roles,
-            release: reported.release,
-            uptime_us: reported.uptime_us,
-            views_loaded: reported.views_loaded,
-            revision: reported.revision,
-            view_entries: reported.view_entries,
-            metrics: reported.metrics,
-            troubles: reported.problems,
-            ..known
-        },
-        Some(Err(error)) => wire::Process { error: error.reason, ..known },
-        None => known,
+    let members = OptionFuture::from(sources.etcd.as_ref().map(|store| store.probe_members(world)));
+    let nats = OptionFuture::from(sources.nats.as_ref().map(bus::nats::Probe::run));
+    let ((operations, stale), processes, members, nats, ()) =
+        Box::pin(join5(stored, processes::ask(context, detail), members, nats, context.space.measure())).await;
+    let (members, nats, now) = (members.unwrap_or_default(), nats.unwrap_or_default(), world.wall());
+
+    let mut problems = Vec::from_iter(stale.as_ref().map(store_unavailable));
+    problems.extend(etcd::problems(&members));
+    let space = context.space.assess();
+    let store = context.view.peek(|reader| overload::store_size(reader, &space));
+    problems.extend(overload::problems(&space, &store));
+    problems.extend(context.view.peek(|reader| absent::problems(reader, &processes, detail)));
+    problems.extend(processes.iter().flat_map(Process::problems));
+    let failing_operations = operations.iter().filter(|operation| operation.failures > 0).count();
+    problems.extend(operations_failing(failing_operations));
+    problems.extend(node_problems::all(context));
+    let (images_lacking, lacking) = content::status(context, detail);
+    problems.extend(lacking);
+    let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
+    problems.extend(expiring);
+    let (clock_skews, skewed) = clocks::assess(&processes);
+    problems.extend(skewed);
+    problems.sort_by(|one, other| rank(one).cmp(&rank(other)));
+
+    let etcd_members = members.iter().map(etcd::to_wire).collect();
+    let survey = Survey { problems, etcd_members, certificates, clock_skews, images_lacking, failing_operations };
+    Findings { survey, processes, operations, stale, store }
+}
+
+fn rank(problem: &Problem) -> (problems::Severity, ProblemKind, &str) {
+    (problem.kind.severity(), problem.kind, &problem.subject)
+}
+
+fn store_unavailable(stale: &Staleness) -> Problem {
+    let message = format!(
+        "the store does not answer ({}): nothing can be changed, but guests and their networks keep running; check that most \
+         of its members run and reach each other; the cell then continues by itself",
+        stale.reason
+    );
+    Problem::new(ProblemKind::StoreUnavailable, "cell", message)
+}
+
+fn operations_failing(count: usize) -> Option<Problem> {
+    let message = format!(
+        "{count} operations fail and are retried: `mainstay operation list` names them, `operation show ID` says why"
+    );
+    (count > 0).then(|| Problem::new(ProblemKind::OperationsFailing, "cell", message))
+}
+
+/// Replaces the excess of each kind with one problem that counts it. `sorted` has the problems of a kind together.
+fn abridge(sorted: Vec<Problem>) -> Vec<Problem> {
+    let mut listed = Vec::new();
+    for of_kind in sorted.chunk_by(|one, other| one.kind == other.kind) {
+        let (named, rest) = of_kind.split_at(of_kind.len().min(LISTED_PER_KIND_MAX));
+        listed.extend_from_slice(named);
+        if let Some(Problem { kind, .. }) = rest.first() {
+            let message = format!("{} more problems of the kind {} are not listed", rest.len(), kind.name());
+            let servers = rest.iter().map(|problem| problem.server_count).sum();
+            listed.push(Problem::new(*kind, "cell", message).affecting(servers, []));
+        }
+    }
+    listed
+}
+
+fn to_wire(problem: Problem) -> wire::Problem {
+    let servers = problem.servers.into_iter().map(|server| wire::AffectedServer { id: server.id, name: server.name });
+    wire::Problem {
+        kind: problem.kind.name().to_owned(),
+        severity: problem.kind.severity().name().to_owned(),
+        subject: problem.subject,
+        message: problem.message,
+        servers: servers.collect(),
+        server_count: problem.server_count as u64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excess_of_a_kind_is_counted_with_its_servers() {
+        let down = Problem::new(ProblemKind::NodeDown, "agent/n", "down").affecting(3, []);
+        let mut all = vec![down; 5000];
+        all.extend(operations_failing(1));
+        let listed = abridge(all);
+        let [.., rest, last] = listed.as_slice() else { panic!("{listed:?}") };
+        assert_eq!((listed.len(), last.kind), (LISTED_PER_KIND_MAX + 2, ProblemKind::OperationsFailing));
+        assert_eq!((rest.kind, rest.server_count), (ProblemKind::NodeDown, 4900 * 3));
+        assert!(rest.message.starts_with("4900 more"), "{rest:?}");
     }
 }

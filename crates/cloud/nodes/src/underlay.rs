@@ -12,6 +12,7 @@ use node_spec::Underlay;
 use node_spec::underlay::{Peer, Tunnel};
 use pki::Role;
 use placement::Node;
+use problems::{Problem, ProblemKind};
 use store::{Batch, DecodeError, Entry, Reader, Record};
 
 /// The node facts for its public key, and for the reason that it has none.
@@ -63,25 +64,31 @@ pub(crate) fn isolation_reason(
     }))
 }
 
-/// Warnings for the operator about connectivity between nodes and to physical networks.
-pub fn concerns(reader: &Reader<'_>, settings: &Settings) -> Vec<String> {
+/// The problems of connectivity between nodes and to physical networks.
+pub fn problems(reader: &Reader<'_>, settings: &Settings) -> Vec<Problem> {
     let nodes: Vec<Node> =
         reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node).filter(|node| !node.is_retired()).collect();
-    let mut concerns = encryption(&nodes, settings);
-    let lost = |node: &Node| node.facts.get(PATHS).map(|words| format!("from {}: {words}", node.name));
-    concerns.extend(nodes.iter().filter_map(lost));
+    let mut found = encryption(&nodes, settings);
     for node in &nodes {
+        let name = &node.name;
+        let lost = node.facts.get(PATHS).map(|words| format!("from {name}: {words}"));
+        found.extend(lost.map(|text| problem_of(node, ProblemKind::NetworkPathBroken, text)));
         let lacks = |(physical, bridge): (&str, &str)| {
             (!has_bridge(node, bridge)).then(|| {
-                format!("{} does not reach the physical network {physical}: it has no bridge {bridge}", node.name)
+                let text = format!("{name} does not reach the physical network {physical}: it has no bridge {bridge}");
+                problem_of(node, ProblemKind::PhysicalNetworkMissing, text)
             })
         };
-        concerns.extend(settings.get_at(&keys::PHYSNETS, &config_scope(node)).all().filter_map(lacks));
+        found.extend(settings.get_at(&keys::PHYSNETS, &config_scope(node)).all().filter_map(lacks));
     }
-    concerns
+    found
 }
 
-fn encryption(nodes: &[Node], settings: &Settings) -> Vec<String> {
+fn problem_of(node: &Node, kind: ProblemKind, text: String) -> Problem {
+    Problem::new(kind, format!("{}/{}", Role::Agent, node.name), text)
+}
+
+fn encryption(nodes: &[Node], settings: &Settings) -> Vec<Problem> {
     let nodes: Vec<&Node> =
         nodes.iter().filter(|node| node.facts.contains_key(KEY) || node.facts.contains_key(NO_KEY)).collect();
     if nodes.len() < 2 {
@@ -90,16 +97,18 @@ fn encryption(nodes: &[Node], settings: &Settings) -> Vec<String> {
     if !is_encrypted(settings) {
         let text = "network.encryption is off: anyone with access to the network between hosts can read and modify \
              server traffic";
-        return vec![text.to_owned()];
+        return vec![Problem::new(ProblemKind::NetworkEncryptionOff, "cell", text)];
     }
-    let lacking = nodes.iter().filter_map(|node| Some((&node.name, node.facts.get(NO_KEY)?)));
-    lacking
-        .map(|(name, why)| format!("networks end at {name}, which has no encrypted tunnel to other hosts: {why}"))
-        .collect()
+    let lacks = |node: &Node| {
+        let (name, why) = (&node.name, node.facts.get(NO_KEY)?);
+        let text = format!("networks end at {name}, which has no encrypted tunnel to other hosts: {why}");
+        Some(problem_of(node, ProblemKind::TunnelMissing, text))
+    };
+    nodes.into_iter().filter_map(lacks).collect()
 }
 
 /// The configured bridge of `node` for a physical network. `None` also if the node reports that it lacks the bridge.
-pub(crate) fn bridge(reader: &Reader<'_>, settings: &Settings, node: &str, physical: &str) -> Option<String> {
+pub fn bridge(reader: &Reader<'_>, settings: &Settings, node: &str, physical: &str) -> Option<String> {
     let (node, _) = reader.get::<Node>(&node).ok().flatten()?;
     let physnets = settings.get_at(&keys::PHYSNETS, &config_scope(&node));
     physnets.bridge(physical).filter(|bridge| has_bridge(&node, bridge)).map(str::to_owned)
@@ -270,7 +279,8 @@ mod tests {
             set(&settings, &[("network.physnets", "physnet1:br-ex")]);
             view.read(|reader| {
                 let missing = "n2 does not reach the physical network physnet1: it has no bridge br-ex";
-                assert_eq!(concerns(reader, &settings), ["from n1: nothing gets through to n2", missing]);
+                let found: Vec<_> = problems(reader, &settings).into_iter().map(|it| it.message).collect();
+                assert_eq!(found, ["from n1: nothing gets through to n2", missing]);
                 let bridge = |node: &str| bridge(reader, &settings, node, "physnet1");
                 let there = Some("br-ex".to_owned());
                 assert_eq!([bridge("n1"), bridge("n2"), bridge("old")], [there.clone(), None, there]);

@@ -15,6 +15,7 @@ mod status;
 mod tests;
 
 pub use follow::follow;
+pub use record::{control_processes, forget};
 pub use service::{FinishError, finish, service};
 pub use status::{Process, Status};
 

@@ -8,9 +8,9 @@ use images::Holder;
 use pki::Role;
 use proto::release::Format;
 use proto::upgrade::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, View, WrittenBy};
 
-/// Written by coordinators when a process starts. Removed by them after its member was removed.
+/// Written by coordinators when a process starts. Removed by them after the process was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessRelease {
     /// `ROLE/NAME`.
@@ -52,6 +52,25 @@ pub(crate) fn incarnation(reader: &Reader<'_>, identity: &str) -> Result<String,
     let owner_incarnation = owner.map(|(owner, _)| hex::encode(owner.incarnation)).unwrap_or_default();
     let run = reader.get::<Holder>(&identity)?.map(|(holder, _)| holder.run).unwrap_or_default();
     Ok(format!("{owner_incarnation}/{run}"))
+}
+
+/// The control processes (`ROLE/NAME`) that have run in the cell and were not removed. Unreadable records are skipped.
+pub fn control_processes(reader: &Reader<'_>) -> Vec<String> {
+    let removed = removed(reader).unwrap_or_default();
+    let recorded = reader.all::<ProcessRelease>().flatten().map(|(process, _)| process.identity);
+    recorded.filter(|identity| !removed.contains(identity)).collect()
+}
+
+/// Deletes the record of the control process `identity`, which is no member. Idempotent.
+pub async fn forget(view: &View, identity: &str) -> Result<(), String> {
+    let forgotten = view.decide(|reader, txn| {
+        let key = ProcessRelease::key_of(&identity);
+        if let Some(entry) = reader.entry(&key) {
+            txn.remove(key, entry.modified);
+        }
+        Ok::<_, String>(())
+    });
+    forgotten.await.map(drop)
 }
 
 /// The identities of members that were removed and have not joined again.

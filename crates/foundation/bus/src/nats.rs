@@ -24,6 +24,8 @@ use crate::event::Event;
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(30));
 /// How long a server may take to greet.
 const GREETING_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a [`Probe`] waits for a server.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long one event may take to be written.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The maximum length of a line from a server.
@@ -55,6 +57,47 @@ impl Nats {
     /// Returns `false` if the queue is full.
     pub(crate) fn send(&self, event: Arc<Event>) -> bool {
         self.queue.push(event)
+    }
+}
+
+/// Checks the NATS servers, each on a new connection.
+pub struct Probe {
+    world: World,
+    tls: TlsConnector,
+    servers: Vec<String>,
+}
+
+/// The result of checking one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProbedServer {
+    /// Its address, as `HOST:PORT`.
+    pub address: String,
+    /// Its certificate (DER), or the reason why it accepted no connection.
+    pub certificate: Result<Vec<u8>, String>,
+}
+
+impl Probe {
+    /// A probe of `servers` (`HOST:PORT`).
+    pub fn new(world: &World, servers: Vec<String>, credentials: &Credentials) -> Result<Probe, TlsError> {
+        let mut tls = credentials.client_config()?;
+        tls.alpn_protocols.clear();
+        // A resumed session would show the certificate of the first handshake.
+        tls.resumption = rustls::client::Resumption::disabled();
+        Ok(Probe { world: world.clone(), tls: TlsConnector::from(Arc::new(tls)), servers })
+    }
+
+    /// Connects to all servers concurrently.
+    pub async fn run(&self) -> Vec<ProbedServer> {
+        futures_util::future::join_all(self.servers.iter().map(|server| self.check(server))).await
+    }
+
+    async fn check(&self, server: &str) -> ProbedServer {
+        let connected = self.world.timeout(PROBE_WAIT_MAX, Box::pin(connect(&self.tls, server))).await;
+        let certificate = connected.unwrap_or_else(|late| Err(late.into())).map(|connection| {
+            let presented = connection.stream.get_ref().get_ref().1.peer_certificates();
+            presented.and_then(<[_]>::first).map(|der| der.to_vec()).unwrap_or_default()
+        });
+        ProbedServer { address: server.to_owned(), certificate: certificate.map_err(|error| error.to_string()) }
     }
 }
 

@@ -6,7 +6,7 @@ mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bus::nats::Nats;
+use bus::nats::{Nats, Probe};
 use bus::{Bus, Draft, Event, LocalBus, Signer, VerifyError, verify};
 use pki::{Authority, Identity, Role};
 use rpc::tls::Credentials;
@@ -39,6 +39,15 @@ async fn signed_events_arrive_and_resume_after_restart() {
     bus.publish(draft(&world, "compute.instance.create.end"));
     let (subject, bytes) = subscriber.next().await;
     assert_eq!(subject, "mainstay.c.mainstay.compute.instance.create.end");
+    let probe = Probe::new(&world, vec![server.address()], &sender).unwrap();
+    let mut certificate = None;
+    // A stalled machine can exceed the timeout.
+    for _ in 0..30 {
+        if certificate.is_none() {
+            certificate = probe.run().await.remove(0).certificate.ok();
+        }
+    }
+    assert!(pki::end_of(&certificate.unwrap()).unwrap() > world.wall());
     let event = Event::read(&bytes).unwrap();
     assert_eq!((event.kind(), event.text("subject")), ("compute.instance.create.end", "7"));
     let now = world.wall();

@@ -1,13 +1,15 @@
-//! Process health: release, roles, uptime and readiness.
+//! Process health: release, roles, uptime, readiness, problems, certificates and the clock.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use problems::{CertificatePurpose, ProblemKind};
 use proto::health::v1 as wire;
 use proto::health::v1::health_service_server::{HealthService, HealthServiceServer};
 use tonic::{Request, Response, Status};
-use world::{Mono, World};
+use world::{Mono, Wall, World};
 
 /// The health that a process reports. Cloning shares it.
 #[derive(Clone)]
@@ -22,11 +24,15 @@ struct Inner {
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
     problems: Mutex<Vec<ProblemSource>>,
+    certificates: Mutex<Vec<(CertificatePurpose, ExpirySource)>>,
     limited: OnceLock<Box<dyn Fn() -> Vec<wire::LimitedClient> + Send + Sync>>,
 }
 
 /// Returns the current problems of one part of the process.
-type ProblemSource = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+type ProblemSource = Box<dyn Fn() -> Vec<(ProblemKind, String)> + Send + Sync>;
+
+/// Returns the expiry of the certificate that is in use.
+type ExpirySource = Box<dyn Fn() -> Option<Wall> + Send + Sync>;
 
 /// The progress of a process's views of the store.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,6 +57,7 @@ impl Health {
             views: OnceLock::new(),
             metrics: OnceLock::new(),
             problems: Mutex::default(),
+            certificates: Mutex::default(),
             limited: OnceLock::new(),
         }))
     }
@@ -70,9 +77,34 @@ impl Health {
         let _first_wins = self.0.metrics.set(address);
     }
 
-    /// Adds a source of problems: `problems` returns the current ones, with their fixes.
-    pub fn add_problem_source(&self, problems: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+    /// Adds a source of problems of one kind: `problems` returns the current ones, with their fixes. It must not block.
+    pub fn add_problem_source(&self, kind: ProblemKind, problems: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+        self.add_mixed_problem_source(move || problems().into_iter().map(|message| (kind, message)).collect());
+    }
+
+    /// Adds a source of problems of several kinds.
+    pub fn add_mixed_problem_source(&self, problems: impl Fn() -> Vec<(ProblemKind, String)> + Send + Sync + 'static) {
         self.0.problems.lock().push(Box::new(problems));
+    }
+
+    /// Registers a certificate. `expiry` returns the end of the one in use, and must not block.
+    pub fn add_certificate(
+        &self,
+        purpose: CertificatePurpose,
+        expiry: impl Fn() -> Option<Wall> + Send + Sync + 'static,
+    ) {
+        self.0.certificates.lock().push((purpose, Box::new(expiry)));
+    }
+
+    /// The earliest expiry among the registered certificates of each purpose.
+    pub fn certificates(&self) -> BTreeMap<CertificatePurpose, Wall> {
+        let mut earliest = BTreeMap::new();
+        for (purpose, expiry) in self.0.certificates.lock().iter() {
+            if let Some(end) = expiry() {
+                earliest.entry(*purpose).and_modify(|other: &mut Wall| *other = end.min(*other)).or_insert(end);
+            }
+        }
+        earliest
     }
 
     /// Registers `limited`, which returns the clients that the process has recently refused or delayed.
@@ -88,6 +120,12 @@ impl Health {
             false => wire::ServingStatus::NotServing,
         };
         let views = inner.views.get().map(|views| views()).unwrap_or_default();
+        let found: Vec<_> = inner.problems.lock().iter().flat_map(|problems| problems()).collect();
+        let (problem_kinds, problems) = found.into_iter().map(|(kind, text)| (kind.name().to_owned(), text)).unzip();
+        let certificate = |(purpose, end): (CertificatePurpose, Wall)| wire::Certificate {
+            purpose: purpose.name().to_owned(),
+            expires_us: end.as_micros(),
+        };
         wire::CheckResponse {
             status: status.into(),
             release: inner.release.to_owned(),
@@ -97,7 +135,10 @@ impl Health {
             revision: views.revision,
             view_entries: views.entries,
             metrics: inner.metrics.get().cloned().unwrap_or_default(),
-            problems: inner.problems.lock().iter().flat_map(|problems| problems()).collect(),
+            problems,
+            problem_kinds,
+            certificates: self.certificates().into_iter().map(certificate).collect(),
+            now_us: inner.world.wall().as_micros(),
             limited: inner.limited.get().map(|limited| limited()).unwrap_or_default(),
         }
     }

@@ -200,6 +200,11 @@ impl Cluster {
         self.by_identity[self.identity.load(Ordering::Relaxed)].iter().map(|member| member.endpoint.clone()).collect()
     }
 
+    /// A call on `connection`, without failover.
+    pub(crate) fn call_on(&self, connection: Connection) -> Call {
+        Call { connection, token: self.token.lock().clone() }
+    }
+
     /// The member that is asked first.
     pub(crate) fn preferred(&self) -> usize {
         self.health.lock().preferred()
@@ -448,9 +453,15 @@ pub(crate) struct Call {
 impl Call {
     /// A request with etcd's metadata. A member without a leader must fail it at once instead of waiting.
     pub(crate) fn with<T>(&self, message: T) -> Result<Request<T>, Status> {
+        let mut request = self.local(message)?;
+        request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
+        Ok(request)
+    }
+
+    /// A request that a member answers from its own state, also without a leader.
+    pub(crate) fn local<T>(&self, message: T) -> Result<Request<T>, Status> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
-        metadata.insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
         if let Some(token) = &self.token {
             let value = token.parse().map_err(|_| unsent("etcd's token is not valid header text".into()))?;
             metadata.insert("token", value);

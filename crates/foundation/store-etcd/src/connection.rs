@@ -57,6 +57,8 @@ pub(crate) struct Connection {
     sender: SendRequest<Body>,
     endpoint: Endpoint,
     abort: Arc<Notify>,
+    /// The member's certificate (DER).
+    certificate: Option<Arc<[u8]>>,
 }
 
 impl Connection {
@@ -78,7 +80,9 @@ impl Connection {
             None => Connection::over(world, endpoint, TokioIo::new(socket)).await,
             Some((connector, name)) => {
                 let stream = connector.connect(name, socket).await.map_err(|error| failed(&error))?;
-                Connection::over(world, endpoint, TokioIo::new(stream)).await
+                let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let certificate = presented.map(|der| Arc::from(der.to_vec()));
+                Ok(Connection { certificate, ..Connection::over(world, endpoint, TokioIo::new(stream)).await? })
             }
         }
     }
@@ -101,7 +105,12 @@ impl Connection {
             // The calls on the connection receive its error.
             let _ended_or_cut = select(pin!(connection), pin!(aborted.notified())).await;
         });
-        Ok(Connection { sender, endpoint: endpoint.clone(), abort })
+        Ok(Connection { sender, endpoint: endpoint.clone(), abort, certificate: None })
+    }
+
+    /// The certificate (DER) that the member presented.
+    pub(crate) fn certificate(&self) -> Option<&[u8]> {
+        self.certificate.as_deref()
     }
 
     /// Whether it has broken.

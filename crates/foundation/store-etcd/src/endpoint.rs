@@ -42,6 +42,22 @@ impl Endpoint {
         Ok(Endpoint { authority, tls })
     }
 
+    /// Another member of the same cluster. `None` if `url` is invalid, or has another scheme.
+    pub(crate) fn sibling(&self, url: &str) -> Option<Endpoint> {
+        let uri: Uri = url.parse().ok().filter(|uri: &Uri| uri.scheme_str() == Some(self.scheme()))?;
+        let authority = uri.authority()?.clone();
+        let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned()).ok()?;
+        Some(Endpoint { authority, tls: self.tls().map(|(connector, _)| (connector, name)) })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}", self.scheme(), self.authority)
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
     pub(crate) fn address(&self) -> &str {
         self.authority.as_str()
     }

@@ -10,7 +10,7 @@
 //! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
-//! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`: the state of members.
+//! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
 //!
 //! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
 
@@ -26,6 +26,7 @@ mod keys;
 mod member;
 mod merge;
 mod open;
+mod probe;
 mod read;
 mod revision;
 mod settings;
@@ -42,6 +43,7 @@ mod tests;
 pub use generation::{GenerationError, generation, raise};
 pub use inspect::{MemberState, member_state, member_urls};
 pub use open::{EtcdStore, open};
+pub use probe::MemberReport;
 pub use settings::{OpenError, Settings, User};
 pub use space::{EtcdSpace, MemberSpace};
 pub use tls::Tls;

@@ -35,6 +35,11 @@ impl Tls {
         Ok(())
     }
 
+    /// The certificate (DER) that this client presents.
+    pub fn certificate(&self) -> Option<Vec<u8>> {
+        self.own.key.read().cert.first().map(|der| der.to_vec())
+    }
+
     /// The subjects (DER) of the CAs that the member accepted in the last handshake.
     pub(crate) fn requested_subjects(&self) -> Vec<Vec<u8>> {
         self.own.requested.lock().clone()

@@ -1,5 +1,7 @@
 //! Describes a store that is short of space, for operators: the cause and the fix.
 
+use ::problems::ProblemKind;
+
 use crate::policy::{Assessment, Capacity, Quota};
 
 const DEFRAGMENT: &str = "`mainstay quorum etcdctl defrag`";
@@ -7,9 +9,13 @@ const RAISE_QUOTA: &str = "raise ETCD_QUOTA_BACKEND_BYTES on all members";
 
 impl Assessment {
     /// The current problems, each as one sentence with a suggested fix. `largest` names the owners of the largest records.
-    pub fn problems(&self, largest: &str) -> Vec<String> {
-        let etcd = self.capacity.quota().and_then(|quota| self.etcd_problem(quota));
-        self.size_problem(largest).into_iter().chain(etcd).collect()
+    pub fn problems(&self, largest: &str) -> Vec<(ProblemKind, String)> {
+        let etcd = self.capacity.quota().and_then(|quota| {
+            let kind = if quota.alarms.is_empty() { ProblemKind::EtcdSpaceLow } else { ProblemKind::EtcdAlarm };
+            Some((kind, self.etcd_problem(quota)?))
+        });
+        let kind = if self.is_full() { ProblemKind::StoreFull } else { ProblemKind::StoreNearlyFull };
+        self.size_problem(largest).map(|text| (kind, text)).into_iter().chain(etcd).collect()
     }
 
     fn size_problem(&self, largest: &str) -> Option<String> {
@@ -62,7 +68,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn problems(size: u64, capacity: Capacity) -> String {
-        Assessment { size: size * MIB, configured: 1000 * MIB, capacity }.problems("project web").join("\n")
+        let found = Assessment { size: size * MIB, configured: 1000 * MIB, capacity }.problems("project web");
+        found.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
     }
 
     fn etcd(in_use: u64, file: u64, alarms: &[&str]) -> Capacity {

@@ -131,6 +131,12 @@ impl CertificateFiles {
 }
 
 impl OperatorCertificate {
+    /// When the first certificate of its chain expires.
+    pub fn expiry(&self) -> Wall {
+        let (_, (_, end)) = self.first_to_expire;
+        Wall::from_micros(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000))
+    }
+
     /// A warning if it has expired, or will soon.
     pub(crate) fn expiry_warning(&self, file: &Path, now: Wall) -> Option<String> {
         let (subject, (start, end)) = &self.first_to_expire;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use problems::ProblemKind;
 use world::Wall;
 
 use crate::files::{CertificateError, CertificateFiles, Content, OperatorCertificate};
@@ -77,7 +78,7 @@ impl Reloader {
     }
 
     /// The problems that need an operator, each with its fix.
-    pub fn problems(&self, now: Wall) -> Vec<String> {
+    pub fn problems(&self, now: Wall) -> Vec<(ProblemKind, String)> {
         let file = &self.files.chain;
         let refusal = self.refusal.iter().map(|cause| format!("the API still uses its previous certificate: {cause}"));
         let unknown = self.current.unknown_issuer.iter().map(|issuer| {
@@ -88,6 +89,10 @@ impl Reloader {
                 file.display()
             )
         });
-        refusal.chain(self.current.expiry_warning(file, now)).chain(unknown).collect()
+        let invalid = |text| (ProblemKind::ApiCertificateInvalid, text);
+        let has_expired = self.current.expiry() < now;
+        let kind = if has_expired { ProblemKind::CertificateExpired } else { ProblemKind::CertificateExpiring };
+        let expiry = self.current.expiry_warning(file, now).map(|text| (kind, text));
+        refusal.map(invalid).chain(expiry).chain(unknown.map(invalid)).collect()
     }
 }

@@ -124,7 +124,7 @@ fn serves(reloader: &Reloader, chain: &[&TestCertificate]) {
 #[track_caller]
 fn reports(reloader: &Reloader, now: Wall, wanted: &[&str]) {
     let problems = reloader.problems(now);
-    let is_each = problems.iter().zip(wanted).all(|(problem, wanted)| problem.contains(wanted));
+    let is_each = problems.iter().zip(wanted).all(|((_, problem), wanted)| problem.contains(wanted));
     assert!(problems.len() == wanted.len() && is_each, "{problems:?}");
 }
 

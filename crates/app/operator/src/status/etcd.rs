@@ -1,0 +1,88 @@
+//! The problems of etcd's members, with the number that may still fail. Pure.
+
+use problems::{Problem, ProblemKind};
+use proto::operator::v1 as wire;
+use store_etcd::MemberReport;
+
+/// One problem for each member that serves no reads.
+pub(super) fn problems(members: &[MemberReport]) -> Vec<Problem> {
+    let voters = || members.iter().filter(|member| !member.is_learner);
+    let (count, needed) = (voters().count(), voters().count() / 2 + 1);
+    let responding = voters().filter(|member| member.responds).count();
+    let healthy = voters().filter(|member| member.error.is_none()).count();
+    let margin = match healthy.checked_sub(needed) {
+        None if responding < needed => {
+            format!("etcd has no quorum: {responding} of {count} members answer, and it needs {needed}")
+        }
+        None => format!("{healthy} of {count} members serve reads, and etcd needs {needed}"),
+        Some(0) => format!("{healthy} of {count} members are healthy, and no other may fail"),
+        Some(spare) => format!("{healthy} of {count} members are healthy, and {spare} more may fail"),
+    };
+    let problem = |member: &MemberReport| {
+        // A member that only lacks its peers needs no repair.
+        let error = member.error.as_ref().filter(|_| !member.responds || responding >= needed)?;
+        let (state, fix) = match member.responds {
+            true if member.is_learner => ("is a learner", "Promote it with `mainstay quorum etcdctl member promote`"),
+            true => ("serves no reads", "Check its disk, and its connections to the other members"),
+            false => ("does not answer", "Check `systemctl status mainstay-etcd` on its host"),
+        };
+        let subject = subject(member);
+        let label =
+            if member.name.is_empty() { subject.to_owned() } else { format!("{subject} at {}", member.address) };
+        let message = format!("etcd member {label} {state} ({error}); {margin}. {fix}");
+        Some(Problem::new(ProblemKind::EtcdMemberDown, subject, message))
+    };
+    members.iter().filter_map(problem).collect()
+}
+
+fn subject(member: &MemberReport) -> &str {
+    if member.name.is_empty() { &member.address } else { &member.name }
+}
+
+pub(super) fn to_wire(member: &MemberReport) -> wire::EtcdMember {
+    wire::EtcdMember {
+        name: member.name.clone(),
+        address: member.address.clone(),
+        responds: member.responds,
+        healthy: member.error.is_none(),
+        leader: member.is_leader,
+        learner: member.is_learner,
+        version: member.version.clone(),
+        size_bytes: member.file,
+        in_use_bytes: member.in_use,
+        lag: member.lag,
+        alarms: member.alarms.clone(),
+        error: member.error.clone().unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The problems of members that are `h`ealthy, `d`ead, or `r`espond without serving reads.
+    fn of(states: &str) -> Vec<Problem> {
+        let member = |(index, state): (usize, char)| MemberReport {
+            name: format!("c{index}"),
+            responds: state != 'd',
+            error: (state != 'h').then(|| "cause".to_owned()),
+            ..MemberReport::default()
+        };
+        problems(&states.chars().enumerate().map(member).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn problem_says_how_many_more_members_may_fail() {
+        assert_eq!(of("hhh"), []);
+        for (states, subjects, margin) in [
+            ("hhd", "c2", "2 of 3 members are healthy, and no other may fail"),
+            ("hhrhh", "c2", "4 of 5 members are healthy, and 1 more may fail"),
+            ("rdd", "c1 c2", "etcd has no quorum: 1 of 3 members answer, and it needs 2"),
+            ("rrr", "c0 c1 c2", "0 of 3 members serve reads, and etcd needs 2"),
+        ] {
+            let found = of(states);
+            assert_eq!(found.iter().map(|it| it.subject.as_str()).collect::<Vec<_>>().join(" "), subjects);
+            assert!(found[0].message.contains(margin), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The table of all kinds of problems.
+
+/// How urgent a kind of problem is. The most urgent comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Tenants are affected, or one more failure would affect them.
+    Critical,
+    /// It needs a repair, but not at once.
+    Warning,
+    /// An operator has chosen this state. `mainstay status --check` ignores it.
+    Notice,
+}
+
+impl Severity {
+    /// Its name in JSON and in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+            Severity::Notice => "notice",
+        }
+    }
+}
+
+macro_rules! kinds {
+    ($($kind:ident $name:literal $severity:ident $summary:literal)*) => {
+        /// A kind of problem.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum ProblemKind {
+            $(#[doc = $summary] $kind,)*
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind),*];
+
+            /// Its stable name.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(ProblemKind::$kind => $name,)*
+                }
+            }
+
+            /// Its severity.
+            pub const fn severity(self) -> Severity {
+                match self {
+                    $(ProblemKind::$kind => Severity::$severity,)*
+                }
+            }
+
+            /// Its description, in one sentence.
+            pub const fn summary(self) -> &'static str {
+                match self {
+                    $(ProblemKind::$kind => $summary,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    StoreUnavailable "store-unavailable" Critical "The store does not answer, so nothing can be changed."
+    StoreFull "store-full" Critical "The store is full, so creates are refused."
+    StoreNearlyFull "store-nearly-full" Warning "The store is near its size limit."
+    EtcdMemberDown "etcd-member-down" Critical "A member of etcd is dead, hangs, or serves no reads."
+    EtcdAlarm "etcd-alarm" Critical "etcd has raised an alarm, and refuses writes."
+    EtcdSpaceLow "etcd-space-low" Warning "etcd's database is near its quota, so large writes are refused."
+    ControlProcessDown "control-process-down" Critical "A control process of the cell is not running, or does not answer."
+    NodeDown "node-down" Critical "The agent of a node is not running, or does not answer."
+    NodeInMaintenance "node-in-maintenance" Notice "A disabled node without servers or volumes is down."
+    NodeRefused "node-refused" Warning "The cell has refused the connection of a node."
+    NodeCannotStartGuests "node-cannot-start-guests" Critical "A node fails its self-check, and is excluded from scheduling."
+    NodeBuildsFailing "node-builds-failing" Warning "Builds keep failing on a node that passes its self-check."
+    NodeCapabilityLost "node-capability-lost" Warning "A node has lost a capability that its servers rely on."
+    ServersStalled "servers-stalled" Critical "Servers are paused, or wait for their storage."
+    UnknownGuest "unknown-guest" Warning "A node has a guest that the cell does not know."
+    OperationsFailing "operations-failing" Warning "Operations fail and are retried."
+    NetworkEncryptionOff "network-encryption-off" Notice "Traffic between hosts is not encrypted."
+    TunnelMissing "tunnel-missing" Critical "A node has no encrypted tunnel to other hosts."
+    NetworkPathBroken "network-path-broken" Critical "Packets between two nodes are lost."
+    PhysicalNetworkMissing "physical-network-missing" Warning "A node lacks the bridge of a physical network."
+    CertificateExpiring "certificate-expiring" Warning "A certificate expires soon."
+    CertificateExpired "certificate-expired" Critical "A certificate has expired."
+    ApiCertificateInvalid "api-certificate-invalid" Warning "The files of the API's certificate are refused or incomplete."
+    ClockSkew "clock-skew" Warning "The clock of a host differs from that of the control hosts."
+    ReplicasMissing "replicas-missing" Warning "An image or a volume backup has too few replicas."
+    DataMissing "data-missing" Critical "The data of an image, a volume backup or a volume cannot be read."
+    UnreadableRecords "unreadable-records" Critical "A process cannot decode records of the store."
+    SignatureRefused "signature-refused" Critical "An operation or a command had an invalid signature."
+    SecretsKeysOutdated "secrets-keys-outdated" Warning "A control host cannot update its keys for secrets."
+    AuditLogDegraded "audit-log-degraded" Warning "The audit log cannot be stored, replicated, exported or verified."
+    PolicyProgramFailing "policy-program-failing" Warning "The scheduler's policy program fails."
+    NatsUnreachable "nats-unreachable" Warning "A NATS server accepts no connection."
+    BackupOverdue "backup-overdue" Warning "The cell has no recent backup."
+    BackupFailed "backup-failed" Warning "The last backup of the cell has failed."
+    FenceFileInvalid "fence-file-invalid" Warning "The file of a node's fence devices is invalid."
+    OffersFileInvalid "offers-file-invalid" Warning "A node's offers file was refused, or has a doubtful entry."
+    BootstrapFileInvalid "bootstrap-file-invalid" Warning "The bootstrap file of a process is invalid."
+    Unclassified "unclassified" Warning "A process of another release reports a problem."
+}
+
+impl ProblemKind {
+    /// The kind with this name, if this release knows it.
+    pub fn named(name: &str) -> Option<ProblemKind> {
+        ProblemKind::ALL.iter().copied().find(|kind| kind.name() == name)
+    }
+
+    /// The anchor of its section in `docs/troubleshooting.md`.
+    pub const fn anchor(self) -> &'static str {
+        self.name()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_has_its_own_name_and_section() {
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/troubleshooting.md"));
+        let page = page.unwrap();
+        for kind in ProblemKind::ALL {
+            assert_eq!(ProblemKind::named(kind.name()), Some(*kind));
+            assert!(kind.name().bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'), "{kind:?}");
+            let start = format!("\n### {}\n\n", kind.anchor());
+            let (_, section) = page.split_once(&start).unwrap_or_else(|| panic!("{kind:?} has no section"));
+            let severity = format!("*{}.*", kind.severity().name());
+            assert!(section.to_lowercase().starts_with(&severity), "the section of {kind:?} states another severity");
+        }
+    }
+}

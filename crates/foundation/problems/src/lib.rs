@@ -1,0 +1,14 @@
+//! The conditions that need an operator: their kinds and severities, and one occurrence of a kind.
+//!
+//! The name of a kind is stable. It appears in `mainstay status --json` and in metrics, and is the anchor of its section in
+//! `docs/troubleshooting.md`.
+//!
+//! Out of scope: detection, which is in the crate that owns the state, and collection, which is in `operator`.
+
+mod certificate;
+mod kind;
+mod problem;
+
+pub use certificate::CertificatePurpose;
+pub use kind::{ProblemKind, Severity};
+pub use problem::{AffectedServer, Problem, SERVERS_NAMED_MAX, printable};
