@@ -27,6 +27,8 @@ const MEMORY_MIB: u64 = 2048;
 const DISK_GIB: u64 = 100;
 /// How many times more a node of a large cell has.
 const LARGE: u32 = 4096;
+/// Longer than on a real node, so that idle days cost little. A failed start still runs the check at once.
+const SELF_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(6 * 3600);
 
 /// Runs until the process must end, and says why.
 pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: Vec<String>, boot: String) -> String {
@@ -59,6 +61,7 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
                     .with_capacity(VCPUS * scale, MEMORY_MIB * u64::from(scale), DISK_GIB * u64::from(scale))
                     .with_hook(Arc::new(FaultyDriver::new(&cell.exec, process, name, &cell.start_times))),
             ),
+            self_check_interval: SELF_CHECK_INTERVAL,
             peers: Arc::clone(&member.peers),
             directory: Arc::clone(&member.directory),
             named: Arc::new(|| Box::pin(std::future::ready(()))),

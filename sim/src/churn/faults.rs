@@ -45,6 +45,8 @@ const LATE_US: (u64, u64) = (1_000, 20_000_000);
 const VERY_LATE_US: (u64, u64) = (1_000, 3 * 24 * 3600 * 1_000_000);
 /// How long a disk is slow.
 const SLOW_US: (u64, u64) = (100_000, 5_000_000);
+/// How long a hypervisor is broken: mostly long enough for its node to be excluded from scheduling.
+const BROKEN_US: (u64, u64) = (500_000, 8_000_000);
 /// The maximum skew of wall clocks.
 const SKEW_US: i64 = 2 * 3600 * 1_000_000;
 
@@ -81,7 +83,8 @@ pub(super) async fn run(storm: Arc<Storm>) {
             64..70 => stall(&storm, &mut rng),
             70..75 => cut(&storm, &mut rng),
             75..83 => quirk(&storm, &mut rng),
-            83..90 => driver(&storm, &mut rng),
+            83..89 => driver(&storm, &mut rng),
+            89 => break_hypervisor(&storm, &mut rng),
             90..94 => disk(&storm, &mut rng, agents.len()),
             94..96 => skew(&storm, &mut rng),
             _ => end_guest(&storm, &mut rng),
@@ -240,6 +243,18 @@ fn driver(storm: &Storm, rng: &mut Rng) {
     };
     note(storm, "machine", &format!("{operation:?} × {times}: {fault:?}"));
     storm.cell.machine.faults(|faults| faults.fail(operation, fault, times));
+}
+
+/// Makes every start and self-check on one node fail for a while.
+fn break_hypervisor(storm: &Storm, rng: &mut Rng) {
+    let (node, span) = (rng.pick(&storm.cell.nodes()).clone(), rng.span_nanos(BROKEN_US.0, BROKEN_US.1));
+    note(storm, &node, &format!("its hypervisor is broken for {} ms", span / 1_000_000));
+    storm.cell.machine.faults(|faults| drop(faults.broken.insert(node.clone(), "simulated".into())));
+    let cell = Arc::clone(&storm.cell);
+    storm.cell.outside.spawn("repair", async move {
+        cell.outside.sleep(Duration::from_nanos(span)).await;
+        cell.machine.faults(|faults| drop(faults.broken.remove(&node)));
+    });
 }
 
 fn disk(storm: &Storm, rng: &mut Rng, agents: usize) {

@@ -3,8 +3,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use cell_tests::{Cell, Guests};
+use cell_tests::{Cell, Guests, until};
 
 /// Enough capacity for the flavor, by the scheduler's accounting. Only written data uses memory.
 const DISK_MIB: u64 = 3 << 10;
@@ -33,7 +34,10 @@ fn node_fault_is_named_and_leaks_nothing() {
 
     std::fs::write(&broken, b"").expect("the test's own file");
     fails(&mut guests, "no QEMU", &["QEMU did not start", "this QEMU is broken"]);
+    wait_for_self_check(&guests, Some("this QEMU is broken"));
+    fails(&mut guests, "no host", &["No valid host", "cannot start guests"]);
     std::fs::remove_file(&broken).expect("the test's own file");
+    wait_for_self_check(&guests, None);
 
     // All faults are fixed.
     let (first, status, fault) = guests.try_create("works");
@@ -56,11 +60,28 @@ fn node_fault_is_named_and_leaks_nothing() {
     guests.cell.disk().shrink();
     std::fs::write(guests.machine.node().join("filler"), vec![1; 8 << 20]).expect_err("the disk is full");
     fails(&mut guests, "no disk fits", &["node's disk", "full"]);
+    wait_for_self_check(&guests, Some("space"));
     std::fs::remove_file(guests.machine.node().join("filler")).expect("the test's own file");
     guests.cell.disk().resize(DISK_MIB);
+    wait_for_self_check(&guests, None);
     let (_, status, fault) = guests.try_create("has free space again");
     assert_eq!(status, "ACTIVE", "{fault}");
     guests.end_empty();
+}
+
+/// Waits until the node's self-check fails with this word; with `None`, until the node is scheduled again.
+fn wait_for_self_check(guests: &Guests, word: Option<&str>) {
+    until("the scheduler has the result of the self-check", Duration::from_secs(90), || {
+        let node = guests.cell.try_operator(&["node", "list"])?[0].clone();
+        let error = node["self_check_failure"].as_str().unwrap_or_default();
+        let (_, fit) = guests.cell.operator_text(&["what-if", "--flavor", "1"]);
+        let is_reported = word.map_or(error.is_empty(), |word| error.contains(word));
+        if is_reported && fit.contains("self-check failed") == word.is_some() {
+            Ok(())
+        } else {
+            Err(format!("{node} {fit}"))
+        }
+    });
 }
 
 /// Creates a server that must fail with all these words in its fault, and hold nothing but its quota.

@@ -113,7 +113,7 @@ fn attached(reader: &Reader<'_>, volume: &VolumeRecord, attachment: &Attachment)
 /// The nodes that may receive volumes from `source`.
 fn candidates(reader: &Reader<'_>, source: &str) -> Result<Vec<Node>, DecodeError> {
     let mut nodes = reader.all::<Node>().map(|found| Ok(found?.0)).collect::<Result<Vec<_>, DecodeError>>()?;
-    nodes.retain(|node| node.name != source && node.disabled.is_none() && !node.is_retired());
+    nodes.retain(|node| node.name != source && node.exclusion().is_none() && !node.is_retired());
     Ok(nodes)
 }
 

@@ -94,7 +94,7 @@ fn plan(
         boot_id: request.boot_id.clone(),
         hypervisor: request.hypervisor.clone(),
         hypervisor_version: request.hypervisor_version,
-        facts: request.facts.clone(),
+        facts: node_spec::health::facts_to_store(&request.facts, found.as_ref().map(|(node, _)| &node.facts)),
         release: request.release.clone(),
         disabled: found.as_ref().and_then(|(node, _)| node.disabled.clone()),
         zone: found.as_ref().map_or_else(|| DEFAULT_ZONE.to_owned(), |(node, _)| node.zone.clone()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use node_spec::health::NodeHealth;
 use proto::placement::state::v1 as stored;
 use store::{About, Record, RecordLimit, WrittenBy};
 use world::Wall;
@@ -82,6 +83,18 @@ impl Node {
     pub fn booted(&self) -> Option<Wall> {
         let seconds: u64 = self.facts.get("booted")?.parse().ok()?;
         Some(Wall::from_micros(seconds.checked_mul(1_000_000)?))
+    }
+
+    /// Its ability to start guests, as its agent last reported it.
+    pub fn health(&self) -> NodeHealth {
+        NodeHealth::from_facts(&self.facts)
+    }
+
+    /// Why new servers are not placed on it: its operator has disabled it, or its self-check fails. Tenants may read
+    /// this text, so it lacks the host's error.
+    pub fn exclusion(&self) -> Option<String> {
+        let failure = || self.health().self_check_failure.map(|_| "it cannot start guests (self-check failed)".into());
+        self.disabled.clone().or_else(failure)
     }
 
     /// Whether it was removed from the cell, and no other node has joined under its name.

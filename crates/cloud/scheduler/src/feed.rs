@@ -48,8 +48,8 @@ fn read<R: Record, T>(entry: Option<&Entry>, to: fn(R) -> T) -> Option<T> {
 }
 
 fn node(node: Node) -> input::Node {
-    let address = node.address();
-    input::Node { provider: id(node.provider.as_uuid()), zone: node.zone, disabled: node.disabled, address }
+    let (address, disabled) = (node.address(), node.exclusion());
+    input::Node { provider: id(node.provider.as_uuid()), zone: node.zone, disabled, address }
 }
 
 fn provider(provider: Provider) -> input::Provider {

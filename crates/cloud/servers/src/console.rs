@@ -1,4 +1,4 @@
-//! Server consoles: the gRPC service through which the API reads data that only nodes have, and proxies console
+//! Server consoles and diagnostics: the gRPC service through which the API reads data that only nodes have, and proxies console
 //! sessions.
 
 use std::pin::Pin;
@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt};
 use nodes::NodeSessions;
 use proto::agent::v1 as agent;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
+use proto::agent::v1::stats_service_client::StatsServiceClient;
 use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::servers_service_server::{ServersService, ServersServiceServer};
 use rpc::{Peers, Target, cx_of};
@@ -75,6 +76,18 @@ impl ServersService for Service {
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
         let answer = client.read_console(agent::ReadConsoleRequest { guest, bytes_max }).await?;
         Ok(Response::new(wire::ReadConsoleResponse { text: answer.into_inner().text }))
+    }
+
+    async fn get_diagnostics(
+        &self,
+        request: Request<wire::GetDiagnosticsRequest>,
+    ) -> Result<Response<wire::GetDiagnosticsResponse>, Status> {
+        let cx = cx_of(&request)?;
+        let (guest, target) = self.locate(&request.get_ref().server).await?;
+        let mut client = StatsServiceClient::new(self.0.peers.channel(&target, &cx));
+        let measured = client.get_stats(agent::GetStatsRequest { guest: guest.clone() }).await?.into_inner();
+        let stats = measured.guests.into_iter().find(|stats| stats.guest == guest);
+        Ok(Response::new(wire::GetDiagnosticsResponse { stats }))
     }
 
     async fn set_password(

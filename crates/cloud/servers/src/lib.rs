@@ -14,7 +14,8 @@
 //!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`. [`workflow`] lists them for the coordinator.
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
-//!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits.
+//!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
+//!    on which builds fail.
 //!
 //! Out of scope: HTTP and its error formats; migrating servers (`migration`); node membership (`nodes`);
 //! running guests.
@@ -29,6 +30,7 @@ pub mod console;
 mod delete;
 pub mod deleted;
 pub mod extra_specs;
+pub mod failing_nodes;
 pub mod fence;
 pub mod fields;
 pub mod flavor;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use driver::Driver;
 use names::Directory;
@@ -26,6 +27,8 @@ pub struct Config {
     pub release: String,
     /// The driver that runs its guests.
     pub driver: Driver,
+    /// The time between the self-checks of a healthy node.
+    pub self_check_interval: Duration,
     /// Its connections to peers, under its own identity.
     pub peers: Arc<dyn Peers>,
     /// The directory in which it finds its coordinators.

@@ -1,10 +1,12 @@
-//! A node's offer: the capacity and traits that its driver reports, with its operator's additions and exclusions.
+//! A node's offer: the capacity and traits that its driver reports, with its operator's additions and exclusions, and
+//! the node's health.
 //!
 //! Its number increases with each change, so that an older offer that arrives late is recognized as stale.
 
 use std::collections::BTreeSet;
 
 use driver::{Capacity, Part};
+use node_spec::health::NodeHealth;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -29,7 +31,12 @@ pub(crate) struct Offer {
 #[derive(Default)]
 struct State {
     overrides: OfferOverrides,
+    health: NodeHealth,
     number: u64,
+    /// Whether an offer was ever composed. A change before that makes none stale.
+    was_composed: bool,
+    /// The highest number that a coordinator has acknowledged.
+    acknowledged: u64,
 }
 
 impl Offer {
@@ -44,6 +51,28 @@ impl Offer {
         self.raise();
     }
 
+    /// Replaces the node's health.
+    pub(crate) fn set_health(&self, health: NodeHealth) {
+        let mut state = self.state.lock();
+        let is_stale = state.was_composed && state.health != health;
+        state.health = health;
+        drop(state);
+        if is_stale {
+            self.raise();
+        }
+    }
+
+    /// Records that a coordinator has stored the offer with this number.
+    pub(crate) fn acknowledge(&self, number: u64) {
+        self.state.lock().acknowledged = number;
+    }
+
+    /// Whether the cell has the latest offer.
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        let state = self.state.lock();
+        state.acknowledged == state.number
+    }
+
     /// Marks the offer as changed, such as after a change in the driver's capacity.
     pub(crate) fn raise(&self) {
         self.state.lock().number += 1;
@@ -53,11 +82,13 @@ impl Offer {
     /// The complete offer and its number, based on the driver's capacity `now`. The driver is queried after the number
     /// is read, so a change in between is already in this offer, and is sent again.
     pub(crate) fn current(&self, now: impl FnOnce() -> Capacity) -> (u64, Capacity) {
-        let (overrides, number) = {
-            let state = self.state.lock();
-            (state.overrides.clone(), state.number)
+        let (overrides, health, number) = {
+            let mut state = self.state.lock();
+            state.was_composed = true;
+            (state.overrides.clone(), state.health.to_facts(), state.number)
         };
         let mut capacity = now();
+        capacity.facts.extend(health);
         capacity.traits.extend(overrides.adds);
         capacity.traits.retain(|name| !overrides.withholds.contains(name));
         capacity.parts.extend(overrides.parts);

@@ -32,9 +32,15 @@ const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// Starts sessions with all current and future coordinators, and starts reporting.
+    /// Starts sessions with all current and future coordinators, the self-check, and reporting.
     pub(crate) fn connect(self: &Arc<Self>) {
-        self.world.spawn("agent coordinators", Arc::clone(self).connect_all());
+        let node = Arc::clone(self);
+        self.world.spawn("agent coordinators", async move {
+            let (hypervisor, interval) = (&*node.config.driver.hypervisor, node.config.self_check_interval);
+            // The check is polled first, so the first session already states its result, or that it is pending.
+            let check = node.self_check.run(&node.world, hypervisor, &node.offer, interval);
+            futures_util::future::join(check, Arc::clone(&node).connect_all()).await;
+        });
         self.world.spawn("agent report", Arc::clone(self).report());
         self.world.spawn("agent offer", Arc::clone(self).publish_offers());
     }
@@ -169,6 +175,7 @@ impl Node {
             match client.offer(OfferRequest { node: Some(node) }).await.map_err(rpc::Error::from) {
                 Ok(_) => {
                     sent = number;
+                    self.offer.acknowledge(number);
                     backoff.reset();
                 }
                 Err(error) => {

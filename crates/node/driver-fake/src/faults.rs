@@ -102,6 +102,8 @@ pub struct Faults {
     pub next: BTreeMap<DriverCall, VecDeque<Fault>>,
     /// The disk is full: preparing a guest, attaching a volume and extending a volume are refused.
     pub disk_full: bool,
+    /// The nodes whose hypervisor is broken, each with the error of its starts and self-checks.
+    pub broken: BTreeMap<String, String>,
 }
 
 impl Faults {

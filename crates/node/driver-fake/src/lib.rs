@@ -11,6 +11,9 @@
 //! [`Faults`] can be injected at any time: the latency of a call, and how the next calls fail. Invariant violations are
 //! recorded: [`FakeMachine::ran_twice`], [`FakeMachine::two_writers`], [`FakeMachine::wrong_copies`].
 //!
+//! A node cannot start guests while it is listed in [`Faults::broken`], or while the machine's directory has the file
+//! `broken-NODE`, whose content is the error.
+//!
 //! Not simulated: packets, disks and CPUs. No address ever responds, and a console log is three lines.
 
 mod faults;
@@ -19,6 +22,7 @@ mod machine;
 mod migrations;
 mod node;
 mod qcow2;
+mod stats;
 #[cfg(test)]
 mod tests;
 mod volumes;

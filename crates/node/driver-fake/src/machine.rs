@@ -212,6 +212,21 @@ impl FakeMachine {
         self.dir.as_ref().map(|dir| dir.join("images").join(sha256))
     }
 
+    /// Refuses if the hypervisor of `node` is broken.
+    pub(crate) fn check_hypervisor(&self, node: &str) -> Result<(), DriverError> {
+        let injected = self.inner.lock().faults.broken.get(node).cloned();
+        let from_file = || std::fs::read_to_string(self.dir.as_ref()?.join(format!("broken-{node}"))).ok();
+        match injected.or_else(from_file) {
+            Some(error) => Err(DriverError::Refused(format!("QEMU did not start: {}", error.trim()))),
+            None => Ok(()),
+        }
+    }
+
+    /// The time on the machine's monotonic clock.
+    pub(crate) fn elapsed(&self) -> std::time::Duration {
+        std::time::Duration::from_nanos(self.world.now().as_nanos())
+    }
+
     pub(crate) fn watch(&self, node: &str, watcher: Arc<dyn Watcher>) {
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }

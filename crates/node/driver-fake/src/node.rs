@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use driver::stats::{GuestStats, NodeStats};
 use driver::{
     CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
     Hardware, Hypervisor, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, Network,
@@ -17,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::faults::{CallHook, DriverCall, inject};
 use crate::machine::{FakeMachine, run_of};
-use crate::qcow2;
+use crate::{qcow2, stats};
 
 /// Chunks of a console session queued for their reader.
 const CONSOLE_QUEUE_CHUNKS: usize = 16;
@@ -187,6 +188,20 @@ impl Hypervisor for FakeDriver {
         Ok(self.machine.inventory(&self.node))
     }
 
+    async fn check_start(&self) -> Result<(), DriverError> {
+        self.machine.check_hypervisor(&self.node)
+    }
+
+    async fn node_stats(&self) -> Result<NodeStats, DriverError> {
+        Ok(stats::of_node(&self.capacity, self.machine.elapsed()))
+    }
+
+    async fn guest_stats(&self, guests: &[Arc<GuestSpec>]) -> Result<Vec<GuestStats>, DriverError> {
+        let elapsed = self.machine.elapsed();
+        let running = guests.iter().filter_map(|spec| Some((spec, self.observed(spec.id).and_then(run_of)?)));
+        Ok(running.map(|(spec, run)| stats::of_guest(spec, run, elapsed)).collect())
+    }
+
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.machine.watch(&self.node, watcher);
     }
@@ -221,6 +236,7 @@ impl Hypervisor for FakeDriver {
             match self.observed(guest.id) {
                 None => return Err(DriverError::Failed("the guest has no disk yet".into())),
                 Some(observed) if run_of(observed) == Some(run) => {}
+                Some(_) if let Err(error) = self.machine.check_hypervisor(&self.node) => return Err(error),
                 Some(_) if let Some(incoming) = guest.incoming_migration() => {
                     self.set(guest.id, Some(ObservedState::Paused(run)))?;
                     self.machine.receive(&self.node, guest.id, &incoming.key);

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use driver::stats::NicStats;
 use driver::{Network, NetworkId, Nic, PortId, Watcher};
 use node_net::NodeNetwork;
 use qemu::Result;
@@ -62,6 +63,11 @@ pub(crate) trait Net: Network {
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()>;
 
+    /// The traffic of those of `nics` that have a tap.
+    async fn traffic(&self, _nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>> {
+        Ok(BTreeMap::new())
+    }
+
     /// The existing networks and ports.
     async fn inventory(&self) -> Result<NetInventory>;
 }
@@ -94,6 +100,10 @@ impl Net for NodeNetwork {
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()> {
         NodeNetwork::unplug(self, network, port).await
+    }
+
+    async fn traffic(&self, nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>> {
+        NodeNetwork::traffic(self, nics).await
     }
 
     async fn inventory(&self) -> Result<NetInventory> {

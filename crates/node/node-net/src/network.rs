@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use driver::stats::NicStats;
 use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
 use parking_lot::Mutex;
 use world::World;
@@ -102,6 +103,11 @@ impl NodeNetwork {
     /// Removes a port's tap, if any.
     pub async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
         self.on("unplug a port", move |node| node.unplug(network, port)).await
+    }
+
+    /// The traffic of those of `nics` that have a tap.
+    pub async fn traffic(&self, nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>, DriverError> {
+        self.on("measure taps", move |node| Ok(node.traffic(&nics))).await
     }
 
     /// The existing networks and their taps.

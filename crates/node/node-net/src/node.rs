@@ -2,6 +2,7 @@
 
 mod remote;
 mod taps;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -12,6 +12,7 @@
 //!   server does not grow with the number of servers.
 //! - [`underlay`], [`router`]: connectivity between this node and others.
 //! - [`inventory`]: the resources found on a node. [`commands`]: the commands that its agent supports.
+//!   [`health`]: its ability to start guests.
 //!
 //! Out of scope: deciding the desired state and applying it.
 
@@ -19,6 +20,7 @@ pub mod commands;
 pub mod group;
 pub mod guest;
 pub mod hardware;
+pub mod health;
 mod ids;
 pub mod inventory;
 pub mod message;

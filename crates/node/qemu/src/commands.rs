@@ -58,6 +58,7 @@ commands! {
     "query-pci" QueryPci() -> Vec<PciInfo>;
     "query-fdsets" QueryFdsets() -> Vec<FdsetInfo>;
     "query-block" QueryBlock() -> Vec<BlockInfo>;
+    "query-blockstats" QueryBlockstats() -> Vec<BlockStats>;
     "query-block-jobs" QueryBlockJobs() -> Vec<BlockJobInfo>;
     "query-jobs" QueryJobs() -> Vec<JobInfo>;
     "query-migrate" QueryMigrate() -> MigrationInfo;
@@ -129,7 +130,7 @@ replies! {
     Empty {}
     StatusInfo { running: bool, status: RunState }
     ChardevInfo { label: String }
-    CpuInfoFast { qom_path: String }
+    CpuInfoFast { qom_path: String, thread_id: u32 }
     CpuExpansion { model: CpuModelInfo }
     CpuModelInfo { #[serde(default)] props: Value }
     MemoryInfo { base_memory: u64 }
@@ -145,6 +146,7 @@ replies! {
     ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
     ImageInfoSpecific { data: ImageInfoSpecificData }
     ImageInfoSpecificData { payload_offset: Option<u64> }
+    BlockStats { qdev: Option<String>, stats: BlockDeviceStats }
     BlockJobInfo { device: String }
     JobInfo {
         id: String, status: String, error: Option<String>,
@@ -159,6 +161,17 @@ replies! {
         #[serde(deserialize_with = "counter")] transferred: u64,
         #[serde(deserialize_with = "counter")] remaining: u64
     }
+}
+
+/// QEMU's `BlockDeviceStats`, whose members have underscores.
+#[derive(Deserialize)]
+pub struct BlockDeviceStats {
+    pub(crate) rd_bytes: u64,
+    pub(crate) wr_bytes: u64,
+    pub(crate) rd_operations: u64,
+    pub(crate) wr_operations: u64,
+    pub(crate) failed_rd_operations: u64,
+    pub(crate) failed_wr_operations: u64,
 }
 
 /// QEMU's progress counters are signed. One that has underflowed reads as zero, and does not fail the migration.

@@ -89,7 +89,12 @@ impl Drive {
 
     /// Whether a QEMU device id is that of a volume.
     pub fn is_device(name: &str) -> bool {
-        name.strip_prefix(DEVICE).is_some_and(|id| id.parse::<VolumeId>().is_ok())
+        Drive::of_device(name).is_some()
+    }
+
+    /// The volume with this QEMU device id.
+    pub(crate) fn of_device(name: &str) -> Option<Drive> {
+        name.strip_prefix(DEVICE)?.parse().ok().map(Drive)
     }
 
     /// The block node that the disk refers to.

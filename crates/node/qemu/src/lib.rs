@@ -3,7 +3,7 @@
 //! - the process: `launch`, `process`, `cgroup`, `accel` (KVM only when proven) and its `probe`
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
 //! - sequences of commands: `block` with `drive` (pure), `migration` with `tls`, `cpu`, `console`
-//! - the node: `host`, `tools`, `files`, `tail` (bounded logs)
+//! - the node: `host`, `tools`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
 
@@ -24,6 +24,7 @@ mod probe;
 pub mod process;
 pub mod qmp;
 mod running;
+pub mod stats;
 mod tail;
 pub mod tls;
 pub mod tools;
@@ -40,4 +41,4 @@ pub use probe::boot_sector;
 pub use process::{MarkedProcess, Process};
 pub use qmp::Event;
 pub use running::{Phase, Running};
-pub use tail::{console_log, log_pipe};
+pub use tail::{console_log, log_pipe, qemu_log};

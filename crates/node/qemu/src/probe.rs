@@ -33,7 +33,11 @@ impl KvmStatus {
         match boot_sector(tools, user, SECTOR, &[], Accel::Kvm, SECONDS_MAX).await {
             Ok((works, output)) => {
                 tracing::info!(works, output, "tested whether guests run with KVM");
-                self.record(works);
+                // A QEMU that fails without KVM too is broken, and proves nothing about KVM.
+                let without_kvm = boot_sector(tools, user, SECTOR, &[], Accel::Tcg, SECONDS_MAX);
+                if works || output.is_empty() || without_kvm.await.is_ok_and(|(works, _)| works) {
+                    self.record(works);
+                }
             }
             Err(error) => tracing::warn!(%error, "cannot test whether guests run with KVM: they run without it"),
         }

@@ -40,6 +40,8 @@ pub fn parse_marker(name: &str) -> Option<(GuestId, Run)> {
 #[derive(Clone, Debug)]
 pub struct Process {
     pidfd: Arc<OwnedFd>,
+    /// It names this process only until the process has ended.
+    pub(crate) pid: u32,
 }
 
 /// How a process ended, as far as can be known.
@@ -55,8 +57,8 @@ pub enum Exit {
 
 impl Process {
     pub(crate) fn open(pid: u32) -> std::io::Result<Process> {
-        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
-        Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(pid, PidfdFlags::empty())?) })
+        let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
+        Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(id, PidfdFlags::empty())?), pid })
     }
 
     /// Sends SIGKILL, unless it has ended.

@@ -61,6 +61,8 @@ pub struct Running {
     pub powered_off: AtomicBool,
     /// Held while volumes and NICs are hot-plugged or unplugged.
     pub plugging: tokio::sync::Mutex<()>,
+    /// Held while a query for its counters is unanswered.
+    pub(crate) measuring: Arc<tokio::sync::Mutex<()>>,
     process: Process,
     phase: parking_lot::Mutex<Phase>,
     over: watch::Receiver<Option<StopCause>>,
@@ -92,6 +94,7 @@ impl Running {
             world: world.clone(),
             powered_off: AtomicBool::new(false),
             plugging: tokio::sync::Mutex::default(),
+            measuring: Arc::default(),
             process,
             phase: parking_lot::Mutex::new(phase),
             over,
@@ -154,6 +157,11 @@ impl Running {
         let all = self.execute(QueryChardev).await;
         let all = all.map_err(|error| failed!("cannot query the guest: {error}"))?;
         Ok(all.iter().any(|one| one.label == PAUSED_MARKER))
+    }
+
+    /// The id of its process. Another process may have it once this one [is over](Running::is_over).
+    pub fn pid(&self) -> u32 {
+        self.process.pid
     }
 
     /// Whether the process has ended.

@@ -75,7 +75,7 @@ impl Hypervisor {
             "id": self.id(version),
             "hypervisor_hostname": self.node.name,
             "state": if self.up { "up" } else { "down" },
-            "status": if self.node.disabled.is_none() { "enabled" } else { "disabled" },
+            "status": crate::services::status_word(&self.node),
         })
     }
 
@@ -95,7 +95,7 @@ impl Hypervisor {
         out["hypervisor_type"] = json!(node.hypervisor);
         out["hypervisor_version"] = json!(node.hypervisor_version);
         out["host_ip"] = json!(node.address());
-        let disabled = node.disabled.as_ref().filter(|reason| !reason.is_empty());
+        let disabled = crate::services::disabled_reason(node);
         out["service"] = json!({ "host": node.name, "id": service_id(node, version), "disabled_reason": disabled });
         if version.at_least(2, 88) {
             out["uptime"] = json!(self.uptime(now));

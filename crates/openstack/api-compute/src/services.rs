@@ -34,16 +34,27 @@ pub(crate) fn service_id(node: &Node, version: Microversion) -> Value {
     if version.at_least(2, 53) { json!(node.id.to_string()) } else { json!(number_of(&node.id)) }
 }
 
+/// Whether new servers are placed on a node.
+pub(crate) fn status_word(node: &Node) -> &'static str {
+    if node.exclusion().is_none() { "enabled" } else { "disabled" }
+}
+
+/// The operator's reason, or else the error of the node's self-check, with Nova's prefix for automatic disabling.
+pub(crate) fn disabled_reason(node: &Node) -> Option<String> {
+    let failure = || node.health().self_check_failure.map(|error| format!("AUTO: cannot start guests: {error}"));
+    node.disabled.clone().filter(|reason| !reason.is_empty()).or_else(failure)
+}
+
 fn shown(cloud: &Compute, node: &Node, status: Option<&Status>, version: Microversion) -> Value {
     let mut out = json!({
         "id": service_id(node, version),
         "binary": BINARY,
         "host": node.name,
         "zone": node.zone,
-        "status": if node.disabled.is_none() { "enabled" } else { "disabled" },
+        "status": status_word(node),
         "state": if status == Some(&Status::Alive) { "up" } else { "down" },
         "updated_at": updated_at(cloud, status),
-        "disabled_reason": node.disabled.as_ref().filter(|reason| !reason.is_empty()),
+        "disabled_reason": disabled_reason(node),
     });
     if version.at_least(2, 11) {
         out["forced_down"] = Value::Bool(false);
@@ -230,9 +241,9 @@ async fn by_verb(cloud: &Compute, cx: &RequestCx, verb: &str, request: ServiceUp
     }
     let node = set(cloud, cx, &host, disabled.as_deref()).await?;
     let mut out = json!({
-        "host": node.name, "binary": BINARY, "status": if node.disabled.is_none() { "enabled" } else { "disabled" },
+        "host": node.name, "binary": BINARY, "status": status_word(&node),
     });
-    if let Some(reason) = node.disabled.filter(|reason| !reason.is_empty()) {
+    if let Some(reason) = disabled_reason(&node) {
         out["disabled_reason"] = json!(reason);
     }
     Ok(Json(json!({ "service": out })))

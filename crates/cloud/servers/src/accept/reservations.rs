@@ -189,7 +189,7 @@ impl Servers {
         // Without a scheduler, enabled nodes are used in store order.
         let hosts = self.view().read(|reader| {
             let nodes = reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node);
-            let eligible = nodes.filter(|node| node.disabled.is_none() && !request.excluded.contains(&node.name));
+            let eligible = nodes.filter(|node| node.exclusion().is_none() && !request.excluded.contains(&node.name));
             eligible.map(|node| node.name).collect()
         });
         Ok(SelectResponse { hosts: hosts.await?, ..SelectResponse::default() })

@@ -15,6 +15,7 @@ use crate::guest::care::care;
 use crate::guest::cpu_flags::CpuFlags;
 use crate::guest::full_pools;
 use crate::guest::hardware::DEFAULT_CPU_MODEL;
+use crate::guest::prepare::USERS_FIRST;
 use crate::guest::reports::Reports;
 use crate::layout::{GuestDir, Layout};
 use crate::migration::outgoing::OutgoingMigrations;
@@ -35,8 +36,8 @@ pub(crate) struct Guests {
     pub(crate) cpu_flags: CpuFlags,
     pub(crate) net: Arc<dyn Net>,
 
-    /// The release of QEMU.
-    pub(crate) version: (u64, u64, u64),
+    /// The release of QEMU; zeros while it is unknown.
+    pub(crate) version: parking_lot::Mutex<(u64, u64, u64)>,
     pub(crate) outgoing: OutgoingMigrations,
     pub(crate) root: bool,
 
@@ -82,7 +83,7 @@ impl Guests {
             cpu_flags: CpuFlags::new(config.withheld_cpu_flags),
             net,
 
-            version,
+            version: version.into(),
             outgoing: OutgoingMigrations::default(),
             root,
 
@@ -105,6 +106,14 @@ impl Guests {
         let confined =
             if self.root { "a user of its own for each guest" } else { "the agent's user for all guests (not root)" };
         facts.insert("users".into(), confined.into());
+    }
+
+    /// Chooses the accelerator, and determines the guest features.
+    pub(crate) async fn detect_capabilities(&self) {
+        self.kvm.probe(&self.tools, self.root.then_some(USERS_FIRST)).await;
+        if let Err(error) = self.refresh_features().await {
+            tracing::warn!(%error, "the node reports no CPU or disk traits");
+        }
     }
 
     /// Queries QEMU for the guest features under the current accelerator, and notifies the watcher if they changed.

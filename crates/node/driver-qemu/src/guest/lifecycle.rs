@@ -88,8 +88,20 @@ impl Guests {
         let key = |volume: &Volume| volume.encryption.map(|_| self.storage.keys.get(volume.id)).transpose();
         let secrets = spec.volumes.iter().map(key).collect::<Result<Vec<_>, _>>()?;
         let (dir, user) = (&dir, self.root.then_some(record.uid));
-        let start =
-            Start { guests: self, dir, secrets, ceph_key, spec, run, wanted, recorded, nic_backends, user, lock };
+        let start = Start {
+            guests: self,
+            dir,
+            secrets,
+            ceph_key,
+            spec,
+            run,
+            wanted,
+            recorded,
+            nic_backends,
+            user,
+            lock,
+            time_limit: None,
+        };
         let process = start.start()?;
         let running = self.track(spec.id, dir, process, run, Phase::Starting)?;
         running.wait_until_up().await?;
@@ -155,16 +167,16 @@ impl Guests {
         check_exported(into)
     }
 
-    /// Removes the test guests of an earlier release, which were booted from tenants' images.
+    /// Removes the guests of interrupted self-checks, and the KVM test guests of an earlier release.
     pub(crate) async fn remove_old_probes(&self) -> Result<()> {
-        for id in ids_in(&self.layout.probes()).context("cannot list old tests of KVM")? {
+        for id in ids_in(&self.layout.probes()).context("cannot list old test guests")? {
             self.remove_old_probe(id).await?;
         }
         Ok(())
     }
 
     async fn remove_old_probe(&self, id: GuestId) -> Result<()> {
-        let cannot = |error: std::io::Error| io_error("cannot remove an old test of KVM", &error);
+        let cannot = |error: std::io::Error| io_error("cannot remove an old test guest", &error);
         for left in process::scan().map_err(cannot)?.into_iter().filter(|one| one.guest == id) {
             if let Some((process, _)) = process::find_in(&[left], id, left.uid).map_err(cannot)? {
                 process.kill().map_err(cannot)?;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::time::Duration;
 
 use driver::hardware::{Firmware, Hardware};
 use driver::{GuestSpec, Run};
@@ -38,6 +39,9 @@ pub(crate) struct Start<'a> {
 
     /// The guest's lock: inherited by the process, and released when that exits.
     pub(crate) lock: File,
+
+    /// For the self-check: the process is killed after this time, and its hardware is not recorded.
+    pub(crate) time_limit: Option<Duration>,
 }
 
 impl Start<'_> {
@@ -138,13 +142,21 @@ impl Start<'_> {
         let argv = argv::argv(&plan, &mut self.recorded);
         self.recorded.check()?;
         // Written before the process starts, so that after a crash the next start finds the same slots.
-        if rescue.is_none() && HardwareRecord::read(self.dir)?.as_ref() != Some(&self.recorded) {
+        let is_recorded = rescue.is_none() && self.time_limit.is_none();
+        if is_recorded && HardwareRecord::read(self.dir)?.as_ref() != Some(&self.recorded) {
             self.recorded.write(self.dir)?;
         }
+        self.guests.record_start(self.dir, self.run, &argv);
         let limits = Limits::of(spec.vcpus, spec.memory_mib, accel);
         let groups = cgroups.ensure(spec.id, limits).context("cannot set up the guest's cgroups")?;
-        let launch =
-            Launch { program: &tools.qemu, argv, descriptors, log, groups, user: self.user, accel, background: false };
+        let (program, argv) = match self.time_limit {
+            Some(limit) => {
+                let qemu = tools.qemu.to_string_lossy().into_owned();
+                (Path::new("timeout"), [vec!["--signal=KILL".into(), limit.as_secs().to_string(), qemu], argv].concat())
+            }
+            None => (tools.qemu.as_path(), argv),
+        };
+        let launch = Launch { program, argv, descriptors, log, groups, user: self.user, accel, background: false };
         launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))
     }
 }

@@ -210,7 +210,7 @@ impl Guests {
     async fn send_memory(&self, running: &Running, guest: GuestId, to: &OutgoingMigration) -> Result<()> {
         let on = ["return-path", "pause-before-switchover", "auto-converge"];
         running.set_for_migration(&on, CREDENTIALS, Some(DOWNTIME_LIMIT_MS)).await.map_err(cannot)?;
-        let misses_pages = self.kvm.accel() == Accel::Tcg && self.version.0 < TCG_LIVE_MIGRATION_MIN;
+        let misses_pages = self.kvm.accel() == Accel::Tcg && self.version.lock().0 < TCG_LIVE_MIGRATION_MIN;
         let mut events = running.monitor.events();
         let mut paused_at = None;
         if misses_pages {

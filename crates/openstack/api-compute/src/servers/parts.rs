@@ -1,4 +1,4 @@
-//! Subresources of a server: addresses, security groups, and unsupported ones.
+//! Subresources of a server: addresses, security groups, and the password.
 
 use std::collections::BTreeSet;
 
@@ -61,13 +61,6 @@ pub(crate) async fn security_groups(
         Ok(out)
     });
     Ok(Json(json!({ "security_groups": groups.await? })))
-}
-
-/// `GET /servers/{id}/diagnostics`
-pub(crate) async fn diagnostics(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<(), Fault> {
-    common::admin(&caller, "os_compute_api:os-server-diagnostics")?;
-    with_server(&cloud, &caller, &id, |_, _| Ok(())).await?;
-    Err(fault::not_yet("show diagnostics of a server"))
 }
 
 /// `GET /servers/{id}/os-server-password`: the password posted by the guest, encrypted with the server's key pair.
