@@ -138,6 +138,12 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
             copy(&file, &staged_path(&format!("{to}/{}", name(&file)))?)?;
         }
     }
+    // The previous release has no such files.
+    if source("packaging/monitoring").exists() {
+        for file in files(&source("packaging/monitoring"))? {
+            copy(&file, &staged_path(&format!("usr/share/mainstay/monitoring/{}", name(&file)))?)?;
+        }
+    }
     copy(&source("packaging/sysusers.conf"), &staged_path("usr/lib/sysusers.d/mainstay.conf")?)?;
     copy(&paths::guest_image(), &staged_path("usr/share/mainstay/tiny.qcow2")?)?;
     fs::create_dir_all(tree.join("etc/mainstay"))?;

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
 use crate::run;
-use crate::{cloud_image, host_image, on_debian, qemu};
+use crate::{cloud_image, host_image, on_debian, paths, qemu};
 
 /// Packages for running a cell with guests and booting its first server.
 const CELL: &[&str] = &[
@@ -93,6 +94,20 @@ pub(crate) fn for_migrations() -> anyhow::Result<()> {
 /// Installs an ACME server and an ACME client. Neither package starts a service.
 pub(crate) fn for_acme() -> anyhow::Result<()> {
     install(["lego", "openssl", "pebble"].into())
+}
+
+/// Unpacks Debian's Prometheus below `target`, and returns the directory of its programs. Installing the package would start
+/// a server on all addresses.
+pub(crate) fn unpack_prometheus() -> anyhow::Result<PathBuf> {
+    let dir = paths::target().join("debian-prometheus");
+    if dir.exists() {
+        std::fs::remove_dir_all(&dir)?;
+    }
+    std::fs::create_dir_all(&dir)?;
+    run::check(run::command("apt-get").current_dir(&dir).args(["-qq", "download", "prometheus"]))?;
+    let package = std::fs::read_dir(&dir)?.next().context("apt-get has downloaded no package")??.path();
+    run::check(run::command("dpkg-deb").arg("--extract").arg(package).arg(&dir))?;
+    Ok(dir.join("usr/bin"))
 }
 
 /// Installs libFuzzer, and the C++ library that it needs.

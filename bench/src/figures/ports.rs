@@ -212,7 +212,10 @@ impl Testbed {
 
     async fn quiet(&self) -> anyhow::Result<IdleActivity> {
         self.rest().await?;
-        let calls = || self.metrics.sum(SERVED, |labels| !labels.contains("/mainstay.liveness."));
+        // A scrape of a coordinator causes health checks.
+        let is_counted =
+            |labels: &str| !labels.contains("/mainstay.liveness.") && !labels.contains("/mainstay.health.");
+        let calls = || self.metrics.sum(SERVED, is_counted);
         let (calls_before, written_before, (bytes, packets)) = (calls().await?, self.written()?, probe::carried()?);
         tokio::time::sleep(QUIET).await;
         let (bytes_after, packets_after) = probe::carried()?;

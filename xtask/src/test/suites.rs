@@ -28,6 +28,7 @@ pub(super) const TARGETS: &[&str] = &[
     "nbd",
     "pools",
     "buckets",
+    "monitoring",
     "kernel",
     "storms",
     "planted",
@@ -44,6 +45,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("flood", "Terraform and the openstack client on a cell that another project floods", client::flood::suite),
     ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
     ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
+    ("monitoring", "each alert in Debian's Prometheus, for its fault in a real cell", monitoring),
     ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),
     ("consoles", "a browser that types into a server", client::consoles::suite),
     ("pages", "the web console in a browser: daily tasks, three screen sizes, many servers", client::pages::suite),
@@ -151,6 +153,13 @@ fn buckets() -> anyhow::Result<()> {
     let mut command = built();
     let path = first_in_path(go::build("s3", &[BUCKETS])?)?;
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "buckets"])).map(drop)
+}
+
+fn monitoring() -> anyhow::Result<()> {
+    super::build()?;
+    let (mut command, path) = (built(), first_in_path(packages::unpack_prometheus()?)?);
+    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "monitoring"]))
+        .map(drop)
 }
 
 /// `PATH` with `dir` prepended.

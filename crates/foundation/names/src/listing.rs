@@ -86,6 +86,8 @@ impl Listing {
     pub const HTTPS: &str = "https";
     /// The kind of endpoint of Prometheus metrics.
     pub const METRICS: &str = "metrics";
+    /// The kind of endpoint of Prometheus metrics over TLS.
+    pub const METRICS_TLS: &str = "metrics-tls";
 
     /// The target for calls to this process.
     pub fn target(&self) -> Option<Target> {

@@ -37,6 +37,7 @@ use self::trust::TrustedCas;
 use crate::revoked::RevokedKeys;
 
 pub use client::TlsPeers;
+pub use handshakes::{HandshakeSlot, Handshakes};
 pub use pinned::{PinnedWire, pinned};
 pub use probe::TcpProber;
 pub use server::{ListenError, Listener};
@@ -195,6 +196,11 @@ impl Credentials {
         let other = current.cert != own.cert;
         *current = own;
         Ok(other)
+    }
+
+    /// This process's current certificate and key, for a TLS server with its own rules for clients.
+    pub fn certified_key(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.own.0.read())
     }
 
     /// This process's current signing key, with its certificate; `None` if there is none.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use world::BoxFuture;
 
 /// Upper bounds of the buckets of a duration, in microseconds: powers of four from 64 µs to about 67 s.
 const BUCKETS_US: [u64; BUCKETS] =
@@ -78,6 +79,7 @@ impl Metric {
 /// Label values and a number, read at scrape time.
 pub type Sample = (Vec<String>, f64);
 type ReadFn = Box<dyn Fn() -> Vec<Sample> + Send + Sync>;
+type RefreshFn = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 struct Family {
     metric: &'static Metric,
@@ -89,6 +91,7 @@ struct Family {
 #[derive(Clone, Default)]
 pub struct Metrics {
     families: Arc<RwLock<BTreeMap<&'static str, Arc<Family>>>>,
+    refreshes: Arc<RwLock<Vec<RefreshFn>>>,
 }
 
 /// Counts events.
@@ -125,6 +128,16 @@ impl Metrics {
     /// A counter or gauge whose values `read` returns at each scrape.
     pub fn read(&self, metric: &'static Metric, read: impl Fn() -> Vec<Sample> + Send + Sync + 'static) {
         drop(self.family(metric, &[MetricKind::Counter, MetricKind::Gauge], Some(Box::new(read))));
+    }
+
+    /// Registers `refresh`, which collects values that take time, for [`Metrics::read`] callbacks to return.
+    pub fn before_scrape(&self, refresh: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        self.refreshes.write().push(Box::new(refresh));
+    }
+
+    /// One future for each function of [`Metrics::before_scrape`]. An endpoint runs them before [`Metrics::render`].
+    pub fn refreshes(&self) -> Vec<BoxFuture<'static, ()>> {
+        self.refreshes.read().iter().map(|refresh| refresh()).collect()
     }
 
     fn family(&self, metric: &'static Metric, kinds: &[MetricKind], read: Option<ReadFn>) -> Arc<Family> {

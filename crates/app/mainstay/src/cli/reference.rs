@@ -132,7 +132,8 @@ fn events() -> String {
 fn metrics() -> String {
     let mut page = format!(
         "# Metrics\n\n{NOTE}Each process serves its metrics to Prometheus on loopback, at the [address](ports.md) of its \
-         `--metrics-listen`, which `mainstay status` shows.\n\n| metric | kind | labels | |\n| --- | --- | --- | --- |\n"
+         `--metrics-listen`, which `mainstay status` shows, and [over TLS](../monitoring.md) to a central one. Coordinators also \
+         report the whole cell, so aggregate those metrics with `max`.\n\n| metric | kind | labels | |\n| --- | --- | --- | --- |\n"
     );
     for metric in telemetry::metrics::table::TABLE {
         let (kind, labels, help) = (metric.kind.type_name(), metric.labels.join(", "), escaped(metric.help()));

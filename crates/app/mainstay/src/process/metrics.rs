@@ -1,55 +1,97 @@
-//! Serves Prometheus metrics on loopback, and registers the metrics that are read on demand.
+//! Opens the metrics endpoints of a process, and registers the metrics that are read on demand.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use coordinator::record::{busy_key, id_in};
 use coordinator::{Coordinator, Operation};
+use members::rotation::AuthorityKind;
+use monitoring::https::Endpoint;
+use monitoring::{Scraper, ServerTls};
+use names::Listing;
+use rpc::tls::Credentials;
 use store::View;
 use telemetry::metrics::{Counter, Histogram, Metric, Metrics, Sample, table};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpListener;
 use world::{Mono, World};
 
-/// A request that takes longer is dropped. Clients are on this machine.
-const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
-/// The limit on concurrent requests: a stalled client must not block the others.
-const REQUESTS_MAX: usize = 64;
-/// Wait before the next accept when the last one failed.
-const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
+use super::certificates::Certificates;
+use super::membership::Membership;
+use super::options::TelemetryOptions;
+use crate::home::Home;
 
-/// Serves `metrics` on `listen`, which must be loopback because there is no authentication. Returns the bound address.
-pub async fn serve(world: &World, metrics: &Metrics, listen: SocketAddr) -> anyhow::Result<SocketAddr> {
-    if !listen.ip().is_loopback() {
-        bail!("metrics are served on loopback only, not on {listen}: --metrics-listen 127.0.0.1:PORT");
-    }
-    let listener = TcpListener::bind(listen).await.with_context(|| {
+/// The bound TLS endpoint, which is not served until the process has its certificate.
+pub struct TlsListener {
+    listener: TcpListener,
+    /// The address at which other hosts reach it.
+    address: SocketAddr,
+    scraper: Scraper,
+}
+
+/// The served TLS endpoint.
+pub struct TlsEndpoint {
+    pub endpoint: Arc<Endpoint>,
+    /// The address at which other hosts reach it.
+    pub address: SocketAddr,
+}
+
+/// Serves `metrics` on loopback, and returns that address and the TLS listener. `own` is the process's RPC address.
+pub async fn serve(
+    world: &World,
+    metrics: &Metrics,
+    options: &TelemetryOptions,
+    own: IpAddr,
+) -> anyhow::Result<(SocketAddr, TlsListener)> {
+    let listen = options.metrics_listen;
+    ensure!(
+        listen.ip().is_loopback(),
+        "--metrics-listen has no authentication, so it serves on loopback only, not on {listen}: use --metrics-tls-listen \
+         {listen} and `mainstay monitoring add`"
+    );
+    let plain = TcpListener::bind(listen).await.with_context(|| {
         format!("cannot serve metrics on {listen} (--metrics-listen 127.0.0.1:PORT chooses another port)")
     })?;
-    let address = listener.local_addr()?;
-    let (metrics, own) = (metrics.clone(), world.clone());
-    world.spawn("metrics", async move {
-        let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
-        loop {
-            let Ok(permit) = Arc::clone(&requests).acquire_owned().await else { return };
-            let Ok((socket, _)) = listener.accept().await else {
-                own.sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
-            let (metrics, task) = (metrics.clone(), own.clone());
-            own.spawn("metrics request", async move {
-                let answered = task.timeout(WAIT_MAX, answer(socket, &metrics)).await;
-                if !matches!(answered, Ok(Ok(()))) {
-                    tracing::debug!("a metrics client disconnected");
-                }
-                drop(permit);
-            });
-        }
-    });
-    Ok(address)
+    let (plain_address, scraper) = (plain.local_addr()?, Scraper::new(world, metrics));
+    monitoring::plain::serve(world, plain, &scraper);
+
+    let listen = options.metrics_tls_listen.unwrap_or(SocketAddr::new(own, 0));
+    let listener = TcpListener::bind(listen).await.with_context(|| {
+        format!("cannot serve metrics on {listen} (the address of --metrics-tls-listen, or else of --rpc-listen)")
+    })?;
+    let mut address = listener.local_addr()?;
+    if address.ip().is_unspecified() {
+        address.set_ip(own);
+    }
+    Ok((plain_address, TlsListener { listener, address, scraper }))
+}
+
+impl TlsListener {
+    /// Serves with the certificate of `credentials`, and advertises the address for service discovery.
+    pub fn serve(
+        self,
+        world: &World,
+        home: &Home,
+        (credentials, certificates): (&Credentials, &Certificates),
+        settings: &Arc<config::Settings>,
+        membership: &Membership,
+    ) -> anyhow::Result<TlsEndpoint> {
+        let TlsListener { listener, address, scraper } = self;
+        let tls = ServerTls::new(credentials, settings);
+        let (home, updated) = (home.clone(), Arc::clone(&tls));
+        let load_chain = move || -> anyhow::Result<()> {
+            let rotation = home.rotation(AuthorityKind::Cell)?;
+            Ok(updated.set_cross_certificates(&rotation.map(|it| it.cross_certificates).unwrap_or_default())?)
+        };
+        load_chain()?;
+        certificates.on_change(load_chain);
+        let endpoint = Endpoint::serve(world, listener, &scraper, &tls)?;
+        membership.session.report(|listing| {
+            listing.endpoints.insert(Listing::METRICS_TLS.to_owned(), address.to_string());
+        });
+        Ok(TlsEndpoint { endpoint, address })
+    }
 }
 
 /// Adds the release of this process and the format level of the cell.
@@ -59,20 +101,6 @@ pub fn describe_release(metrics: &Metrics, settings: &Arc<config::Settings>) {
     metrics.read(&table::BUILD_INFO, move || vec![(labels.clone(), 1.0)]);
     let settings = Arc::clone(settings);
     metrics.read(&table::FORMAT_LEVEL, move || vec![(Vec::new(), f64::from(settings.format().number()))]);
-}
-
-/// One request per connection; every request gets all metrics.
-async fn answer(mut socket: TcpStream, metrics: &Metrics) -> std::io::Result<()> {
-    let mut head = [0; 4096];
-    let _length = socket.read(&mut head).await?;
-    let body = metrics.render();
-    let head = format!(
-        "HTTP/1.1 200 OK\r\ncontent-type: text/plain; version=0.0.4\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
-        body.len()
-    );
-    socket.write_all(head.as_bytes()).await?;
-    socket.write_all(body.as_bytes()).await?;
-    socket.shutdown().await
 }
 
 /// Counts the store's writes.

@@ -56,6 +56,10 @@ pub struct TelemetryOptions {
     /// The address for Prometheus metrics, on loopback. Port 0 picks a free one, which `mainstay status` shows.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub metrics_listen: SocketAddr,
+    /// The address for Prometheus metrics and service discovery over TLS, for the clients of `mainstay monitoring add`
+    /// [default: a free port at the RPC address].
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub metrics_tls_listen: Option<SocketAddr>,
     /// An OpenTelemetry collector for traces (OTLP over HTTP), as http://HOST:PORT or https://HOST:PORT.
     #[arg(long, env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,

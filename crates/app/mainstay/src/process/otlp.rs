@@ -167,7 +167,7 @@ mod tests {
 
     fn options(endpoint: String, otlp_ca: Option<std::path::PathBuf>) -> TelemetryOptions {
         let metrics_listen = ([127, 0, 0, 1], 0).into();
-        TelemetryOptions { metrics_listen, otlp_endpoint: Some(endpoint), otlp_ca }
+        TelemetryOptions { metrics_listen, metrics_tls_listen: None, otlp_endpoint: Some(endpoint), otlp_ca }
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ pub(super) const SLOTS: usize = 512;
 const EVICTION_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// The handshake slots of one listener.
-pub(super) struct Handshakes {
+pub struct Handshakes {
     world: World,
     slots: usize,
     open: Mutex<OpenHandshakes>,
@@ -34,12 +34,13 @@ struct OpenHandshakes {
 }
 
 impl Handshakes {
-    pub(super) fn new(world: &World, slots: usize) -> Arc<Handshakes> {
+    /// Allows `slots` handshakes at a time.
+    pub fn new(world: &World, slots: usize) -> Arc<Handshakes> {
         Arc::new(Handshakes { world: world.clone(), slots, open: Mutex::default(), freed: Notify::new() })
     }
 
     /// Waits for a slot.
-    pub(super) async fn acquire(self: &Arc<Self>) -> HandshakeSlot {
+    pub async fn acquire(self: &Arc<Self>) -> HandshakeSlot {
         loop {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
@@ -71,7 +72,7 @@ impl Handshakes {
 }
 
 /// A handshake slot, freed on drop.
-pub(super) struct HandshakeSlot {
+pub struct HandshakeSlot {
     handshakes: Arc<Handshakes>,
     number: u64,
     evicted: Arc<Notify>,
@@ -79,7 +80,7 @@ pub(super) struct HandshakeSlot {
 
 impl HandshakeSlot {
     /// Completes when another handshake has evicted this one.
-    pub(super) async fn evicted(&self) {
+    pub async fn evicted(&self) {
         self.evicted.notified().await;
     }
 }

@@ -16,20 +16,76 @@ macro_rules! table {
 }
 
 table! {
+    /// Resources that servers hold on the nodes that accept servers, in the unit of the resource class.
+    ALLOCATED = "mainstay_allocated_resources", Gauge ["zone", "class"];
+    /// Contents of images and backups without a reachable replica.
+    BLOBS_UNAVAILABLE = "mainstay_blobs_unavailable", Gauge [];
+    /// Contents of images and backups with too few reachable replicas.
+    BLOBS_UNDER_REPLICATED = "mainstay_blobs_under_replicated", Gauge [];
     /// Always 1. The labels are the version and commit of this process, and the newest format level that it supports.
     BUILD_INFO = "mainstay_build_info", Gauge ["version", "commit", "format"];
     /// Events, by outcome: published, dropped (queue full), or unsigned.
     BUS_EVENTS = "mainstay_bus_events_total", Counter ["outcome"];
+    /// The capacity of the nodes that accept servers, including overcommit, in the unit of the resource class.
+    CAPACITY = "mainstay_capacity_resources", Gauge ["zone", "class"];
+    /// When a certificate expires, in seconds since 1970.
+    CERTIFICATE_EXPIRY = "mainstay_certificate_expiry_timestamp_seconds", Gauge ["holder", "certificate"];
+    /// The least by which the clock of a process is ahead of the control hosts' clocks.
+    CLOCK_SKEW = "mainstay_clock_skew_seconds", Gauge ["peer"];
     /// The size of the largest database file of etcd's members, including free pages.
     ETCD_FILE = "mainstay_etcd_file_bytes", Gauge [];
     /// The part of etcd's database that holds records and history.
     ETCD_IN_USE = "mainstay_etcd_in_use_bytes", Gauge [];
+    /// 1 if a member of etcd is the leader, otherwise 0.
+    ETCD_MEMBER_LEADER = "mainstay_etcd_member_leader", Gauge ["member"];
+    /// 1 if a member of etcd responds, otherwise 0.
+    ETCD_MEMBER_UP = "mainstay_etcd_member_up", Gauge ["member"];
     /// The lowest quota of etcd's members.
     ETCD_QUOTA = "mainstay_etcd_quota_bytes", Gauge [];
     /// The format level of the cell, as this process knows it.
     FORMAT_LEVEL = "mainstay_format_level", Gauge [];
+    /// CPU time of a guest's process. The labels are the ids of its server and project.
+    GUEST_CPU = "mainstay_guest_cpu_seconds_total", Counter ["node", "server", "project"];
+    /// Bytes of a guest's disk, by direction: read or write. The disk is root, rescue, cd, config-drive, or the id of a volume.
+    GUEST_DISK_BYTES = "mainstay_guest_disk_bytes_total", Counter ["node", "server", "project", "disk", "direction"];
+    /// Failed requests of a guest's disk.
+    GUEST_DISK_ERRORS = "mainstay_guest_disk_errors_total", Counter ["node", "server", "project", "disk"];
+    /// Requests of a guest's disk, by direction: read or write.
+    GUEST_DISK_REQUESTS = "mainstay_guest_disk_requests_total", Counter ["node", "server", "project", "disk", "direction"];
+    /// The memory size of a running guest.
+    GUEST_MEMORY = "mainstay_guest_memory_bytes", Gauge ["node", "server", "project"];
+    /// The host memory that a guest's process occupies.
+    GUEST_MEMORY_RESIDENT = "mainstay_guest_memory_resident_bytes", Gauge ["node", "server", "project"];
+    /// Bytes of a guest's NIC, by direction as the guest sees it: receive or transmit.
+    GUEST_NETWORK_BYTES = "mainstay_guest_network_bytes_total", Counter ["node", "server", "project", "port", "direction"];
+    /// Dropped packets of a guest's NIC, by direction: receive or transmit.
+    GUEST_NETWORK_DROPS = "mainstay_guest_network_drops_total", Counter ["node", "server", "project", "port", "direction"];
+    /// Packets of a guest's NIC, by direction: receive or transmit.
+    GUEST_NETWORK_PACKETS = "mainstay_guest_network_packets_total", Counter ["node", "server", "project", "port", "direction"];
+    /// 1 if a guest's QEMU did not respond in time, otherwise 0. Its disk metrics are then missing.
+    GUEST_UNRESPONSIVE = "mainstay_guest_unresponsive", Gauge ["node", "server", "project"];
+    /// The number of vCPUs of a running guest.
+    GUEST_VCPUS = "mainstay_guest_vcpus", Gauge ["node", "server", "project"];
+    /// Busy time of all CPUs of a node's host.
+    HOST_CPU = "mainstay_host_cpu_seconds_total", Counter ["node"];
+    /// The number of CPUs of a node's host.
+    HOST_CPUS = "mainstay_host_cpus", Gauge ["node"];
+    /// Bytes of all disks of a node's host, by direction: read or write.
+    HOST_DISK_BYTES = "mainstay_host_disk_bytes_total", Counter ["node", "direction"];
+    /// The memory size of a node's host.
+    HOST_MEMORY = "mainstay_host_memory_bytes", Gauge ["node"];
+    /// The memory of a node's host that is not available to new processes.
+    HOST_MEMORY_USED = "mainstay_host_memory_used_bytes", Gauge ["node"];
+    /// Bytes of all physical NICs of a node's host, by direction: receive or transmit.
+    HOST_NETWORK_BYTES = "mainstay_host_network_bytes_total", Counter ["node", "direction"];
+    /// The size of the file system that holds a node's disks.
+    HOST_STORAGE = "mainstay_host_storage_bytes", Gauge ["node"];
+    /// The free space of the file system that holds a node's disks.
+    HOST_STORAGE_FREE = "mainstay_host_storage_free_bytes", Gauge ["node"];
     /// Requests to the public API.
     HTTP = "mainstay_http_seconds", Seconds ["method", "route", "status"];
+    /// When this control host last completed a scheduled backup, in seconds since 1970. Missing if it never has.
+    LAST_BACKUP = "mainstay_last_backup_timestamp_seconds", Gauge [];
     /// The requests or operations that a limit currently allows at the same time.
     LIMIT_CONCURRENCY = "mainstay_limit_concurrency", Gauge ["limit"];
     /// Time that delayed requests have waited for a limit.
@@ -52,18 +108,40 @@ table! {
     LOG_BYTES = "mainstay_log_bytes_total", Counter [];
     /// Syncs of the agent's log. Appends share them.
     LOG_SYNCS = "mainstay_log_syncs_total", Counter [];
+    /// 0 if an operator has disabled or drained a node, otherwise 1.
+    NODE_ENABLED = "mainstay_node_enabled", Gauge ["node"];
+    /// 0 if a node cannot start guests, otherwise 1.
+    NODE_SELF_CHECK = "mainstay_node_self_check_ok", Gauge ["node"];
+    /// Servers on a node.
+    NODE_SERVERS = "mainstay_node_servers", Gauge ["node"];
+    /// 1 if a node's agent is alive, otherwise 0. Removed nodes are not listed.
+    NODE_UP = "mainstay_node_up", Gauge ["node"];
+    /// Nodes, by state: up (accepts servers), disabled, failing (cannot start guests), or down.
+    NODES = "mainstay_nodes", Gauge ["state"];
+    /// Operations of the whole cell whose current step has failed, and is retried.
+    OPERATIONS_STUCK = "mainstay_operations_stuck", Gauge [];
     /// Spans offered to the trace collector, by outcome: sent, dropped (queue full), or given up.
     OTLP_SPANS = "mainstay_otlp_spans_total", Counter ["outcome"];
+    /// Problems in `mainstay status`, by kind and subject. Only the first 500 subjects of each kind.
+    PROBLEM_SUBJECTS = "mainstay_problem_subjects", Gauge ["kind", "severity", "subject"];
+    /// Problems in `mainstay status`, by kind. Every kind is listed, with 0 if it is absent.
+    PROBLEMS = "mainstay_problems", Gauge ["kind", "severity"];
     /// Calls of other processes being served.
     RPC_OPEN = "mainstay_rpc_in_flight", Gauge [];
     /// Calls of other processes refused before they began.
     RPC_REFUSED = "mainstay_rpc_refused_total", Counter ["reason"];
     /// Calls of other processes served, by method and verdict: ok, no, not-now, or unknown.
     RPC_SERVED = "mainstay_rpc_served_seconds", Seconds ["method", "verdict"];
+    /// Servers of the cell.
+    SERVERS = "mainstay_servers", Gauge [];
     /// Operations and node commands refused because of their signatures, by target (operation or command) and reason.
     SIGNATURE_REFUSALS = "mainstay_signature_refusals_total", Counter ["target", "reason"];
     /// Steps of requests, by name.
     SPANS = "mainstay_span_seconds", Seconds ["span", "outcome"];
+    /// The age of the status from which this process derives the metrics of the whole cell.
+    STATUS_AGE = "mainstay_status_age_seconds", Gauge [];
+    /// 1 if the store responds to this process, otherwise 0.
+    STORE_AVAILABLE = "mainstay_store_available", Gauge [];
     /// Bytes of keys and values written to the embedded store.
     STORE_BYTES = "mainstay_store_bytes_total", Counter [];
     /// Transactions committed to the embedded store.

@@ -18,7 +18,7 @@ const ETCD: &str = include_str!("../../../../../../packaging/systemd/mainstay-et
 
 pub(super) fn page() -> String {
     let mut page = format!(
-        "# Ports\n\n{NOTE}The services of the Debian package listen on these ports. Options in `/etc/mainstay` [change them](../hosts.md#services). \
+        "# Ports\n\n{NOTE}The services of the Debian package listen on these ports. Options in `/etc/mainstay` [change them](../configuration.md#services). \
          [install.md](../install.md#ports) says which clients need which port.\n\nProcesses that are started by hand listen where the column \
          \"by hand\" says, and so does a cell that `mainstay up` or `mainstay dev` starts. Port 0 is any free port, which `mainstay status` \
          shows.\n\n| role | port | protocol | option | by hand | |\n| --- | --- | --- | --- | --- | --- |\n"
@@ -32,7 +32,8 @@ pub(super) fn page() -> String {
             let port = port_in(unit, &format!("--{long}")).unwrap_or("none");
             let default = option.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
             let default = default.or_else(|| (long == "listen").then(|| DEFAULT_LISTEN.to_owned()));
-            let by_hand = default.map_or_else(|| "none".to_owned(), |address| format!("`{address}`"));
+            let unset = if long == "metrics-tls-listen" { "any free port" } else { "none" };
+            let by_hand = default.map_or_else(|| unset.to_owned(), |address| format!("`{address}`"));
             let text = escaped(&help(option));
             let _infallible = writeln!(page, "| {role} | {port} | {protocol} | `--{long}` | {by_hand} | {text} |");
         }
