@@ -26,6 +26,11 @@ pub(crate) fn path() -> &'static Path {
     })
 }
 
+/// A command that runs the program.
+pub fn command() -> Command {
+    Command::new(path())
+}
+
 fn built() -> PathBuf {
     let own = std::env::current_exe().expect("the running test has a path");
     let profile = own.ancestors().find(|dir| dir.ends_with("deps")).or(Some(&own)).and_then(Path::parent);
@@ -56,6 +61,9 @@ fn build(profile: &Path) {
     command.arg("--target-dir").arg(profile.parent().expect("the profile is in the target directory"));
     if profile.ends_with("release") {
         command.arg("--release");
+    } else {
+        // As in a build of the whole workspace.
+        command.args(["--features", "planted/switches"]);
     }
     let status = command.status().expect("cargo can be started");
     assert!(status.success(), "the program under test does not build: {status}");

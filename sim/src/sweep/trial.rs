@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use recording::Recorder;
 
 use super::{Script, script};
 use crate::cell::{Cell, Daemon, Shape, Size};
@@ -185,20 +186,25 @@ struct Progress {
 
 /// Runs `script` with the faults of `plan`, which is sorted by boundary number.
 pub fn run(script: Script, seed: u64, plan: &[Injection]) -> Trial {
-    run_in(script, size(script, coordinators(plan)), 0, seed, plan)
+    run_in(script, size(script, coordinators(plan)), 0, seed, plan).0
+}
+
+/// [`run`], for the recordings of its operations.
+pub fn recorders(script: Script, seed: u64, plan: &[Injection]) -> Vec<Arc<Recorder>> {
+    run_in(script, size(script, coordinators(plan)), 0, seed, plan).1
 }
 
 /// Runs `script` without faults in a cell with two coordinators.
 pub fn run_with_two(script: Script, seed: u64) -> Trial {
-    run_in(script, size(script, 2), 0, seed, &[])
+    run_in(script, size(script, 2), 0, seed, &[]).0
 }
 
 /// Runs `script` in a cell with `others` other servers.
 pub fn run_among(script: Script, others: usize, seed: u64, plan: &[Injection]) -> Trial {
-    run_in(script, size(script, coordinators(plan)), others, seed, plan)
+    run_in(script, size(script, coordinators(plan)), others, seed, plan).0
 }
 
-fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injection]) -> Trial {
+fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injection]) -> (Trial, Vec<Arc<Recorder>>) {
     let exec = Exec::new(seed, false);
     let (cell, exited) = Cell::new(&exec, size);
     let progress = Arc::new(Mutex::new(Progress { plan: plan.to_vec(), ..Progress::default() }));
@@ -219,7 +225,7 @@ fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injectio
     trial.violations.extend(cell.violations());
     trial.lines = exec.lines();
     cell.end();
-    trial
+    (trial, cell.take_recorders())
 }
 
 async fn play(

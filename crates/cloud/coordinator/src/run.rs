@@ -86,7 +86,7 @@ struct ActiveOperation {
 }
 
 /// The outside as a transition sees it: recorded while the transition has a tape.
-struct Recorded {
+struct RecordedContext {
     world: World,
     view: RecordedView,
     peers: Arc<dyn Peers>,
@@ -96,7 +96,7 @@ struct Recorded {
 pub struct Coordinator {
     view: Arc<View>,
     ring: Arc<Ring>,
-    recorded: Recorded,
+    recorded: RecordedContext,
     directory: Arc<Directory>,
     /// May contain several versions of a workflow: operations finish under the version that they began with.
     workflows: Vec<Workflow>,
@@ -148,7 +148,7 @@ impl Coordinator {
         Arc::new(Coordinator {
             view: Arc::clone(view),
             ring: Arc::clone(ring),
-            recorded: Recorded { world, view: RecordedView::new(view), peers },
+            recorded: RecordedContext { world, view: RecordedView::new(view), peers },
             directory: Arc::clone(directory),
             workflows,
             queues: Queues::start(ring.world(), options.concurrent),
