@@ -1,6 +1,8 @@
 //! Images and backups in a bucket of a real S3 service: they are available without a replica on any control host, and
 //! are deleted once unreferenced.
 
+mod full_backup;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -5,12 +5,13 @@
 //! --suite installed` builds both. The module `upgrade` also needs the previous release's package, and is run by `cargo
 //! xtask upgrade`.
 
+mod recovery;
 mod site;
 mod upgrade;
 
 use std::time::Duration;
 
-use cell_tests::rig::site::{Package, Release, commands};
+use cell_tests::rig::site::{Package, Release, commands, section};
 use cell_tests::until;
 use site::{Session, Site};
 
@@ -32,7 +33,7 @@ fn first_server_and_one_host_as_the_manual_says() {
     assert_eq!(bridges(), "");
     until("the node is up", SETTLES_WITHIN, || site.nodes_up(1));
     let server = site.server("stays");
-    server.ssh_output(host, "uname");
+    recovery::recover_one_host(&site, &server);
 
     // Removing the package shuts guests down and leaves the stored data.
     host.must("apt-get -y remove mainstay");
@@ -84,8 +85,11 @@ fn three_host_cluster_follows_the_manual() {
     }
     site.host_mut("c2").lose_power();
     until("every node is up after the power loss", SETTLES_WITHIN, || site.nodes_up(3));
+    sessions.retain(|session| session.host != "c2");
 
-    commands("maintenance.md").iter().for_each(|block| drop(site.run_manual_block(block)));
+    site.run_manual_block(&section("keys.md", "Keep the unlock key elsewhere"));
+    site.run_manual_block(&section("certificates.md", "Certificates"));
     until("every node is up after the maintenance", SETTLES_WITHIN, || site.nodes_up(3));
-    until("the audit is clean", SETTLES_WITHIN, || site.host("c1").run("mainstay audit"));
+    recovery::back_up_and_recover(&site);
+    assert_all_alive(&site, &sessions);
 }

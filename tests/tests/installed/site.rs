@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use cell_tests::rig::booted::{BootedHost, target};
 use cell_tests::rig::site::{self, Package, Release};
-use cell_tests::{Client, pause, until};
+use cell_tests::{Client, base64, pause, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// Allows for emulated guests on a busy machine.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
 const BEATS_WITHIN: Duration = Duration::from_secs(30);
+/// The beginning of the problem of a node whose kernel lacks WireGuard.
+pub(crate) const NO_WIREGUARD: &str = "networks end at ";
 
 pub(crate) struct Site {
     site: site::Site,
@@ -51,8 +53,10 @@ impl Site {
         let (status, nodes) = (both.next().unwrap_or_default(), both.next().unwrap_or_default());
         let up = nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count();
         // The underlying kernel may lack WireGuard.
-        let is_ours = |problem: &Value| problem.as_str().is_none_or(|output| !output.starts_with("networks end at "));
-        let well = !status["troubles"].as_array().into_iter().flatten().any(is_ours);
+        let is_ours = |problem: &Value| !problem.to_string().contains(NO_WIREGUARD) && problem["severity"] != "notice";
+        // The previous release lists only texts.
+        let problems = status.get("problems").unwrap_or(&status["troubles"]);
+        let well = !problems.as_array().into_iter().flatten().any(is_ours);
         if up == count && well { Ok(()) } else { Err(output) }
     }
 
@@ -69,7 +73,7 @@ impl Site {
     }
 
     /// The cloud's administrator. The first call also allows SSH to all servers.
-    fn admin(&self) -> Client {
+    pub(crate) fn admin(&self) -> Client {
         let mut admin = self.admin.borrow_mut();
         admin.get_or_insert_with(|| self.log_in()).clone()
     }
@@ -96,8 +100,16 @@ impl Site {
 
     /// Creates a server and waits until it is active.
     pub(crate) fn server(&self, name: &str) -> Server {
+        self.server_with_user_data(name, None)
+    }
+
+    /// The same, with a script for its first boot.
+    pub(crate) fn server_with_user_data(&self, name: &str, script: Option<&str>) -> Server {
         let admin = self.admin();
         let mut body = admin.server(name);
+        if let Some(script) = script {
+            body["server"]["user_data"] = json!(base64(script.as_bytes()));
+        }
         body["server"]["key_name"] = json!("root");
         let id = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
         let shown = admin.reaches(&id, "ACTIVE");
@@ -113,7 +125,7 @@ impl Site {
 /// A tenant's server.
 pub(crate) struct Server {
     admin: Client,
-    id: String,
+    pub(crate) id: String,
     address: String,
     /// The host that it is on.
     pub(crate) host: String,

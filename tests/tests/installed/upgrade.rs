@@ -123,7 +123,7 @@ impl Cluster {
         for page in ["cluster.md", "events.md"] {
             commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
         }
-        site.run_manual_block(&section("maintenance.md", "Add a node"));
+        site.run_manual_block(&section("nodes.md", "Add a node"));
         site.run_manual_block("mkdir old new; mv mainstay_*.deb old");
         site.install_package_file(Package::Current);
         site.run_manual_block("mv mainstay_*.deb new");

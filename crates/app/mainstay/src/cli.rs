@@ -7,6 +7,7 @@ mod args;
 mod ask;
 mod audit_log;
 mod backup;
+mod bundle;
 mod client;
 mod colours;
 mod console;
@@ -18,10 +19,12 @@ mod join;
 mod keys;
 mod maintenance;
 mod manual;
+mod monitoring;
 mod names;
 mod overload;
 mod quorum;
 mod reference;
+mod replay;
 mod request;
 mod restore;
 mod rotate_authority;
@@ -29,10 +32,12 @@ mod sched_replay;
 mod serve;
 mod service;
 mod service_certs;
+mod status;
 mod stdout;
 mod store_location;
 mod table;
 mod this_program;
+mod top;
 mod up;
 mod upgrade;
 mod usage;
@@ -41,12 +46,16 @@ use clap::Parser;
 
 use args::{Args, Command, SchedCommand};
 use request::{PlacementsRequest, Request};
+pub use status::NoAnswer;
 
 /// Runs the command. `false`: it ran, but found a problem.
 pub fn run() -> anyhow::Result<bool> {
     let args = Args::parse();
     if let Some(file) = args.unlock_key {
         crate::home::unlock::set_file(file);
+    }
+    if let Some(bug) = planted::in_process() {
+        eprintln!("mainstay: the planted bug {} is enabled: {}", bug.name(), bug.what());
     }
     let result = match args.command {
         Command::Init(init) => init::run(&init),
@@ -57,7 +66,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Serve(serve) => serve::run(&serve),
         Command::Agent(agent) => agent::run(&agent),
         Command::Down(down) => down::run(&down),
-        Command::Status(options) => ask::run(&options, Request::Status),
+        Command::Status(options) => return status::run(&options),
         Command::Console(options) => console::run(&options),
         Command::Operation(operation) => ask::run(&operation.ask, operation.command.into()),
         Command::Node(node) => match node.command {
@@ -65,6 +74,7 @@ pub fn run() -> anyhow::Result<bool> {
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Top(args) => top::run(&args),
         Command::Usage(args) => usage::run(&args),
         Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.command.into()),
         Command::Audit(audit) => match &audit.command {
@@ -82,16 +92,19 @@ pub fn run() -> anyhow::Result<bool> {
             SchedCommand::Policy => ask::run(&sched.ask, Request::Placements(PlacementsRequest::Policies)),
             SchedCommand::Shadow => ask::run(&sched.ask, Request::Placements(PlacementsRequest::Shadow)),
             SchedCommand::Record { file } => sched_replay::record(&sched.ask, &file),
-            SchedCommand::Replay(options) => sched_replay::replay(&options),
+            SchedCommand::Replay(options) => sched_replay::replay(&options, sched.ask.output),
         },
+        Command::Bundle(args) => bundle::run(&args),
+        Command::Replay(args) => return replay::run(&args),
         Command::Keys(args) => keys::run(&args),
         Command::Config(config) => ask::run(&config.ask, config.command.into()),
+        Command::Monitoring(args) => monitoring::run(&args),
         Command::Names(names) => names::run(&names),
         Command::Quorum(quorum) => quorum::run(&quorum.command),
         Command::Bus(bus) => service_certs::bus(&bus.command),
         Command::Events(events) => events::run(&events),
-        Command::Backup(backup) => backup::run(&backup),
-        Command::Restore(restore) => restore::restore(&restore),
+        Command::Backup(backup) => return backup::run(&backup),
+        Command::Restore(restore) => return restore::restore(&restore),
         Command::Store(store) => restore::store(&store),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { to } => manual::write(&to),

@@ -11,7 +11,9 @@
 //! store/cell.db     the embedded store
 //! images/           image data of an API process; images/2 and so on for further API processes of this home
 //! generation        the highest generation of the cell that this host has seen
+//! backup-status.json  the outcome of this host's scheduled backups
 //! agents/NAME/      the log and the guests of an agent process
+//! diagnostics/      the recent log, failed traces and recorded operations of each control process
 //! run/              runtime state, rebuilt at every start
 //! ```
 //!
@@ -23,6 +25,7 @@ mod cell;
 mod certificates;
 mod etcd_user;
 mod joined;
+mod restored;
 mod rotation;
 mod secrets_keys;
 mod stored_at;
@@ -86,7 +89,7 @@ impl Home {
             }
             anyhow!(
                 "there is no cell in {path} ({error}); specify its home with --home, create a cell there with \
-                 mainstay init, or add this host to one with mainstay join"
+                 mainstay init, add this host to one with mainstay join, or recover one with mainstay restore"
             )
         };
         let dir = fs::canonicalize(dir).map_err(none)?;
@@ -303,8 +306,8 @@ impl Home {
     /// Reads `bootstrap.json`; empty if the file does not exist.
     pub fn bootstrap(&self) -> anyhow::Result<Bootstrap> {
         let file = self.dir.join("bootstrap.json");
-        let text = match fs::read_to_string(&file) {
-            Ok(text) => text,
+        let text = match fs::read(&file) {
+            Ok(bytes) => text_file::decode(&bytes).with_context(|| format!("cannot read {}", file.display()))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Bootstrap::default()),
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
         };

@@ -11,11 +11,13 @@
 //! - [`archiver`]: those steps. [`chain`]: the head, and the next header. [`maintenance`]: catch-up, indexes, expiry.
 //! - [`segment`]: the file format. [`replica`]: the files of one process. [`index`], [`filter`]: finding entries.
 //! - [`read`]: queries and scans. [`verify`]: comparison with the chain. [`export`]: S3 and syslog.
+//! - [`backup`]: the blocks that belong to a backup of the store.
 //!
 //! Out of scope: the content of entries, and when they are written (`audit-log`).
 
 mod archive;
 mod archiver;
+pub mod backup;
 mod block_set;
 mod chain;
 mod export;

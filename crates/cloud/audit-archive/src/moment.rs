@@ -42,6 +42,11 @@ pub fn parse(text: &str, now: Wall, bound: RangeEnd) -> Result<Wall, ParseError>
     micros.map(Wall::from_micros).ok_or_else(|| ParseError(text.to_owned()))
 }
 
+/// Parses a duration such as `26h`, `1h30m` or `2 days`.
+pub fn duration(text: &str) -> Option<std::time::Duration> {
+    age(&text.trim().to_ascii_lowercase()).map(std::time::Duration::from_micros)
+}
+
 /// Splits after the leading digits.
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())

@@ -31,6 +31,7 @@ use crate::authorities;
 /// The standard S3 environment variables.
 const KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
+const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
 /// Services other than Amazon's accept this region by default.
 const DEFAULT_REGION: &str = "us-east-1";
@@ -87,6 +88,9 @@ fn connect(world: &World, address: &str) -> Result<Arc<dyn ObjectStore>, String>
         // Not all services support bulk deletes, and we never need them.
         .with_disable_bulk_delete(true)
         .with_http_connector(Connector(world.clone()));
+    if let Ok(token) = variable(SESSION_TOKEN) {
+        builder = builder.with_token(token);
+    }
     if let Some(endpoint) = endpoint {
         builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint);
     }

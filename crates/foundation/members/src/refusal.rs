@@ -51,7 +51,10 @@ pub enum Refusal {
     BadRole(Role),
     /// Another member or process has the name.
     #[error(
-        "{0} is a member with another key, or is running now; choose another name, or remove it first (mainstay node remove)"
+        "{} is a member with another key, or is running now; choose another name. If its home is lost, run `{}` on a control \
+         host, and join again",
+        .0,
+        remove_command(.0)
     )]
     NameTaken(String),
     /// The key was removed.
@@ -92,6 +95,12 @@ pub enum Refusal {
     /// The record of a rotation has changed.
     #[error("another command has advanced the rotation of {}; when it has ended, repeat: {}", .0, .0.command())]
     OtherRotation(AuthorityKind),
+}
+
+/// The command that removes the member `role/name`.
+fn remove_command(member: &str) -> String {
+    let (role, name) = member.split_once('/').unwrap_or((Role::Agent.as_str(), member));
+    format!("mainstay node remove {name} --role {role}")
 }
 
 /// The transaction to commit, unless it is empty, and the result to return.

@@ -46,6 +46,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/DescribeGuest", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/SteerMove", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/SetPassword", &[Role::Coordinator]),
+    rule("/mainstay.agent.v1.StatsService/GetStats", &[Role::Coordinator]),
     // The only node-to-node call. It requires the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/SetPassword", &[Role::Api]),
@@ -54,13 +55,15 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.coordinator.v1.NodesService/Report", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/KeepPassword", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/ReadConsole", &[Role::Api]),
+    rule("/mainstay.coordinator.v1.ServersService/GetDiagnostics", &[Role::Api]),
     endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility
     rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility
+    endless("/mainstay.coordinator.v1.NetworkStatusService/WatchConfirmations", &[Role::Api]),
     rule("/mainstay.audit.v1.LogService/Query", &[Role::Operator]),
     rule("/mainstay.audit.v1.LogService/Verify", &[Role::Operator]),
     rule("/mainstay.audit.v1.LogService/VerifyReplica", &[Role::Coordinator]),
     rule("/mainstay.audit.v1.LogService/Replicate", &[Role::Coordinator]),
-    rule("/mainstay.audit.v1.LogService/Fetch", &[Role::Coordinator]),
+    rule("/mainstay.audit.v1.LogService/Fetch", &[Role::Coordinator, Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Plan", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Drain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", &[Role::Operator]),
@@ -94,7 +97,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.image.v1.BlobsService/Fetch", &[Role::Agent]),
     rule("/mainstay.image.v1.BlobsService/Upload", &[Role::Agent]),
     rule("/mainstay.image.v1.CopiesService/Hold", &[Role::Api]),
-    rule("/mainstay.image.v1.CopiesService/Read", &[Role::Api]),
+    rule("/mainstay.image.v1.CopiesService/Read", &[Role::Api, Role::Operator]),
     rule("/mainstay.image.v1.VerifyService/VerifyBlob", &[Role::Coordinator]),
     rule("/mainstay.image.v1.VerifyService/VerifyReplica", &[Role::Api]),
     rule("/mainstay.image.v1.VerifyService/CheckFiles", &[Role::Coordinator]),
@@ -129,6 +132,8 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.identity.v1.TokenKeysService/RemoveOwner", &[Role::Coordinator]),
     rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", &[Role::Operator]),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", &[Role::Operator]),
     rule("/mainstay.operator.v1.ConsoleService/CreateLogin", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/GetStatus", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator, Role::Api, Role::Coordinator]),
@@ -154,6 +159,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]),
     endless("/mainstay.operator.v1.PlacementsService/WatchPlacements", &[Role::Operator]),
     rule("/mainstay.operator.v1.ReachService/ExplainReach", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.operator.v1.TopService/GetTop", &[Role::Operator]),
 ];
 
 /// Whether `role` may call `method`.

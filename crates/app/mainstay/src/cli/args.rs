@@ -1,21 +1,27 @@
 //! The command line.
 
 mod audit_log;
+mod backup;
+mod bundle;
 mod configuration;
 mod infrastructure;
 mod joining;
 mod keys;
 mod maintenance;
+mod monitoring;
+mod output;
 mod placements;
 mod reach;
+mod replay;
 mod reservations;
+mod top;
 mod upgrade;
 mod usage;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand};
 use pki::Role;
 use proto::join::v1 as join;
 
@@ -23,17 +29,21 @@ use super::request::{MembersRequest, Request};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 use crate::process::options::{CpuOptions, EventOptions, MachineShare, PublicOptions, TelemetryOptions};
 
+pub use self::bundle::BundleArgs;
+pub use self::monitoring::{AddMonitoringClient, MonitoringArgs, MonitoringCommand};
 pub use audit_log::{AuditCommand, AuditLogArgs, AuditLogCommand};
+pub use backup::{Backup, BackupCommand, Restore, SnapshotOptions};
 pub use configuration::Config;
-pub use infrastructure::{
-    Backup, BackupCommand, Bus, BusCommand, Quorum, QuorumCommand, Restore, StoreArgs, StoreCommand,
-};
+pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
 pub use maintenance::{DrainArgs, Maintenance};
+pub use output::{ClientArgs, Output, OutputArgs};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
+pub use replay::ReplayArgs;
 pub use reservations::Reservations;
+pub use top::{TopArgs, TopSort};
 pub use upgrade::{Upgrade, UpgradeCommand};
 pub use usage::UsageArgs;
 
@@ -68,8 +78,10 @@ pub enum Command {
     Agent(Agent),
     /// Stop the cell on this machine: its processes, guests and networks. Stored data is kept.
     Down(Down),
-    /// Show processes, their health, and how to fix problems.
-    Status(ClientArgs),
+    /// Show problems with their fixes, processes, and the members of etcd.
+    Status(StatusArgs),
+    /// Show the CPU, memory, disk and network use of nodes and servers.
+    Top(TopArgs),
     /// Log in to the console in a browser, as an operator.
     Console(Console),
     /// Show operations that are running or stuck, and retry them.
@@ -97,6 +109,8 @@ pub enum Command {
     Audit(Audit),
     /// Show a month's usage of servers, volumes, images and floating IPs by project.
     Usage(UsageArgs),
+    /// Connect Prometheus to the cell, and revoke its access.
+    Monitoring(MonitoringArgs),
     /// Show and change the configuration of the running cell.
     Config(Config),
     /// List the cell's processes and their status.
@@ -109,7 +123,11 @@ pub enum Command {
     Events(Events),
     /// Show the path of a request through all processes.
     Trace(Trace),
-    /// Back up the records of the running cell to a file.
+    /// Collect logs, spans, records and recorded operations from all processes into one file, without secrets.
+    Bundle(BundleArgs),
+    /// Run the operations in a bundle again, and show each decision; exits with 1 if this build decides differently.
+    Replay(ReplayArgs),
+    /// Back up the data of the control hosts to a directory or a bucket, or only the records to a file.
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
@@ -269,6 +287,8 @@ pub struct Up {
     pub home: Option<PathBuf>,
     #[command(flatten)]
     pub public: PublicOptions,
+    #[command(flatten)]
+    pub format: OutputArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -283,25 +303,17 @@ pub struct Down {
     /// host, after its agent has stopped.
     #[arg(long, alias = "guests-within", value_name = "SECONDS", conflicts_with = "purge")]
     pub guest_shutdown_timeout: Option<u64>,
+    #[command(flatten)]
+    pub format: OutputArgs,
 }
 
-/// The output format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// A human-readable table.
-    Table,
-    /// Machine-readable JSON.
-    Json,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct ClientArgs {
-    /// The cell's home directory.
-    #[arg(long, env = "MAINSTAY_HOME", global = true)]
-    pub home: Option<PathBuf>,
-    /// The output format.
-    #[arg(long, value_enum, default_value = "table", global = true)]
-    pub output: Output,
+#[derive(Debug, clap::Args)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    pub ask: ClientArgs,
+    /// Exit with 1 if there is a problem, and with 3 if the cell does not answer. Notices are no problems.
+    #[arg(long)]
+    pub check: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -374,8 +386,8 @@ pub enum NodesQuery {
     List,
     /// List processes that joined with a token, and those that were removed.
     Members,
-    /// Remove a process that joined. Its key is refused everywhere and its connections end at once. A node's guests keep
-    /// running, unmanaged.
+    /// Remove a process from the cell. Its key is refused everywhere and its connections end at once. A node's guests keep
+    /// running, unmanaged. A process of the home that created the cell must be stopped first, and its key stays valid.
     Remove {
         /// The name of the process.
         name: String,
@@ -452,9 +464,6 @@ pub enum EventsCommand {
 pub struct Audit {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The same as `--output json`.
-    #[arg(long, global = true)]
-    pub json: bool,
     #[command(subcommand)]
     pub command: Option<AuditCommand>,
     /// First read every replica of every image and backup, check its checksum, and repair a bad replica from a good one.
@@ -500,6 +509,41 @@ mod tests {
             let help = parse(format!("{} --help", command.trim())).unwrap_err().to_string();
             let is_listed = |word| help.lines().any(|line| line.split_whitespace().next() == Some(word));
             assert!(is_listed(name) && !is_listed(alias), "{alias}: {help}");
+        }
+    }
+
+    #[test]
+    fn every_operator_command_accepts_json() {
+        // Daemons, generated documents, and the output of another program.
+        const EXCEPTIONS: [&str; 7] = ["dev", "serve", "agent", "completion", "reference", "manual", "quorum etcdctl"];
+        let mut root = <Args as clap::CommandFactory>::command();
+        root.build();
+        let (mut pending, mut lacking) = (vec![(String::new(), &root)], Vec::new());
+        while let Some((path, command)) = pending.pop() {
+            let has = |flag: &str| command.get_arguments().any(|argument| argument.get_long() == Some(flag));
+            if !command.is_subcommand_required_set() && (!has("json") || !has("output")) {
+                lacking.push(path.trim().to_owned());
+            }
+            let children = command.get_subcommands().filter(|child| child.get_name() != "help");
+            pending.extend(children.map(|child| (format!("{path} {}", child.get_name()), child)));
+        }
+        lacking.sort();
+        let mut expected = EXCEPTIONS;
+        expected.sort_unstable();
+        assert_eq!(lacking, expected);
+    }
+
+    #[test]
+    fn json_is_accepted_before_and_after_a_subcommand() {
+        for (line, output) in [
+            ("node list", Output::Table),
+            ("node --json list", Output::Json),
+            ("node list --json", Output::Json),
+            ("node list --output json", Output::Json),
+        ] {
+            let args = Args::try_parse_from(["mainstay"].into_iter().chain(line.split(' '))).unwrap();
+            let Command::Node(nodes) = args.command else { panic!("{line}") };
+            assert_eq!(nodes.ask.output, output, "{line}");
         }
     }
 

@@ -4,73 +4,97 @@
 //! cannot start a cell. The generation is recorded in the home before the store is created, so two stores of one home
 //! never have the same generation.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+mod records;
+mod snapshot;
 
-use anyhow::{Context, bail};
-use async_trait::async_trait;
+use std::fs;
+
+use anyhow::{Context, bail, ensure};
+use cell_backup::destination::Location;
 use coordinator::CarryMode;
-use store::port::Snapshot;
-use store::{Generation, ReadError};
-use store_copy::Source;
+use serde_json::json;
+use store::Generation;
 use store_copy::copy::StoreNames;
 use store_format::{Mark, State};
 use world::World;
-use world::os::OsHost;
 
-use super::args::{Restore, StoreArgs, StoreCommand};
-use super::backup::{self, BackupSummary};
-use super::stdout;
+use super::args::{Output, Restore, SnapshotOptions, StoreArgs, StoreCommand};
+use super::backup::{self, block_on, report};
+use super::stdout::{self, progress};
 use super::store_location::{self, StoreLocation, carry};
 use crate::home::Home;
+use records::{RecordsFile, set_aside};
 
-/// `mainstay restore`.
-pub fn restore(args: &Restore) -> anyhow::Result<()> {
-    let summary = backup::read(&args.from)?;
-    stdout::write(&summary.text())?;
+/// `mainstay restore`. `false`: some content of a snapshot is damaged, and the rest was restored.
+pub fn restore(args: &Restore) -> anyhow::Result<bool> {
+    block_on(async |world| match Location::of(&args.from)? {
+        Some(location) => Box::pin(snapshot::restore(world, args, &location)).await,
+        None => Box::pin(restore_file(world, args)).await.map(|()| true),
+    })
+}
+
+/// Restores a file of records into the embedded store.
+async fn restore_file(world: &World, args: &Restore) -> anyhow::Result<()> {
+    let output = args.output.get();
+    let inventory = backup::read(&args.from)?;
+    ensure!(
+        args.snapshot == SnapshotOptions::default(),
+        "{} is a file with records only: --snapshot, --keys-only, --settings-to and --store need a directory or a bucket",
+        args.from.display()
+    );
+    progress(output, &report::heading(&inventory))?;
     let keys = args.keys_from.as_deref().map(Home::open).transpose()?;
     let home = match &keys {
         Some(keys) if !args.home.join("cell.json").exists() => keys.clone(),
-        Some(_) | None => Home::open(&args.home)?,
+        Some(_) | None => Home::open(&args.home)
+            .context("a file of records has no keys: name a copy of a control host's home with --keys-from")?,
     };
-    if home.cell.name != summary.header.cell {
-        bail!("the backup is of the cell {}, and these keys are of {}", summary.header.cell, home.cell.name);
+    if home.cell.name != inventory.header.cell {
+        bail!("the backup is of the cell {}, and these keys are of {}", inventory.header.cell, home.cell.name);
     }
-    stdout::write(&summary.missing_keys(&home))?;
+    progress(output, &records::missing_keys(&inventory, &home))?;
     let min_generation =
         Generation::new(args.min_generation).with_context(|| format!("--min-generation {}", args.min_generation))?;
     // A restore with the same keys into yet another home must get a later generation.
     let noted = keys.as_ref().map_or(Ok(Generation::FIRST), Home::generation)?;
     let generation = store_location::next_generation([
-        summary.header.revision.generation(),
+        inventory.header.revision.generation(),
         min_generation,
         home.generation()?,
         noted,
     ])?;
     if !args.yes_new_generation {
-        bail!(
-            "nothing was changed yet. The restored cell is generation {generation}. All changes since the backup are lost, but nodes \
-             keep their guests, and `mainstay status` lists those that the cell does not know. No other control plane of the \
-             cell may run afterwards: nodes refuse it. To continue, add --yes-new-generation"
-        );
+        return Err(records::unconfirmed(generation));
     }
     let home = home.open_or_create_with_same_keys(&args.home)?;
     if let Some(keys) = &keys {
         keys.note_generation(generation)?;
     }
-    run(async |world| fill(world, &home, &args.from, &summary, generation).await)?;
-    let (lacks, path) = (summary.exclusions(Some(&home)), home.path(""));
-    let text = format!("{lacks}the cell is in {}, generation {generation}; start it as before\n", path.display());
-    stdout::write(&text).map(drop)
+    check_embedded_store(&home).await?;
+    let (path, location) = (fs::canonicalize(&args.from)?, StoreLocation::Embedded(home.path("")));
+    let file = RecordsFile { origin: path.display().to_string(), path, inventory: &inventory };
+    let generation = file.fill(world, &home, &location, generation).await?;
+
+    let next = match keys.map(|keys| keys.cell.store).filter(|store| !store.is_embedded()) {
+        Some(etcd) => format!("copy it to the empty etcd: mainstay store copy --from {location} --to {etcd}"),
+        None => format!(
+            "copy images/ and audit/ into that home if you have them, and start it: {}",
+            records::start_command(&home)
+        ),
+    };
+    let (lacking, dir) =
+        (report::lines("not included: ", &report::not_in_file(&inventory, Some(&home))), home.path(""));
+    let text = format!("{lacking}the cell is in {}, generation {generation}\nnext: {next}\n", dir.display());
+    let (_, mut value) = report::of_file(&inventory, Some(&home));
+    value["home"] = dir.display().to_string().into();
+    value["restored_generation"] = generation.as_u64().into();
+    value["next"] = json!([next]);
+    stdout::print(output, &text, &value)?;
+    Ok(())
 }
 
-async fn fill(
-    world: &World,
-    home: &Home,
-    from: &Path,
-    summary: &BackupSummary,
-    generation: Generation,
-) -> anyhow::Result<()> {
+/// Fails unless the embedded store of `home` may be filled.
+async fn check_embedded_store(home: &Home) -> anyhow::Result<()> {
     home.may_hold_store()?;
     if !home.cell.store.is_embedded() {
         bail!(
@@ -80,67 +104,24 @@ async fn fill(
             home.path("").display()
         );
     }
-    let location = StoreLocation::Embedded(home.path(""));
     let file = store_location::file(&home.path(""));
-    if !set_aside(&file).await? {
-        bail!(
-            "{} is the store of a cell: move it away if you do not need it, or restore into another home",
-            file.display()
-        );
-    }
-    home.note_generation(generation)?;
-    let (target, generation) = location.open_to_fill(world, home, generation).await?;
-    let at = world.wall();
-    let from = Backup(fs::canonicalize(from)?);
-    let arriving = Mark {
-        state: State::Filling,
-        location: from.0.display().to_string(),
-        generation,
-        at,
-        format: summary.header.cell_format,
-    };
-    let filled = store_copy::fill(&from, &*target.store, &arriving, &carry(CarryMode::Restored)).await;
-    let filled =
-        filled.with_context(|| format!("the restore of revision {} did not complete", summary.header.revision));
-    target.close().await;
-    filled.map(drop)
-}
-
-/// Renames a store that the cell was copied out of, so that its home can be filled again. Returns whether the store at
-/// `file`, if any, may be filled.
-async fn set_aside(file: &Path) -> anyhow::Result<bool> {
-    if !file.exists() {
-        return Ok(true);
-    }
-    let engine = store_embedded::open(file, |_| {}).context("cannot open the existing store; is its cell stopped?")?;
-    let (mark, to_fill) = (Mark::of(&engine).await?, store_location::is_fillable(&engine).await?);
-    engine.close().await;
-    let Some((Mark { state: State::Abandoned, generation, .. }, _)) = mark else { return Ok(to_fill) };
-    let aside = file.with_extension(format!("db.left-for-{generation}"));
-    fs::rename(file, &aside).with_context(|| format!("cannot rename the abandoned store to {}", aside.display()))?;
-    Ok(true)
-}
-
-/// A backup file as the source for filling a store.
-struct Backup(PathBuf);
-
-#[async_trait]
-impl Source for Backup {
-    async fn open(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        let reader = backup::open(&self.0).map_err(|error| ReadError { reason: format!("{error:#}") })?;
-        Ok(Box::new(reader))
-    }
+    ensure!(
+        set_aside(&file).await?,
+        "{} is the store of a cell: move it away if you do not need it, or restore into another home",
+        file.display()
+    );
+    Ok(())
 }
 
 /// `mainstay store …`.
 pub fn store(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
         StoreCommand::Copy { from, to } if from == to => bail!("{from} is both source and target of the copy"),
-        StoreCommand::Copy { from, to } => run(async |world| copy(world, from, to).await),
+        StoreCommand::Copy { from, to } => block_on(async |world| copy(world, from, to, args.output.get()).await),
     }
 }
 
-async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation) -> anyhow::Result<()> {
+async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation, output: Output) -> anyhow::Result<()> {
     let target_home = to.home().filter(|home| home.join("cell.json").exists()).map(Home::open).transpose()?;
     if let Some(target_home) = &target_home {
         target_home.may_hold_store()?;
@@ -187,27 +168,31 @@ async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation) -> anyhow
     }
     let text = format!(
         "{} entries were copied from {from} and compared; the cell is in {to}, generation {generation}\n\
-         the old store {from} will not start again and may be removed\n",
+         the old store {from} will not start again and may be removed\n\
+         next: start the control hosts\n",
         copied.entries
     );
-    stdout::write(&text).map(drop)
-}
-
-fn run(command: impl AsyncFnOnce(&World) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &std::env::temp_dir());
-        command(&world).await
-    })
+    let (from, to, generation) = (from.to_string(), to.to_string(), generation.as_u64());
+    stdout::print(
+        output,
+        &text,
+        &json!({ "from": from, "to": to, "entries": copied.entries, "generation": generation }),
+    )?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use clap::Parser;
     use pki::Role;
     use store::{Entry, Key, Revision, Value};
     use store_copy::backup::{Header, Writer};
+    use world::os::OsHost;
 
     use super::*;
+    use crate::cli::args::{Args, Command};
     use crate::home::{HomeOptions, JoinedIdentity, StoredAt};
 
     #[test]
@@ -234,8 +219,11 @@ mod tests {
         fs::write(&from, file).unwrap();
 
         let into = |home: &Path| {
-            let (home, from, keys_from) = (home.to_owned(), from.clone(), Some(keys.clone()));
-            restore(&Restore { home, from, keys_from, min_generation: 0, yes_new_generation: true })
+            let [home, from, keys] = [home, from.as_path(), keys.as_path()].map(|path| path.to_str().unwrap());
+            let words =
+                ["mainstay", "restore", "--home", home, "--from", from, "--keys-from", keys, "--yes-new-generation"];
+            let Command::Restore(args) = Args::parse_from(words).command else { panic!("expected a restore") };
+            restore(&args)
         };
         let restored = dir.path().join("restored");
         into(&restored).unwrap();

@@ -9,8 +9,24 @@ use crate::home::Home;
 use crate::process::control::{self, Plan};
 use crate::process::{logs, membership};
 
+/// The exit status for which the package's unit is not restarted: `EX_CONFIG`.
+const NO_RESTART: i32 = 78;
+
+/// Ends a service whose home does not exist, which no restart would change.
+fn exit_service_without_home(args: &Serve) {
+    let is_absent = args.home.join("cell.json").try_exists().is_ok_and(|exists| !exists);
+    if is_absent
+        && std::env::var_os("NOTIFY_SOCKET").is_some()
+        && let Err(error) = Home::open(&args.home)
+    {
+        eprintln!("mainstay: {error}. Then start this service again");
+        std::process::exit(NO_RESTART);
+    }
+}
+
 /// Runs them until SIGTERM or SIGINT.
 pub fn run(args: &Serve) -> anyhow::Result<()> {
+    exit_service_without_home(args);
     let logs = logs::start();
     let runtime = crate::process::runtime::start()?;
     let foreground = crate::process::runtime::start_foreground()?;

@@ -46,6 +46,37 @@ pub fn set_file(file: PathBuf) {
     let _first_wins = NAMED.set(file);
 }
 
+/// The file that the command line names, if any.
+pub fn named_file() -> Option<&'static Path> {
+    NAMED.get().map(PathBuf::as_path)
+}
+
+/// The path of the unlock key of the home `dir`.
+fn unlock_file(dir: &Path) -> PathBuf {
+    if let Some(named) = NAMED.get() {
+        return named.clone();
+    }
+    let credential_file = std::env::var_os("CREDENTIALS_DIRECTORY").map(|dir| Path::new(&dir).join(CREDENTIAL));
+    credential_file.filter(|file| file.exists()).unwrap_or_else(|| dir.join(OWN))
+}
+
+/// The keys in the unlock file or the credential of the home `dir`, which need not exist yet; at least one.
+pub fn stored_keys(dir: &Path) -> anyhow::Result<Vec<UnlockKey>> {
+    let file = unlock_file(dir);
+    let text = match fs::read(&file) {
+        Ok(bytes) => text_file::decode(&bytes).with_context(|| format!("{} is not an unlock key", file.display()))?,
+        Err(_) if file == dir.join(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => {
+            decrypt_credential(Path::new(ENCRYPTED_CREDENTIAL))?
+        }
+        Err(error) => {
+            return Err(error).with_context(|| {
+                format!("cannot read the unlock key {}; specify its path with --unlock-key FILE", file.display())
+            });
+        }
+    };
+    parse_keys(&text).with_context(|| format!("{} is not an unlock key", file.display()))
+}
+
 /// Lets this process use `key` once a rotation has encrypted the home with it.
 pub fn receive_key(key: UnlockKey) {
     let mut received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,28 +92,21 @@ pub(super) struct WriteLock {
 impl Home {
     /// The path of the unlock key.
     pub fn unlock_file(&self) -> PathBuf {
-        if let Some(named) = NAMED.get() {
-            return named.clone();
-        }
-        let credential_file = std::env::var_os("CREDENTIALS_DIRECTORY").map(|dir| Path::new(&dir).join(CREDENTIAL));
-        credential_file.filter(|file| file.exists()).unwrap_or_else(|| self.path(OWN))
+        unlock_file(&self.dir)
     }
 
-    /// The keys in the unlock file or the credential; at least one.
     fn stored_unlock_keys(&self) -> anyhow::Result<Vec<UnlockKey>> {
-        let file = self.unlock_file();
-        let text = match fs::read_to_string(&file) {
-            Ok(text) => text,
-            Err(_) if file == self.path(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => {
-                decrypt_credential(Path::new(ENCRYPTED_CREDENTIAL))?
-            }
-            Err(error) => {
-                return Err(error).with_context(|| {
-                    format!("cannot read the unlock key {}; specify its path with --unlock-key FILE", file.display())
-                });
-            }
-        };
-        parse_keys(&text).with_context(|| format!("{} is not an unlock key", file.display()))
+        stored_keys(&self.dir)
+    }
+
+    /// Runs `read` with the key that encrypts this home's files, while no process changes `pki/`.
+    pub fn with_keys_locked<T>(
+        &self,
+        world: &World,
+        read: impl FnOnce(&UnlockKey) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let _locks = (self.lock_pki()?, self.lock_encrypted_files(world)?);
+        read(&self.encrypting_key("")?)
     }
 
     /// The key that decrypts `encrypted`, the content of the file `name`, and the secret.

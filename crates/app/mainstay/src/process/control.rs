@@ -3,7 +3,9 @@
 mod admission;
 mod audit_archive;
 mod audit_calls;
+mod backup_status;
 mod base;
+mod cell_metrics;
 mod certificate;
 mod client_files;
 mod key_services;
@@ -224,7 +226,7 @@ const STORE_ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role:
 
 async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let world = &base.world;
-    let storage::OpenStore { store, engine, backend, publishes } = storage::open(&base).await?;
+    let storage::OpenStore { store, engine, etcd, backend, publishes } = storage::open(&base).await?;
     store_check::admit(&base.plan.home, &*store).await?;
     // If several processes start on an empty store, each writer writes the mark first.
     let is_on_etcd = !base.plan.home.cell.store.is_embedded();
@@ -237,6 +239,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let space = store_space::Monitor::new(world, backend, &base.report);
     let guarded = store_space::Guard::new(Arc::new(guarded), &space);
     let view = View::opening(&base.foreground, Arc::new(guarded), records::indexes());
+    base.diagnostics.add(Arc::new(bundle::RecordFiles { world: world.clone(), view: Arc::clone(&view) }));
     let limits = record_limits::RecordLimits::install(world, &view, base.report.clone());
     super::space::enforce(world, &space, &view, &base.settings, &limits);
     let audit = recorder.attach(&view);
@@ -310,6 +313,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         sessions: Arc::clone(&sessions),
         settings: Arc::clone(&process.base.settings),
         health: health.clone(),
+        status: operator::StatusSources::new(etcd, publish::probe(&process.base)?),
         bus,
         coordinator: Default::default(),
         last_audit: Default::default(),
@@ -317,10 +321,12 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if plan.has(Role::Coordinator) {
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
+        routes = routes.add_service(operator.top());
         routes = routes.add_service(operator::reservations::service(process.servers()));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
         routes = routes.add_service(upgrade::service(world, view, directory));
+        backup_status::report(&process.base);
         let archive = audit_archive::start(&process.base, view, &process.signatures);
         routes = routes.add_service(::audit_archive::service(&archive));
         routes = routes.add_service(usage::report::service(world, view, usage_log::ArchivedLog(Arc::clone(&archive))));
@@ -338,6 +344,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
             exit_superseded();
         });
         operator.set_coordinator(coordinator);
+        operator.log_unreachable_processes();
+        cell_metrics::start(&process.base, view, &operator);
         upgrade::follow(world, view, &membership.directory);
         usage::inventory::start(world, view, &membership.own.to_string());
     }
@@ -399,16 +407,16 @@ fn count(number: u64) -> usize {
 
 /// Exits because another process with this name has started and this one was declared dead.
 fn exit_superseded() {
-    eprintln!(
-        "mainstay: another coordinator with the same --name is running and has taken over, so this process stops. Give \
-         each coordinator a --name of its own"
+    super::logs::fatal(
+        "another coordinator with the same --name is running and has taken over, so this process stops. Give \
+         each coordinator a --name of its own",
     );
     std::process::exit(70);
 }
 
 /// Exits because the cell has moved to another store or a newer format, so writes to this store no longer count.
 fn exit_store_abandoned(why: &store_format::NotACell) {
-    eprintln!("mainstay: {why}. This process should have been stopped before, and stops now");
+    super::logs::fatal(&format!("{why}. This process should have been stopped before, and stops now"));
     std::process::exit(70);
 }
 
@@ -427,6 +435,7 @@ fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Ro
         sessions: Arc::clone(sessions),
         peers: Arc::clone(&process.base.membership.peers),
     };
+    let routes = routes.add_service(nodes::confirmation::service(sessions.confirmations()));
     routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
 }
 
@@ -442,7 +451,7 @@ fn start_scheduler(process: &Process) -> Arc<Scheduler> {
         connector: Some(reach),
     });
     let (reporter, world) = (Arc::clone(&scheduler), world.clone());
-    health.add_problem_source(move || reporter.problems(&world));
+    health.add_problem_source(problems::ProblemKind::PolicyProgramFailing, move || reporter.problems(&world));
     scheduler
 }
 
@@ -462,7 +471,11 @@ fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow:
         owner: process.base.plan.name.clone(),
         concurrent: operations_max(&process.base.settings),
         signatures: process.signatures.clone(),
+        recorder: Some(Arc::clone(&process.base.recorder)),
     };
+    let recorder = Arc::clone(&process.base.recorder);
+    let follow = move |settings: &Settings| recorder.set_enabled(settings.get(&keys::RECORD_OPERATIONS));
+    process.base.settings.follow(&process.base.world, follow);
     let fencer: Arc<dyn Fencer> = Arc::new(fence_programs(process));
     let mut workflows = workflow::all(&context);
     workflows.extend(migration::workflows(&context, &fencer));
@@ -481,6 +494,7 @@ fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow:
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
     servers::reconcile::start(view, ring, peers, sessions);
     servers::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
+    fence_programs(process).report_problems(view, &process.base.health);
     fence_programs(process).watch(process.migrations(), ring, directory, settings);
     Ok(coordinator)
 }

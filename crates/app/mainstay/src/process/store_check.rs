@@ -19,8 +19,8 @@ pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
     })?;
     if !note(home, store).await? && home.noted_generation()?.is_some() {
         bail!(
-            "the store of this cell ({}) is empty, and held the cell before. Bring the cell back from a backup: `mainstay \
-             restore` into a home of its own, then `mainstay store copy` from there to the empty store",
+            "the store of this cell ({}) is empty, and held the cell before. Restore it from a backup, with `mainstay \
+             restore --from DESTINATION` (docs/recovery.md)",
             home.cell.store
         );
     }

@@ -9,48 +9,9 @@ use crate::cli::store_location::StoreLocation;
 use crate::home::{INSTALLED, StoredAt};
 
 #[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub struct Backup {
-    #[command(subcommand)]
-    pub command: Option<BackupCommand>,
-    /// The cell's home directory.
-    #[arg(long, env = "MAINSTAY_HOME")]
-    pub home: Option<PathBuf>,
-    /// The file to write. An existing one is replaced once the new one is complete.
-    #[arg(long)]
-    pub to: Option<PathBuf>,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum BackupCommand {
-    /// Check that a backup is complete, and show its contents.
-    Verify {
-        /// The file.
-        file: PathBuf,
-    },
-}
-
-#[derive(Debug, clap::Args)]
-pub struct Restore {
-    /// The home to restore into. It must have no store in use. With --keys-from it may be new.
-    #[arg(long, env = "MAINSTAY_HOME")]
-    pub home: PathBuf,
-    /// The backup.
-    #[arg(long)]
-    pub from: PathBuf,
-    /// Create the home with the keys of this one. Agents recognize the cell by its keys.
-    #[arg(long)]
-    pub keys_from: Option<PathBuf>,
-    /// The generation that nodes report when they reject the restored cell. The cell then starts with a later one.
-    #[arg(long, alias = "at-least", default_value = "0")]
-    pub min_generation: u64,
-    /// Confirm that changes after the backup may be lost, and that no other control process of the cell will run.
-    #[arg(long)]
-    pub yes_new_generation: bool,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct StoreArgs {
+    #[command(flatten)]
+    pub output: super::OutputArgs,
     #[command(subcommand)]
     pub command: StoreCommand,
 }
@@ -91,6 +52,8 @@ pub enum QuorumCommand {
         /// The owner of the directory. Needs root.
         #[arg(long)]
         owner: Option<String>,
+        #[command(flatten)]
+        format: super::OutputArgs,
     },
     /// Create an etcd user for each role that uses the store, and turn on authentication. Safe to repeat.
     Users {
@@ -100,6 +63,8 @@ pub enum QuorumCommand {
         /// The addresses of etcd, as etcd:URL,URL, if the cell does not use it yet.
         #[arg(long)]
         store: Option<StoredAt>,
+        #[command(flatten)]
+        format: super::OutputArgs,
     },
     /// Run `etcdctl` as etcd's root user, to manage members, alarms and defragmentation. Runs on a control host.
     Etcdctl {
@@ -136,5 +101,7 @@ pub enum BusCommand {
         /// The owner of the directory. Needs root.
         #[arg(long)]
         owner: Option<String>,
+        #[command(flatten)]
+        format: super::OutputArgs,
     },
 }

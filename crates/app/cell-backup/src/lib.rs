@@ -1,0 +1,34 @@
+//! Incremental backups of the data of a cell's control hosts, in a directory or a bucket.
+//!
+//! ```text
+//! repository.json       the cell that the destination belongs to
+//! data/XX/SHA256        chunks, named by their checksum and shared by all snapshots
+//! snapshots/ID.json     a manifest, which lists the chunks of one snapshot. ID ends with its checksum
+//! locks/                the backups and prunes in progress
+//! generations/N         the generations that restores have used
+//! ```
+//!
+//! Chunks and manifests never change. A manifest is written after all of its chunks are durable, and deleted before any of them,
+//! so a crash leaves only unreferenced chunks, which the next backup uses.
+//!
+//! - [`destination`]: file access with deadlines. [`repository`]: the layout above. [`manifest`]: a snapshot's content.
+//! - [`create`] writes a snapshot through `upload`, [`extract`] reads and verifies one, [`prune`] deletes; `lock` orders them.
+//! - [`inventory`]: the resources in a backup of the store. [`files`]: keys and settings, as encrypted archives.
+//! - [`schedule`]: the outcome of scheduled backups, for the status.
+//!
+//! Out of scope: calls to the cell, which [`create::Source`] makes, and filling a store (`store-copy`).
+
+pub mod create;
+pub mod destination;
+pub mod extract;
+pub mod files;
+pub mod inventory;
+mod lock;
+pub mod manifest;
+pub mod prune;
+pub mod repository;
+pub mod schedule;
+#[cfg(test)]
+mod tests;
+pub mod text;
+mod upload;

@@ -1,0 +1,64 @@
+//! Retention: deletes old snapshots, and then the chunks that no snapshot lists.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use anyhow::bail;
+use futures_util::future::try_join_all;
+use serde::Serialize;
+
+use crate::lock::Lock;
+use crate::repository::{DATA, Repository, SNAPSHOTS, chunk_path, snapshot_path};
+
+/// Chunks that are deleted at once.
+const DELETIONS_AT_ONCE: usize = 16;
+
+/// The result of a prune.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct PruneSummary {
+    /// The snapshots that were deleted.
+    pub deleted_snapshots: u64,
+    /// The size of the deleted chunks; `None` if another run was in progress, so that they remain for the next prune.
+    pub freed_bytes: Option<u64>,
+}
+
+/// Deletes all but the `keep` newest snapshots. `owner` names the caller, which runs one backup or prune at a time.
+///
+/// # Errors
+/// If the destination fails, or a manifest cannot be read. The remaining snapshots are intact.
+pub async fn prune(repository: &Repository, keep: NonZeroUsize, owner: &str) -> anyhow::Result<PruneSummary> {
+    let mut deleted_snapshots = 0;
+    for snapshot in repository.snapshots().await?.snapshots.into_iter().skip(keep.get()) {
+        repository.destination.delete(snapshot_path(&snapshot.id)).await?;
+        deleted_snapshots += 1;
+    }
+    let Some(mut lock) = Lock::for_prune(&repository.destination, owner).await? else {
+        return Ok(PruneSummary { deleted_snapshots, freed_bytes: None });
+    };
+    let freed_bytes = delete_unused_chunks(repository, &mut lock).await;
+    lock.release().await;
+    Ok(PruneSummary { deleted_snapshots, freed_bytes: Some(freed_bytes?) })
+}
+
+async fn delete_unused_chunks(repository: &Repository, lock: &mut Lock<'_>) -> anyhow::Result<u64> {
+    let destination = &repository.destination;
+    // Read under the lock: another backup may have completed just before.
+    let list = repository.snapshots().await?;
+    if let Some(unreadable) = list.unreadable.first() {
+        bail!("{unreadable}. No data is deleted while it may be needed: delete that file, or use the newer release");
+    }
+    let used: BTreeSet<&String> =
+        list.snapshots.iter().flat_map(|it| it.manifest.chunks()).map(|chunk| &chunk.sha256).collect();
+    let mut unused = repository.chunk_sizes().await?;
+    unused.retain(|sha256, _| !used.contains(sha256));
+    let names: Vec<&String> = unused.keys().collect();
+    for batch in names.chunks(DELETIONS_AT_ONCE) {
+        lock.renew().await?;
+        let deletions: Vec<_> = batch.iter().map(|sha256| destination.delete(chunk_path(sha256))).collect();
+        try_join_all(deletions).await?;
+    }
+    lock.renew().await?;
+    destination.delete_partial_files(DATA)?;
+    destination.delete_partial_files(SNAPSHOTS)?;
+    Ok(unused.values().sum())
+}

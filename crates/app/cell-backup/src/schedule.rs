@@ -1,0 +1,95 @@
+//! The outcome of a host's scheduled backups. The file exists only once such a backup has run, so a cell without any has no problem.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use world::Wall;
+
+use crate::text;
+
+/// The file in the home.
+pub const FILE: &str = "backup-status.json";
+/// The length of an error in the status.
+const ERROR_CHARS_MAX: usize = 600;
+
+/// The content of [`FILE`]. Times are microseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupStatus {
+    overdue_after_secs: u64,
+    first_run_us: u64,
+    last_success_us: Option<u64>,
+    /// The error of the last run that ended.
+    error: Option<String>,
+}
+
+/// A condition that needs an operator, with its fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupProblem {
+    /// The last run failed, or its snapshot is incomplete.
+    Failed(String),
+    /// No run has succeeded for too long.
+    Overdue(String),
+}
+
+impl BackupStatus {
+    /// The status in a home; `None` if it has no readable one.
+    pub fn read(home: &Path) -> Option<BackupStatus> {
+        serde_json::from_slice(&std::fs::read(home.join(FILE)).ok()?).ok()
+    }
+
+    /// The status when a run begins. A run that is killed leaves it, and shows as overdue later.
+    pub fn begin(previous: Option<BackupStatus>, now: Wall, overdue_after: Duration) -> BackupStatus {
+        let first = BackupStatus { first_run_us: now.as_micros(), ..BackupStatus::default() };
+        BackupStatus { overdue_after_secs: overdue_after.as_secs(), ..previous.unwrap_or(first) }
+    }
+
+    /// Records the end of a run.
+    pub fn end(&mut self, now: Wall, error: Option<&str>) {
+        let printable = |char: char| if char.is_control() { ' ' } else { char };
+        self.error = error.map(|error| error.chars().take(ERROR_CHARS_MAX).map(printable).collect());
+        if error.is_none() {
+            self.last_success_us = Some(now.as_micros());
+        }
+    }
+
+    /// The problems at `now` of the host whose home is `home`.
+    pub fn problems(&self, now: Wall, home: &Path) -> Vec<BackupProblem> {
+        let failed = self.error.as_ref().map(|error| {
+            format!("the last backup failed ({error}). Fix the cause, and run `systemctl start mainstay-backup` there")
+        });
+        let since_us = self.last_success_us.unwrap_or(self.first_run_us);
+        let age = Duration::from_micros(now.as_micros().saturating_sub(since_us));
+        let overdue = (age > Duration::from_secs(self.overdue_after_secs)).then(|| {
+            format!(
+                "no backup has succeeded since {}: check `systemctl status mainstay-backup.timer mainstay-backup` there. If the \
+                 host no longer takes backups, delete {}",
+                text::time(since_us),
+                home.join(FILE).display()
+            )
+        });
+        failed.map(BackupProblem::Failed).into_iter().chain(overdue.map(BackupProblem::Overdue)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_show_at_once_and_silence_after_the_limit() {
+        let hour = |count: u64| Wall::from_micros(count * 3_600_000_000);
+        let problems = |status: &BackupStatus, at| status.problems(hour(at), Path::new("/home"));
+        let limit = Duration::from_secs(26 * 3600);
+        let killed = BackupStatus::begin(None, hour(10), limit);
+        let mut status = BackupStatus::begin(Some(killed), hour(34), limit);
+        assert_eq!(problems(&status, 36), []);
+        assert!(matches!(&problems(&status, 37)[..], [BackupProblem::Overdue(_)]));
+        status.end(hour(35), Some("disk\u{1b}full"));
+        assert!(matches!(&problems(&status, 35)[..], [BackupProblem::Failed(text)] if text.contains("(disk full)")));
+        status.end(hour(40), None);
+        assert_eq!((problems(&status, 66), problems(&status, 0)), (vec![], vec![]));
+        assert_eq!(problems(&status, 67).len(), 1);
+    }
+}

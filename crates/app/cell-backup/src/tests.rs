@@ -1,0 +1,204 @@
+//! Backups and prunes on simulated time, with crashes, hangs and concurrent hosts.
+
+mod fixtures;
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::future::join3;
+use object_store::memory::InMemory;
+use store::{Generation, Key, Revision};
+
+use crate::create::create;
+use crate::destination::Location;
+use crate::extract;
+use crate::prune::prune;
+use crate::repository::{Repository, chunk_path, snapshot_path};
+use crate::upload::CHUNK_BYTES;
+use fixtures::{FakeCell, open};
+
+const ONE: NonZeroUsize = NonZeroUsize::MIN;
+
+async fn setup() -> (Arc<InMemory>, Repository, FakeCell) {
+    let files = Arc::new(InMemory::new());
+    let repository = open(&files, "aa", u64::MAX).await.unwrap();
+    (files, repository, FakeCell::default())
+}
+
+/// Checks every snapshot, and returns their number.
+async fn assert_intact(repository: &Repository) -> usize {
+    let list = repository.snapshots().await.unwrap();
+    assert!(list.unreadable.is_empty(), "{:?}", list.unreadable);
+    for snapshot in &list.snapshots {
+        assert_eq!(extract::verify(repository, &snapshot.manifest).await.unwrap(), Vec::<String>::new());
+    }
+    list.snapshots.len()
+}
+
+#[test]
+fn second_run_copies_only_changes_and_restores_all() {
+    world_sim::run(async {
+        let (_, repository, cell) = setup().await;
+        let large = Bytes::from([vec![1; CHUNK_BYTES], vec![2; 5]].concat());
+        let (_, hash) = cell.add_image("large", large.clone());
+        for number in 0..4000 {
+            cell.records.lock().insert(Key::from(format!("other/{number}")), vec![0; 2000].into());
+        }
+        let first = create(&repository, &cell, "c1").await.unwrap();
+        assert!(first.copied_bytes > 16_000_000);
+        cell.records.lock().insert(Key::from("other/10a"), "new".into());
+        cell.add_image("small", "small");
+        let second = create(&repository, &cell, "c1").await.unwrap();
+        assert!(second.copied_bytes < 2_200_000, "{}", second.copied_bytes);
+        assert_eq!(cell.blob_reads.load(Ordering::Relaxed), 2);
+
+        let (dir, manifest) = (tempfile::tempdir().unwrap(), &second.snapshot.manifest);
+        let inventory = extract::records(&repository, manifest, &dir.path().join("records")).await.unwrap();
+        assert_eq!((inventory.counts.entries, inventory.counts.images), (4007, 2));
+        assert!(extract::blobs(&repository, manifest, &inventory, dir.path()).await.unwrap().is_empty());
+        assert!(std::fs::read(dir.path().join(hash)).unwrap() == large);
+    });
+}
+
+#[test]
+fn a_hang_at_any_request_leaves_snapshots_intact() {
+    world_sim::run(async {
+        for requests in 1.. {
+            let (files, repository, cell) = setup().await;
+            let (old, _) = cell.add_image("old", "old");
+            create(&repository, &cell, "c1").await.unwrap();
+            cell.records.lock().remove(&old);
+            cell.add_image("new", "new");
+            let failing = open(&files, "aa", requests).await.unwrap();
+            let result = match create(&failing, &cell, "c1").await {
+                Ok(_) => prune(&failing, ONE, "c1").await.map(drop),
+                Err(error) => Err(error),
+            };
+            assert!(assert_intact(&repository).await >= 1);
+
+            let last = create(&repository, &cell, "c1").await.unwrap().snapshot.manifest;
+            assert!(prune(&repository, ONE, "c1").await.unwrap().freed_bytes.is_some(), "own locks do not block");
+            assert_eq!(assert_intact(&repository).await, 1);
+            assert_eq!(repository.chunk_sizes().await.unwrap().len(), last.chunks().count());
+            match result {
+                Ok(()) => return assert!(requests > 20),
+                Err(error) => assert!(error.to_string().contains("/backup did not respond"), "{error}"),
+            }
+        }
+    });
+}
+
+async fn daily_runs(repository: &Repository, cell: &FakeCell, host: &str) {
+    let world = world_sim::world();
+    for _ in 0..6 {
+        world.sleep(std::time::Duration::from_millis(world.random_below(40_000))).await;
+        // The same content disappears and returns, so one host needs chunks that another is about to delete.
+        cell.records.lock().clear();
+        cell.add_image("image", format!("content {}", world.random_below(2)));
+        assert!(create(repository, cell, host).await.unwrap().snapshot.manifest.is_complete());
+        prune(repository, ONE, host).await.unwrap();
+    }
+}
+
+#[test]
+fn three_hosts_never_prune_each_others_chunks() {
+    for seed in 0..40 {
+        world_sim::run_seed(seed, async {
+            let (_, repository, cell) = setup().await;
+            let host = |name| Box::pin(daily_runs(&repository, &cell, name));
+            join3(host("c1"), host("c2"), host("c3")).await;
+            assert_eq!(assert_intact(&repository).await, 1);
+        });
+    }
+}
+
+#[test]
+fn deleted_image_is_dropped_and_a_lost_one_is_named() {
+    world_sim::run(async {
+        let (_, repository, cell) = setup().await;
+        let (key, hash) = cell.add_image("deleted", "one");
+        cell.lose_blob(&hash);
+        *cell.deleted_next.lock() = Some(key);
+        let (_, saved) = cell.add_image("saved", "two");
+        let manifest = create(&repository, &cell, "c1").await.unwrap().snapshot.manifest;
+        assert_eq!((manifest.counts.images, manifest.omissions.len()), (1, 0));
+
+        cell.lose_blob(&saved);
+        cell.lose_blob(&cell.add_image("lost\u{1b}", "three").1);
+        let manifest = create(&repository, &cell, "c1").await.unwrap().snapshot.manifest;
+        assert!(!manifest.is_complete() && manifest.blobs.contains_key(&saved));
+        let named = |text: &str| text.contains(r#"image "lost\u{1b}""#) && text.contains("c2: no such blob");
+        assert!(matches!(&manifest.omissions[..], [one] if named(&one.text)), "{:?}", manifest.omissions);
+    });
+}
+
+#[test]
+fn corrupt_and_hanging_replicas_are_skipped() {
+    world_sim::run(async {
+        let (_, repository, cell) = setup().await;
+        let (_, hash) = cell.add_image("image", "good");
+        cell.replicas.lock().insert(("c1".into(), hash.clone()), "evil".into());
+        let manifest = create(&repository, &cell, "c1").await.unwrap().snapshot.manifest;
+        assert_eq!(manifest.blobs[&hash][0].sha256, hash);
+
+        cell.hanging.lock().insert("c1".into());
+        (0..5).for_each(|number| drop(cell.add_image("more", number.to_string())));
+        cell.blob_reads.store(0, Ordering::Relaxed);
+        assert!(create(&repository, &cell, "c1").await.unwrap().snapshot.manifest.is_complete());
+        assert_eq!(cell.blob_reads.load(Ordering::Relaxed), 6, "the hanging host is asked once");
+    });
+}
+
+#[test]
+fn damage_is_found_and_an_absent_chunk_is_copied_again() {
+    world_sim::run(async {
+        let (_, repository, cell) = setup().await;
+        let (_, hash) = cell.add_image("image", "good");
+        let first = create(&repository, &cell, "c1").await.unwrap().snapshot;
+        repository.destination.put(chunk_path(&hash), "evil".into()).await.unwrap();
+        let damaged = extract::verify(&repository, &first.manifest).await.unwrap();
+        assert!(matches!(&damaged[..], [one] if one.ends_with("has a wrong checksum")), "{damaged:?}");
+        let dir = tempfile::tempdir().unwrap();
+        let inventory = extract::records(&repository, &first.manifest, &dir.path().join("records")).await.unwrap();
+        assert_eq!(extract::blobs(&repository, &first.manifest, &inventory, dir.path()).await.unwrap().len(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no part of the blob remains");
+
+        repository.destination.delete(chunk_path(&hash)).await.unwrap();
+        create(&repository, &cell, "c1").await.unwrap();
+        assert_eq!(assert_intact(&repository).await, 2);
+
+        let chunks = repository.chunk_sizes().await.unwrap();
+        repository.destination.put(snapshot_path(&first.id), "{}".into()).await.unwrap();
+        let refused = prune(&repository, ONE, "c1").await.unwrap_err().to_string();
+        assert!(refused.contains(&first.id), "{refused}");
+        assert_eq!(repository.chunk_sizes().await.unwrap(), chunks);
+    });
+}
+
+#[test]
+fn other_cells_and_earlier_generations_are_refused() {
+    world_sim::run(async {
+        let (files, repository, restored) = setup().await;
+        restored.revision.store(Revision::first_of(Generation::new(1).unwrap()).as_u64(), Ordering::Relaxed);
+        create(&repository, &restored, "c1").await.unwrap();
+        let refused = create(&repository, &FakeCell::default(), "c2").await.err().unwrap().to_string();
+        assert!(refused.contains("has snapshots of generation 1"), "{refused}");
+        let refused = open(&files, "bb", u64::MAX).await.err().unwrap().to_string();
+        assert!(refused.contains("another cell"), "{refused}");
+    });
+}
+
+#[test]
+fn directories_and_urls_are_destinations_but_files_are_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let of = |text: &str| Location::of(Path::new(text)).map(|found| found.map(|location| location.to_string()));
+    assert_eq!(Location::of(dir.path()).unwrap(), Some(Location::Directory(dir.path().into())));
+    assert_eq!(of("/nonexistent//new/").unwrap().as_deref(), Some("/nonexistent/new"));
+    assert_eq!(of("S3://backups/one/").unwrap().as_deref(), Some("s3://backups/one"));
+    assert_eq!(of("/nonexistent/file").unwrap(), None);
+    assert!(!of("https://user:password@host/backups").unwrap_err().to_string().contains("password@"));
+    assert!(Location::Directory(dir.path().join("unmounted/backups")).prepare(&[]).is_err());
+}

@@ -1,0 +1,18 @@
+//! Reports failed and overdue backups of this host, once it has run a scheduled one.
+
+use cell_backup::schedule::{BackupProblem, BackupStatus};
+use problems::ProblemKind;
+
+use super::base::Base;
+
+pub(super) fn report(base: &Base) {
+    let (world, home) = (base.world.clone(), base.plan.home.path(""));
+    base.health.add_mixed_problem_source(move || {
+        let found = BackupStatus::read(&home).map(|status| status.problems(world.wall(), &home)).unwrap_or_default();
+        let classify = |problem| match problem {
+            BackupProblem::Failed(text) => (ProblemKind::BackupFailed, text),
+            BackupProblem::Overdue(text) => (ProblemKind::BackupOverdue, text),
+        };
+        found.into_iter().map(classify).collect()
+    });
+}
