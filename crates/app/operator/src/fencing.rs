@@ -1,50 +1,40 @@
 //! Fence programs, and automatic fencing of unreachable nodes.
 //!
-//! A node's program is configured in the file `fence/NODE` in a coordinator's home, so the passwords of power switches
-//! stay out of the store. Its lines are the input of a `fence-agents` program, and `agent=` names the program.
+//! A node's programs are configured in the file `fence/NODE` in a coordinator's home, so the passwords of power
+//! switches stay out of the store.
 
-use std::path::PathBuf;
-use std::process::Stdio;
+mod file;
+mod programs;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Settings, keys};
 use coordinator::record::running;
-use migration::{Fencer, Migrations, NODE_FENCE, on_node};
+use migration::{Migrations, NODE_FENCE, on_node};
 use names::{Directory, Status};
 use pki::Role;
+use placement::Node;
+use problems::ProblemKind;
 use servers::Fence;
+use store::View;
 use telemetry::{Cx, Ring};
-use tokio::io::AsyncWriteExt;
-use world::{Wall, World};
+use world::Wall;
+
+pub use programs::FencePrograms;
 
 /// Polling interval while a node is unreachable.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-const PROGRAM_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How many servers of an automatically fenced node are evacuated concurrently.
 const CONCURRENT_EVACUATIONS: u32 = 8;
 
-/// The fence programs that this coordinator has.
-#[derive(Clone)]
-pub struct FencePrograms {
-    world: World,
-    directory: PathBuf,
-}
-
 impl FencePrograms {
-    /// The programs configured in `directory`.
-    pub fn new(world: &World, directory: PathBuf) -> FencePrograms {
-        FencePrograms { world: world.clone(), directory }
-    }
-
-    /// The file that configures the program of `node`.
-    pub fn file(&self, node: &str) -> PathBuf {
-        self.directory.join(node)
-    }
-
-    /// Whether `node` has a fence program.
-    pub fn has(&self, node: &str) -> bool {
-        self.file(node).is_file()
+    /// Adds the problems of the fence files to the health report of the process.
+    pub fn report_problems(self, view: &Arc<View>, health: &rpc::Health) {
+        let view = Arc::clone(view);
+        health.add_problem_source(ProblemKind::FenceFileInvalid, move || {
+            self.problems(|name| view.peek(|reader| !matches!(reader.get::<Node>(&name), Ok(None))))
+        });
     }
 
     /// Starts fencing nodes that have been unreachable for `node.fence_seconds`.
@@ -94,67 +84,9 @@ fn overdue<'a>(agents: &[(&'a str, &Status)], now: Wall, span: Duration) -> Vec<
     unreachable.filter(|(_, since)| is_due(*since)).map(|(name, _)| name).collect()
 }
 
-/// Parses a fence file into the program's name and its standard input.
-fn parse_fence_file(text: &str) -> Result<(&str, String), String> {
-    let (mut program, mut input) = (None, String::new());
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate();
-    for (at, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
-        let (name, value) = line.split_once('=').ok_or_else(|| format!("line {} is not NAME=VALUE", at + 1))?;
-        match (name.trim().to_ascii_lowercase().as_str(), value.trim()) {
-            ("agent", value) => program = Some(value),
-            // `status` would succeed and leave the node running.
-            ("action" | "option", _) => return Err(format!("line {}: the action is always off, leave it out", at + 1)),
-            (name, value) => input.extend([name, "=", value, "\n"]),
-        }
-    }
-    Ok((program.ok_or("no line says agent=PROGRAM")?, input + "action=off\n"))
-}
-
-async fn run(program: &str, input: String) -> std::io::Result<std::process::Output> {
-    let mut command = tokio::process::Command::new(program);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A program that ignores its input still reports the result in its exit status.
-        let _unread = stdin.write_all(input.as_bytes()).await;
-    }
-    child.wait_with_output().await
-}
-
-#[async_trait::async_trait]
-impl Fencer for FencePrograms {
-    async fn power_off(&self, node: &str) -> Result<(), String> {
-        let file = self.file(node);
-        let in_file = |reason: String| format!("{}: {reason}", file.display());
-        let text = std::fs::read_to_string(&file).map_err(|error| in_file(error.to_string()))?;
-        let (program, input) = parse_fence_file(&text).map_err(in_file)?;
-        let ended = self.world.timeout(PROGRAM_WAIT_MAX, run(program, input)).await;
-        let ended =
-            ended.map_err(|_| format!("{program} timed out"))?.map_err(|error| format!("{program}: {error}"))?;
-        if ended.status.success() {
-            return Ok(());
-        }
-        let output = String::from_utf8_lossy(if ended.stderr.is_empty() { &ended.stdout } else { &ended.stderr });
-        let last = output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-        Err(format!("{program} has failed ({}): {last:.200}", ended.status))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn fence_file_is_lenient_and_only_powers_off() {
-        let text = "\u{feff}# rack 4\r\nAgent = fence_ipmilan\r\n\r\nip=10.0.0.4\r\npassword=a=b\r\n";
-        assert_eq!(parse_fence_file(text), Ok(("fence_ipmilan", "ip=10.0.0.4\npassword=a=b\naction=off\n".to_owned())));
-        assert_eq!(
-            parse_fence_file("agent=x\naction=status"),
-            Err("line 2: the action is always off, leave it out".to_owned())
-        );
-        assert_eq!(parse_fence_file("fence_ipmilan"), Err("line 1 is not NAME=VALUE".to_owned()));
-        assert_eq!(parse_fence_file("ip=10.0.0.4"), Err("no line says agent=PROGRAM".to_owned()));
-    }
 
     #[test]
     fn overdue_node_is_fenced_unless_most_are_unreachable() {

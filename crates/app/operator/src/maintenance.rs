@@ -80,6 +80,7 @@ fn plan_response(reader: &Reader<'_>, params: &wire::PlanRequest) -> Result<Opti
         revision,
         is_under_way,
         waits_for: if waits { "the fence program; `mainstay operation list` shows its output" } else { "" }.to_owned(),
+        ..wire::PlanResponse::default()
     }))
 }
 
@@ -95,7 +96,12 @@ impl MaintenanceService for Service {
         let params = request.into_inner();
         let found = self.migrations.view().read(|reader| plan_response(reader, &params)).await.map_err(unavailable)?;
         let found = found.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        found.map(Response::new).ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))
+        let mut plan = found.ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))?;
+        let is_fence = matches!(params.reason(), wire::Reason::Fence | wire::Reason::FenceRebuild);
+        if is_fence && self.programs.file(&params.node).exists() {
+            (plan.fence_levels, plan.fence_problems) = self.programs.check(&params.node);
+        }
+        Ok(Response::new(plan))
     }
 
     async fn drain(&self, request: Request<wire::DrainRequest>) -> Result<Response<wire::DrainResponse>, Status> {
@@ -119,13 +125,17 @@ impl MaintenanceService for Service {
             return Err(Status::failed_precondition(format!("{node} is not off: its agent answers")));
         }
         let is_fenced = self.migrations.view().read(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));
-        if by.is_none() && !self.programs.has(node) && !is_fenced.await.map_err(unavailable)? {
-            let file = self.programs.file(node);
-            let text = format!(
-                "{node} has no fence program in {}: power it off yourself, and add --powered-off",
-                file.display()
-            );
-            return Err(Status::failed_precondition(text));
+        if by.is_none() && !is_fenced.await.map_err(unavailable)? {
+            let usable = match self.programs.has(node) {
+                true => self
+                    .programs
+                    .ensure_usable(node)
+                    .map_err(|problem| format!("{problem}. Correct that, or power {node} off")),
+                false => {
+                    Err(format!("{node} has no fence program in {}: power it off", self.programs.file(node).display()))
+                }
+            };
+            usable.map_err(|cause| Status::failed_precondition(format!("{cause} yourself, and add --powered-off")))?;
         }
         self.migrations
             .fence(&cx, node, by, (params.rebuild, check_concurrency(params.at_once)?))

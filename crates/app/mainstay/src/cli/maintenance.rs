@@ -14,12 +14,13 @@ use crate::home::{self, Home};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Returns `true` if no server or volume is left to migrate, or if the command did not wait.
+/// Returns `true` if no server or volume is left to migrate, or if the command did not wait. A plan fails if
+/// the fence file has a problem.
 pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
     let (of, reason, request) = split_command(command);
     let is_table = matches!(ask.output, Output::Table);
-    let print = |text: &str| if is_table { stdout::write(text).map(drop) } else { Ok(()) };
+    let print = |text: &str| stdout::progress(ask.output, text);
     let plan = |since| {
         let request = wire::PlanRequest { node: of.node.clone(), reason: reason.unwrap_or_default().into(), since };
         exchange(&home, Request::Maintenance(MaintenanceRequest::Plan(request)))
@@ -27,7 +28,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let (mut table, mut value) = plan(0)?;
     let since = value["revision"].as_u64().unwrap_or_default();
     if reason.is_some() {
-        print(&table)?;
+        print(&(fence_devices(&value) + &table))?;
     }
     if !of.plan {
         exchange(&home, Request::Maintenance(request))?;
@@ -49,7 +50,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     if !is_table {
         stdout::write(&(serde_json::to_string_pretty(&value)? + "\n"))?;
     }
-    Ok(!waits || table.is_empty())
+    Ok(if of.plan { lines(&value, "fence_problems").next().is_none() } else { !waits || table.is_empty() })
 }
 
 /// Polls until the plan is no longer being executed, and returns its final state.
@@ -94,6 +95,17 @@ fn split_command(command: Maintenance) -> (DrainArgs, Option<wire::Reason>, Main
             (of, Some(reason), MaintenanceRequest::Fence(request))
         }
     }
+}
+
+fn lines<'a>(plan: &'a Value, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    plan[name].as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn fence_devices(plan: &Value) -> String {
+    let levels = lines(plan, "fence_levels").enumerate();
+    let levels =
+        levels.map(|(at, devices)| format!("{}: {devices}\n", if at == 0 { "fence devices" } else { "if that fails" }));
+    levels.chain(lines(plan, "fence_problems").map(|problem| format!("problem: {problem}\n"))).collect()
 }
 
 fn progress(plan: &Value) -> String {

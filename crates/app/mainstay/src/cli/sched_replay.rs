@@ -16,11 +16,12 @@ use scheduler_core::replay::run::Choose;
 use scheduler_core::replay::trace::Size;
 use scheduler_core::replay::{Arrival, Trace, TraceSpec};
 use scheduler_core::{HostNo, Hosts, Policy, Request, decide};
+use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use world::World;
 use world::os::OsHost;
 
-use super::args::{ClientArgs, Replay};
+use super::args::{ClientArgs, Output, Replay};
 use super::client::{self, Operator};
 use super::stdout;
 use crate::home::{self, Home};
@@ -31,7 +32,7 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Replays a trace under each policy, one per CPU in parallel, and prints the results.
-pub fn replay(args: &Replay) -> anyhow::Result<()> {
+pub fn replay(args: &Replay, output: Output) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let world = OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
     let mut players = Vec::new();
@@ -44,9 +45,11 @@ pub fn replay(args: &Replay) -> anyhow::Result<()> {
     }
     let hosts = args.cell.count();
     let days = trace.span_ms() as f64 / 86_400_000.0;
-    stdout::write(&format!("{} servers in {days:.1} days on {hosts} hosts\n\n", trace.arrivals.len()))?;
+    stdout::progress(output, &format!("{} servers in {days:.1} days on {hosts} hosts\n\n", trace.arrivals.len()))?;
     let results = play(&trace, args, &world, players)?;
-    stdout::write(&format!("{}\n{}", report::table(&results), report::times(&results)))?;
+    let policies: Vec<Value> = results.iter().map(to_json).collect();
+    let value = json!({ "servers": trace.arrivals.len(), "days": days, "hosts": hosts, "policies": policies });
+    stdout::print(output, &format!("{}\n{}", report::table(&results), report::times(&results)), &value)?;
     if let Some(dir) = &args.out {
         let write = |name: &str, text: &str| fs::write(dir.join(name), text);
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -54,9 +57,21 @@ pub fn replay(args: &Replay) -> anyhow::Result<()> {
         for (name, svg) in report::plots(&results) {
             write(name, &svg).with_context(|| format!("cannot write {name}"))?;
         }
-        stdout::write(&format!("\nplots and series are in {}\n", dir.display()))?;
+        stdout::progress(output, &format!("\nplots and series are in {}\n", dir.display()))?;
     }
     Ok(())
+}
+
+/// The results of one policy. Shares are means over the trace, from 0 to 1.
+fn to_json((policy, outcome): &PolicyRun) -> Value {
+    json!({
+        "policy": policy, "arrived": outcome.arrived, "refused": outcome.refused,
+        "vcpus_requested": outcome.vcpus.0, "vcpus_refused": outcome.vcpus.1,
+        "vcpus_used": outcome.mean(|sample| sample.vcpus), "memory_used": outcome.mean(|sample| sample.memory),
+        "hosts_used": outcome.mean(|sample| sample.hosts), "fragments": outcome.mean(|sample| sample.fragmented),
+        "large_free": outcome.mean(|sample| sample.large as f64),
+        "decision_ns": { "p50": outcome.latency_ns(500), "p99": outcome.latency_ns(990), "p999": outcome.latency_ns(999) },
+    })
 }
 
 fn trace(args: &Replay) -> anyhow::Result<Trace> {
@@ -67,7 +82,8 @@ fn trace(args: &Replay) -> anyhow::Result<Trace> {
         }
         return Ok(scheduler_core::replay::generate(&TraceSpec { seed, arrivals, days, load }, &args.cell));
     };
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let unreadable = || format!("cannot read {}", file.display());
+    let text = text_file::decode_or_latin1(&fs::read(file).with_context(unreadable)?).with_context(unreadable)?;
     Trace::parse(&text).with_context(|| format!("{} is not a valid trace", file.display()))
 }
 
@@ -154,7 +170,7 @@ pub fn record(ask: &ClientArgs, file: &Path) -> anyhow::Result<()> {
         let mut client = client.max_decoding_message_size(64 << 20);
         let stream = client.watch_placements(WatchPlacementsRequest {}).await;
         let mut stream = stream.map_err(|status| client::call_error(&target, status))?.into_inner();
-        stdout::write(&format!("recording to {} until interrupted\n", file.display()))?;
+        stdout::progress(ask.output, &format!("recording to {} until interrupted\n", file.display()))?;
         let mut terminated = signal(SignalKind::terminate())?;
         loop {
             tokio::select! {
@@ -169,7 +185,9 @@ pub fn record(ask: &ClientArgs, file: &Path) -> anyhow::Result<()> {
     });
     let trace = recorder.trace();
     written.write_all(trace.write().as_bytes()).with_context(|| format!("cannot write {}", file.display()))?;
-    stdout::write(&format!("recorded {} servers in {}\n", trace.arrivals.len(), file.display()))?;
+    let (servers, file) = (trace.arrivals.len(), file.display().to_string());
+    let value = json!({ "servers": servers, "file": file });
+    stdout::print(ask.output, &format!("recorded {servers} servers in {file}\n"), &value)?;
     ended
 }
 

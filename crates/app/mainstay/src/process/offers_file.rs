@@ -9,7 +9,7 @@
 //! }
 //! ```
 //!
-//! An invalid file is logged and changes nothing; a missing file declares nothing.
+//! An invalid file is a problem in `mainstay status`, and changes nothing; a missing file declares nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 use agent::{Node, OfferOverrides};
 use anyhow::{Context, ensure};
+use placement::catalog::CatalogKind;
+use problems::ProblemKind;
 use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
 use world::World;
@@ -46,9 +48,12 @@ fn path(home: &Home, node: &str) -> PathBuf {
     home.path("offers").join(format!("{node}.json"))
 }
 
-/// Applies each node's file, at once and on every SIGHUP.
-pub fn follow(world: &World, home: &Home, nodes: Vec<Arc<Node>>) -> anyhow::Result<()> {
+/// Applies each node's file, at once and on every SIGHUP. Its problems are reported as soon as it is saved.
+pub fn follow(world: &World, home: &Home, health: &rpc::Health, nodes: Vec<Arc<Node>>) -> anyhow::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
+    let names: BTreeSet<String> = nodes.iter().map(|node| node.name().to_owned()).collect();
+    let directory = home.path("offers");
+    health.add_problem_source(ProblemKind::OffersFileInvalid, move || problems(&directory, &names));
     let files: Vec<_> = nodes.into_iter().map(|node| (path(home, node.name()), node)).collect();
     let read_all = move || {
         for (file, node) in &files {
@@ -73,6 +78,40 @@ pub fn follow(world: &World, home: &Home, nodes: Vec<Arc<Node>>) -> anyhow::Resu
     Ok(())
 }
 
+/// The problems of the files in `directory` that belong to `nodes`.
+fn problems(directory: &Path, nodes: &BTreeSet<String>) -> Vec<String> {
+    let mut problems = Vec::new();
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        if name.strip_suffix(".json").is_some_and(|node| nodes.contains(node)) {
+            match read(&path) {
+                Ok(own) => problems.extend(unknown_names(&own).map(|name| format!("{}: {name}", path.display()))),
+                Err(error) => problems.push(format!("{error:#}; correct it, and send the agent SIGHUP")),
+            }
+            continue;
+        }
+        let lower = name.to_lowercase();
+        let stem = lower.trim_end_matches(".txt").trim_end_matches(".json");
+        if nodes.contains(stem) {
+            problems.push(format!("{} is not read: rename it to {stem}.json", path.display()));
+        }
+    }
+    problems.sort_unstable();
+    problems
+}
+
+/// Describes each name that is neither standard nor custom. Such a name is most likely misspelt.
+fn unknown_names(own: &OfferOverrides) -> impl Iterator<Item = String> {
+    let traits = own.adds.iter().chain(&own.withholds).chain(own.parts.iter().flat_map(|part| &part.traits));
+    let classes = own.parts.iter().flat_map(|part| part.resources.keys());
+    let names = traits.map(|name| (CatalogKind::Trait, name)).chain(classes.map(|name| (CatalogKind::Class, name)));
+    names.filter(|(kind, name)| !name.starts_with("CUSTOM_") && !kind.is_standard(name)).map(|(kind, name)| {
+        let closest = kind.standard().iter().min_by_key(|known| strsim::levenshtein(known, name));
+        let closest = closest.copied().unwrap_or_default();
+        format!("{name} is not a standard name; the closest is {closest}, and your own names start with CUSTOM_")
+    })
+}
+
 fn read(path: &Path) -> anyhow::Result<OfferOverrides> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(OfferOverrides::default()),
@@ -82,7 +121,7 @@ fn read(path: &Path) -> anyhow::Result<OfferOverrides> {
 }
 
 fn parse(bytes: &[u8]) -> anyhow::Result<OfferOverrides> {
-    let File { adds, withholds, parts } = serde_json::from_slice(bytes)?;
+    let File { adds, withholds, parts } = serde_json::from_str(&text_file::decode(bytes)?)?;
     let named = adds.iter().chain(&withholds);
     let of_parts = parts.iter().flat_map(|part| part.traits.iter().chain(part.resources.keys()));
     for name in named.chain(of_parts) {
@@ -112,5 +151,22 @@ mod tests {
             assert!(parse(bad.as_bytes()).is_err(), "{bad}");
         }
         assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), OfferOverrides::default());
+    }
+
+    #[test]
+    fn misspelt_names_and_invalid_files_are_problems() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("n1.json", "\u{feff}{\"withholds\": [\"HW_CPU_X86_AVX512\"],\r\n\"adds\": [\"CUSTOM_A\"]}"),
+            ("n2.json", "{"),
+            ("n3.JSON", "{}"),
+            ("other.json", "{"),
+        ] {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        let problems = problems(dir.path(), &["n1", "n2", "n3"].map(str::to_owned).into());
+        let expected = ["the closest is HW_CPU_X86_AVX512F", "n2.json is invalid: EOF", "rename it to n3.json"];
+        assert_eq!(problems.len(), expected.len(), "{problems:?}");
+        assert!(problems.iter().zip(expected).all(|(problem, part)| problem.contains(part)), "{problems:?}");
     }
 }

@@ -38,6 +38,8 @@ fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
         "revision": plan.revision,
         "under_way": plan.is_under_way,
         "waits_for": plan.waits_for,
+        "fence_levels": plan.fence_levels,
+        "fence_problems": plan.fence_problems,
     });
     let table = |head: &[&str], rows: &[Vec<String>]| if rows.is_empty() { String::new() } else { columns(head, rows) };
     let servers = table(&["SERVER", "NAME", "PLAN", "WHY"], &rows);
