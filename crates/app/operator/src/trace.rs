@@ -1,5 +1,5 @@
-//! Traces a request through all processes: the spans still in their ring buffers, joined with the durable action
-//! records.
+//! Traces a request through all processes: the spans in their ring buffers and those retained of failed
+//! operations, joined with the durable action records.
 
 use std::collections::BTreeSet;
 
@@ -9,35 +9,41 @@ use proto::operator::v1 as wire;
 use proto::telemetry::v1::telemetry_service_client::TelemetryServiceClient;
 use proto::telemetry::v1::{FindSpansRequest, Span};
 use rpc::Target;
-use servers::{Action, BY_REQUEST, ServerId};
+use servers::list::{Existence, ListEntry, ListScope, in_order};
+use servers::{Action, BY_REQUEST, DeletedServer, ServerId};
 use store::Reader;
 use telemetry::{Cx, Query, TraceId};
 use tonic::Status;
+use world::Wall;
 
-use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context, unavailable};
+use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context};
 use crate::lookup::{is_id, server_named};
+
+/// Of several deleted servers with one name, so many are searched for a failure.
+const DELETED_SERVERS_MAX: usize = 20;
 
 /// Everything that is known of a request, by its id, or of a server, by its id or name.
 pub(crate) async fn gather(context: &Context, wanted: &str) -> Result<wire::GetTraceResponse, Status> {
-    let read = context.view.read(|reader| {
+    let now = context.ring.world().wall();
+    let read = context.view.read_or_peek(|reader| {
         let is_named = !is_id(wanted.strip_prefix("req-").unwrap_or(wanted));
         let server = if is_named { server_named(reader, wanted)? } else { None };
+        let server = server.or_else(|| is_named.then(|| deleted_server_named(reader, wanted, now)).flatten());
         let subject = server.unwrap_or_else(|| wanted.to_owned());
         Ok::<_, Status>((actions_of(reader, &subject), subject))
     });
-    let (actions, subject) = read.await.map_err(unavailable)??;
+    let (actions, subject) = read.await.0?;
     let subject = subject.as_str();
     let mut traces: BTreeSet<TraceId> = actions.iter().map(|action| action.trace).collect();
     let query =
         |trace: Option<TraceId>| Query { trace, request: Some(subject.to_owned()), subject: Some(subject.to_owned()) };
-    let mut spans: Vec<Span> = Vec::new();
-    let own = context.ring.find(&query(None));
-    traces.extend(own.iter().map(|record| record.trace));
-    let mut silent = Vec::new();
-    for trace in &traces {
-        let found = context.ring.find(&Query { trace: Some(*trace), ..Query::default() });
-        spans.extend(found.into_iter().map(telemetry::service::to_wire));
+    let mut spans: Vec<Span> = context.ring.find_with_archived(&query(None));
+    let found: BTreeSet<TraceId> = spans.iter().filter_map(trace_of).collect();
+    for trace in traces.difference(&found) {
+        spans.extend(context.ring.find_with_archived(&Query { trace: Some(*trace), ..Query::default() }));
     }
+    traces.extend(found);
+    let mut silent = Vec::new();
     let others = context.others().into_iter().filter(|target| holds_spans(target.role));
     let queries = others.map(|target| {
         let traces = &traces;
@@ -60,8 +66,24 @@ pub(crate) async fn gather(context: &Context, wanted: &str) -> Result<wire::GetT
     Ok(wire::GetTraceResponse { spans, actions: actions.into_iter().map(action_to_wire).collect(), silent })
 }
 
+fn trace_of(span: &Span) -> Option<TraceId> {
+    <[u8; 16]>::try_from(&span.trace[..]).ok().map(|bytes| TraceId(u128::from_be_bytes(bytes)))
+}
+
+/// The id of the newest deleted server with this name that had a failed action, or else of the newest.
+fn deleted_server_named(reader: &Reader<'_>, name: &str, now: Wall) -> Option<String> {
+    let is_named = |entry: &ListEntry<'_>| entry.name == name;
+    let deleted = in_order(reader, Existence::Deleted, ListScope::All, None, now, is_named).flatten();
+    let ids: Vec<String> = deleted.take(DELETED_SERVERS_MAX).map(|server| server.id.to_string()).collect();
+    let has_failed = |id: &&String| actions_of(reader, id).iter().any(|action| action.message.is_some());
+    ids.iter().find(has_failed).or(ids.first()).cloned()
+}
+
 fn actions_of(reader: &Reader<'_>, subject: &str) -> Vec<Action> {
     if let Ok(server) = subject.parse::<ServerId>() {
+        if let Ok(Some((DeletedServer(_, actions), _))) = reader.get::<DeletedServer>(&server) {
+            return actions.into_iter().rev().collect();
+        }
         let found = reader.range(Action::of(server)).filter_map(|(_, entry)| store::Record::decode_entry(entry).ok());
         return found.map(|(action, _)| action).collect();
     }

@@ -297,7 +297,8 @@ impl Server {
 }
 
 /// Services that stay available during startup and shutdown.
-const EARLY: [&str; 3] = [
+const EARLY: [&str; 4] = [
+    "/mainstay.diagnostics.v1.DiagnosticsService/",
     "/mainstay.health.v1.HealthService/",
     "/mainstay.telemetry.v1.TelemetryService/",
     "/mainstay.liveness.v1.LivenessService/",

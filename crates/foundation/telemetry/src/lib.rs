@@ -16,4 +16,4 @@ mod ring;
 pub mod service;
 
 pub use cx::{Cx, RequestId, Span, SpanId, TraceId};
-pub use ring::{Query, Record, Ring};
+pub use ring::{Query, Record, Ring, SpanArchive};

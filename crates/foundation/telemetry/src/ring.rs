@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::telemetry::v1::Span;
 use world::{Wall, World};
 
 use crate::cx::{RequestId, SpanId, TraceId};
@@ -62,6 +63,15 @@ impl Query {
     }
 }
 
+/// Storage for selected spans that outlives the process.
+pub trait SpanArchive: Send + Sync {
+    /// Receives every span as it ends. It must not block.
+    fn offer(&self, record: &Record);
+
+    /// The stored spans of the traces that match.
+    fn find(&self, query: &Query) -> Vec<Span>;
+}
+
 /// The state that all rings of one process share.
 #[derive(Default)]
 struct Spans {
@@ -70,6 +80,7 @@ struct Spans {
     outbox: OnceLock<Outbox>,
     /// Span durations, once metrics are enabled.
     seconds: OnceLock<Histogram>,
+    archive: OnceLock<Arc<dyn SpanArchive>>,
 }
 
 /// A named handle to the ring of one process. Most processes have one; a process with many nodes has one per node.
@@ -103,6 +114,11 @@ impl Ring {
         let _first_wins = self.spans.seconds.set(metrics.histogram(&table::SPANS));
     }
 
+    /// Offers each later span to `archive`, from all rings that share this buffer. Only the first call has an effect.
+    pub fn archive_to(&self, archive: Arc<dyn SpanArchive>) {
+        let _first_wins = self.spans.archive.set(archive);
+    }
+
     /// The world of this process.
     pub fn world(&self) -> &World {
         &self.world
@@ -126,6 +142,10 @@ impl Ring {
             outbox.offer(&record);
         }
         let mut records = self.spans.records.lock();
+        // Under the lock, so that an archive that reacts to the span finds it in the ring.
+        if let Some(archive) = self.spans.archive.get() {
+            archive.offer(&record);
+        }
         if records.len() == SPANS_MAX {
             records.pop_front();
         }
@@ -138,5 +158,19 @@ impl Ring {
         let traces: BTreeSet<TraceId> =
             records.iter().filter(|record| query.matches(record)).map(|record| record.trace).collect();
         records.iter().filter(|record| traces.contains(&record.trace)).cloned().collect()
+    }
+
+    /// As [`Ring::find`], with the archived spans first.
+    pub fn find_with_archived(&self, query: &Query) -> Vec<Span> {
+        let mut spans = self.spans.archive.get().map(|archive| archive.find(query)).unwrap_or_default();
+        let archived: BTreeSet<u64> = spans.iter().map(|span| span.id).collect();
+        let recent = self.find(query).into_iter().filter(|record| !archived.contains(&record.id.0));
+        spans.extend(recent.map(crate::service::to_wire));
+        spans
+    }
+
+    /// The spans that `is_selected` accepts, oldest first.
+    pub fn select(&self, is_selected: impl Fn(&Record) -> bool) -> Vec<Record> {
+        self.spans.records.lock().iter().filter(|record| is_selected(record)).cloned().collect()
     }
 }

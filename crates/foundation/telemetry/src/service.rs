@@ -1,4 +1,4 @@
-//! The gRPC service that returns the spans in the ring.
+//! The gRPC service that returns the spans in the ring and its archive.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ impl TelemetryService for Service {
         let trace = <[u8; 16]>::try_from(&request.trace[..]).ok().map(|bytes| TraceId(u128::from_be_bytes(bytes)));
         let given = |text: String| (!text.is_empty()).then_some(text);
         let query = Query { trace, request: given(request.request_id), subject: given(request.subject) };
-        let spans = self.0.find(&query).into_iter().map(to_wire).collect();
+        let spans = self.0.find_with_archived(&query);
         Ok(Response::new(wire::FindSpansResponse { spans }))
     }
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use config::{Settings, keys};
+use diagnostics::Diagnostics;
+use diagnostics::spans;
 use liveness::Instance;
 use liveness::core::WatchFilter;
 use names::Listing;
@@ -20,6 +22,7 @@ use tonic::service::Routes;
 use world::World;
 
 use super::Plan;
+use crate::process::bundle_part::{self, Retention};
 use crate::process::certificates::Certificates;
 use crate::process::join::{self, JoinServer};
 use crate::process::membership::{self, JoinOptions, Membership};
@@ -39,6 +42,9 @@ pub(super) struct Base {
     pub(super) report: throttle::Report,
     pub(super) outbox: Option<Outbox>,
     pub(super) health: Health,
+    /// Its part of a bundle.
+    pub(super) diagnostics: Diagnostics,
+    pub(super) recorder: Arc<recording::Recorder>,
     pub(super) settings: Arc<Settings>,
     /// The liveness instance, if it is one.
     pub(super) instance: Option<Arc<Instance>>,
@@ -52,20 +58,23 @@ pub(super) struct Base {
     /// Reloads its certificates when a CA is rotated.
     pub(super) certificates: Certificates,
     metrics_at: String,
+    pub(super) metrics_tls: metrics::TlsEndpoint,
 }
 
 impl Base {
     /// Listens, joins the cell, and discovers the other processes.
     pub(super) async fn start(world: &World, plan: Plan) -> anyhow::Result<Base> {
         let role = plan.certificate_role();
+        let own = plan.home.identity(role, &plan.name);
+        let ring = Ring::new(world, own.to_string());
+        let dir = bundle_part::control_dir(&plan.home, role, &plan.name);
+        let retention = Retention::start(&dir, &ring);
         let credentials = plan.home.credentials(world, role, &plan.name)?;
         let joined = plan.home.is_member(role, &plan.name) && !plan.home.holds_authority();
         if !joined {
             start_renewal(world, &plan, role, &credentials);
         }
         let certificates = Certificates::start(world, &plan.home, (role, &plan.name), &credentials);
-        let own = plan.home.identity(role, &plan.name);
-        let ring = Ring::new(world, own.to_string());
         let metrics = Metrics::default();
         let report = throttle::Report::default();
         ring.measure(&metrics);
@@ -75,8 +84,12 @@ impl Base {
 
         // Health and liveness requests are served before any other service is ready.
         let health = Health::new(world, RELEASE, plan.parts().map(|role| role.to_string()).collect());
-        let metrics_at = metrics::serve(world, &metrics, plan.telemetry.metrics_listen).await?.to_string();
+        let (metrics_at, metrics_tls) = metrics::serve(world, &metrics, &plan.telemetry, plan.rpc_listen.ip()).await?;
+        let metrics_at = metrics_at.to_string();
         health.metrics_at(metrics_at.clone());
+        crate::process::bootstrap_file::report_problems(&plan.home, &health);
+        crate::process::expiry::report_own(&health, &credentials);
+        crate::process::expiry::report_authority(&health, &credentials);
         overload::publish_limits(world, &report, &health, &metrics);
         let settings = Settings::new(plan.config_scopes());
         plan.logs.follow(world, &settings);
@@ -84,14 +97,17 @@ impl Base {
         join::refuse_removed(world, &settings, &credentials);
         let instance = plan.has(Role::Liveness).then(|| start_instance(world, &plan, &own, &tls, &ring, &settings));
         let routes = Routes::new(health.service()).add_service(telemetry::service::service(&ring));
-        let routes = routes.add_service(certificates.service());
+        let listener = Listener::bind(plan.rpc_listen).await?;
+        let address = listener.address();
+        let diagnostics = retention.part(&ring, address, (&health, &settings), true);
+        let recorder = recording::Recorder::start(world, Some(dir.join(bundle_part::RECORDINGS)), replay::subject_name);
+        diagnostics.add(Arc::new(bundle::RecordingFiles(Arc::clone(&recorder))));
+        let routes = routes.add_service(certificates.service()).add_service(diagnostics.service());
         let routes = instance.iter().fold(routes, |routes, instance| routes.add_service(instance.service()));
         let server = Server::starting(&ring, &metrics, rpc::Limits::default(), routes.clone().prepare());
         server.calls().report_to(&report);
         membership::bound_calls(world, &settings, &server);
         membership::stamp(&server, &settings);
-        let listener = Listener::bind(plan.rpc_listen).await?;
-        let address = listener.address();
         listener.serve(world, server.clone(), &credentials)?;
         if instance.is_some() {
             tls.serve_here(Role::Liveness, &server);
@@ -109,9 +125,14 @@ impl Base {
             watch: WatchFilter::All,
             settings: &settings,
         });
+        let metrics_tls =
+            metrics_tls.serve(world, &plan.home, (&credentials, &certificates), &settings, &membership)?;
         format::follow(world, &settings, &server, &membership, (!plan.uses_store()).then(|| plan.home.clone()));
         if instance.is_none() {
             membership.found().await?;
+        }
+        if plan.has(Role::Coordinator) {
+            spans::fetch_from_peers(&retention.failed, &ring, &membership.peers, &membership.directory);
         }
         membership::report_load(world, &membership, &server);
         membership::remember_instances(world, &plan.home, &membership, address);
@@ -136,6 +157,8 @@ impl Base {
             report,
             outbox,
             health,
+            diagnostics,
+            recorder,
             settings,
             instance,
             membership,
@@ -145,6 +168,7 @@ impl Base {
             credentials,
             certificates,
             metrics_at,
+            metrics_tls,
         };
         base.start_dns().await?;
         Ok(base)

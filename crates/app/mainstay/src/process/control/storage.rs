@@ -12,7 +12,7 @@ use store_space::Backend;
 use super::base::Base;
 use crate::home::StoredAt;
 use crate::process::space::{EtcdBackend, LocalBackend, RemoteBackend};
-use crate::process::{etcd_store, metrics};
+use crate::process::{etcd_store, logs, metrics};
 
 /// The file of the embedded store, in the home.
 pub(super) const FILE: &str = "store/cell.db";
@@ -22,6 +22,8 @@ pub(super) struct OpenStore {
     pub(super) store: Arc<dyn Store>,
     /// The engine, if this process serves the store to others.
     pub(super) engine: Option<Engine>,
+    /// The same store, if it is on etcd.
+    pub(super) etcd: Option<store_etcd::EtcdStore>,
     /// Measures its capacity.
     pub(super) backend: Arc<dyn Backend>,
     /// Whether this process publishes the configuration. Several may, because publishing is idempotent.
@@ -41,6 +43,7 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             Ok(OpenStore {
                 store: Arc::new(engine.clone()),
                 engine: Some(engine),
+                etcd: None,
                 backend: Arc::new(LocalBackend(path)),
                 publishes: true,
             })
@@ -51,6 +54,7 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             Ok(OpenStore {
                 store: Arc::new(store.clone()),
                 engine: None,
+                etcd: None,
                 backend: Arc::new(RemoteBackend(store)),
                 publishes: false,
             })
@@ -59,18 +63,18 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             bail!("the store of this cell is {}: no process plays the role store", plan.home.cell.store)
         }
         StoredAt::Etcd(members) => {
-            let (role, certificates) = (plan.certificate_role(), Some(&base.certificates));
-            let store = etcd_store::open_following(world, &plan.home, members, role, certificates).await?;
+            let (role, process) = (plan.certificate_role(), Some((&base.certificates, &base.health)));
+            let store = etcd_store::open_following(world, &plan.home, members, role, process).await?;
             // On etcd, only coordinators change the configuration.
             let publishes = plan.has(Role::Coordinator);
             let backend = Arc::new(EtcdBackend::new(world, &store));
-            Ok(OpenStore { store: Arc::new(store), engine: None, backend, publishes })
+            Ok(OpenStore { store: Arc::new(store.clone()), engine: None, etcd: Some(store), backend, publishes })
         }
     }
 }
 
 /// Exits because the state of the disk is unknown until the store is reopened.
 fn exit_on_store_failure(reason: String) {
-    eprintln!("mainstay: the store failed ({reason}); the process ends, start it again");
+    logs::fatal(&format!("the store failed ({reason}); the process ends, start it again"));
     std::process::exit(70);
 }
