@@ -24,8 +24,8 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("mainstay: {}", chain(&error));
-            ExitCode::FAILURE
+            process::logs::fatal(&chain(&error));
+            if error.is::<cli::NoAnswer>() { ExitCode::from(cli::NoAnswer::EXIT_CODE) } else { ExitCode::FAILURE }
         }
     }
 }

@@ -6,6 +6,7 @@ mod members;
 mod placements;
 mod reach;
 mod reservations;
+mod status;
 mod verify;
 mod waterfall;
 
@@ -20,7 +21,6 @@ use world::os::OsHost;
 use super::args::{Audit, ClientArgs, Output};
 use super::client::{Operator, call_error, coordinator};
 use super::colours::Colours;
-use super::overload;
 use super::request::Request;
 use super::stdout;
 use super::table;
@@ -36,7 +36,7 @@ pub fn run(ask: &ClientArgs, request: Request) -> anyhow::Result<()> {
 
 /// Runs an audit and prints its findings. Returns `true` if there are none and every node was compared.
 pub fn audit(args: &Audit) -> anyhow::Result<bool> {
-    let output = if args.json { Output::Json } else { args.ask.output };
+    let output = args.ask.output;
     let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
     let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
     let (text, mut value) = exchange(&home, Request::Audit)?;
@@ -62,11 +62,7 @@ pub fn value(home: &Home, request: Request) -> anyhow::Result<Value> {
 fn send_and_print(ask: &ClientArgs, output: Output, request: Request) -> anyhow::Result<Value> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
     let (text, value) = exchange(&home, request)?;
-    let text = match output {
-        Output::Table => text,
-        Output::Json => serde_json::to_string_pretty(&value)? + "\n",
-    };
-    stdout::write(&text)?;
+    stdout::print(output, &text, &value)?;
     Ok(value)
 }
 
@@ -84,13 +80,7 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
         OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
     let failed = |status: tonic::Status| call_error(&target, status);
     Ok(match request {
-        Request::Status => {
-            let status = client.get_status(wire::GetStatusRequest {}).await.map_err(failed)?.into_inner();
-            (
-                table::status(&status, world.wall(), colours) + &overload::tables(&status, world.wall()),
-                status_json(&status),
-            )
-        }
+        Request::Status => Box::pin(status::ask(&world, home, (&operator, &target), colours)).await?,
         Request::Operations => {
             let wire::ListWorkResponse { works: operations, as_of_us } =
                 client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
@@ -160,31 +150,6 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
     })
 }
 
-fn status_json(status: &wire::GetStatusResponse) -> Value {
-    let process = |process: &wire::Process| {
-        json!({ "identity": process.identity, "roles": process.roles, "up": process.up, "release": process.release,
-                "endpoint": process.endpoint, "uptime_us": process.uptime_us, "serving": process.serving,
-                "views_loaded": process.views_loaded, "revision": process.revision, "view_entries": process.view_entries,
-                "metrics": process.metrics,
-                "error": process.error, "status": process.status, "evidence": process.evidence,
-                "since_us": process.since_us, "config": process.config, "behind": process.config < status.config,
-                "zone": process.zone, "machine": process.machine, "load": process.load })
-    };
-    let lacking = |image: &wire::LackingImage| {
-        json!({ "sha256": image.sha256, "holders": image.holders, "there": image.there, "wanted": image.wanted,
-                "used_by": image.used_by })
-    };
-    json!({
-        "images_lacking": status.images_lacking.iter().map(lacking).collect::<Vec<_>>(),
-        "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,
-        "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
-        "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
-        "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
-        "store": status.store, "limited": status.limited,
-        "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
-    })
-}
-
 fn operation_json(operation: &wire::Operation) -> Value {
     json!({
         "id": operation.id, "kind": operation.kind, "subject": operation.subject, "owner": operation.owner, "epoch": operation.epoch,
@@ -227,7 +192,8 @@ fn node_json(node: &wire::Node) -> Value {
         "name": node.name, "up": node.up, "endpoint": node.endpoint, "hypervisor": node.hypervisor, "zone": node.zone,
         "disabled": node.disabled, "servers": node.servers, "release": node.release,
         "status": node.status, "evidence": node.evidence, "since_us": node.since_us, "machine": node.machine,
-        "unknown_guests": node.unknown_guests, "refused": node.refused, "amounts": node.amounts.iter().map(amount).collect::<Vec<_>>(),
+        "unknown_guests": node.unknown_guests, "refused": node.refused, "self_check_failure": node.self_check_failure,
+        "amounts": node.amounts.iter().map(amount).collect::<Vec<_>>(),
     })
 }
 

@@ -32,7 +32,7 @@ pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Res
     if audit.verify_data {
         bail!("--verify-data checks images and backups, not the audit log. Use `mainstay audit log verify`");
     }
-    let output = if audit.json { Output::Json } else { audit.ask.output };
+    let output = audit.ask.output;
     let home = Home::open(&home::which(audit.ask.home.as_deref())?)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));

@@ -35,7 +35,7 @@ fn colour_of(state: &str) -> Option<AnsiColor> {
     match state {
         "up" | "alive" | "valid" => Some(AnsiColor::Green),
         "starting" | "not seen yet" | "suspected" | "expired" => Some(AnsiColor::Yellow),
-        "no answer" | "unreachable" | "dead" => Some(AnsiColor::Red),
+        "no answer" | "no reads" | "up, cannot start guests" | "unreachable" | "dead" => Some(AnsiColor::Red),
         // Multi-word states.
         more if more.starts_with("up, disabled") => Some(AnsiColor::Yellow),
         more if more.contains(", failed ") => Some(AnsiColor::Red),

@@ -12,7 +12,8 @@ use rustix::process::geteuid;
 use steps::Stages;
 use world::os::OsHost;
 
-use super::args::Down;
+use super::args::{Down, Output};
+use super::stdout;
 use super::up::bridge::Bridge;
 use super::up::{self, cell_dir, daemons};
 use crate::home::{DriverKind, Home};
@@ -22,6 +23,13 @@ use crate::process::options::{Acceleration, CpuOptions, MachineShare};
 /// Stops the cell's local processes and their guests, and removes their networks.
 pub fn run(args: &Down) -> anyhow::Result<()> {
     let cell = cell_dir::choose(args.home.as_deref())?;
+    if args.format.get() == Output::Json {
+        let existed = cell.dir().exists();
+        up::rerun_as_progress()?;
+        let home = cell.dir().display().to_string();
+        let value = serde_json::json!({ "home": home, "existed": existed, "purged": existed && args.purge });
+        return stdout::print(Output::Json, "", &value);
+    }
     if !cell.dir().exists() {
         println!("there is no cell in {}", cell.dir().display());
         return Ok(());

@@ -4,6 +4,7 @@ use anyhow::bail;
 use world::os::OsHost;
 
 use super::args::Init;
+use super::stdout;
 use crate::home::{Home, HomeOptions};
 
 /// Creates the home and prints its path.
@@ -25,8 +26,9 @@ pub fn run(args: &Init) -> anyhow::Result<()> {
             ..HomeOptions::default()
         };
         let home = Home::open_or_create(&world, &args.home, &options)?;
-        println!("created the cell {} in {}", home.cell.name, home.path("").display());
-        Ok(())
+        let (cell, dir) = (&home.cell.name, home.path("").display().to_string());
+        let value = serde_json::json!({ "cell": cell, "home": dir });
+        stdout::print(args.format.get(), &format!("created the cell {cell} in {dir}\n"), &value)
     })
 }
 

@@ -46,8 +46,10 @@ pub fn run(args: &JoinArgs) -> anyhow::Result<()> {
             ))),
             joined => joined,
         }?;
-        println!("joined {}", joined.cell.joined.map(|joined| joined.to_string()).unwrap_or_default());
-        anyhow::Ok(())
+        let identity = joined.cell.joined.as_ref().map(ToString::to_string).unwrap_or_default();
+        let dir = args.home.display().to_string();
+        let value = serde_json::json!({ "cell": joined.cell.name, "identity": identity, "home": dir });
+        super::stdout::print(args.format.get(), &format!("joined {identity}\n"), &value)
     })
 }
 

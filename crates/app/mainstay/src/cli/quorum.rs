@@ -6,11 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use serde_json::json;
 use world::World;
 use world::os::OsHost;
 
 use super::args::QuorumCommand;
-use super::service_certs;
+use super::{service_certs, stdout};
 use crate::home::{Home, StoredAt, make_dir, write_private};
 use crate::process::etcd_users;
 
@@ -22,12 +23,18 @@ pub fn run(request: &QuorumCommand) -> anyhow::Result<()> {
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     match request {
-        QuorumCommand::Member { hosts, to, owner, .. } => {
+        QuorumCommand::Member { hosts, to, owner, format, .. } => {
             service_certs::create_owned_dir(to, owner.as_deref())?;
-            member(&world, &home, hosts, to)
+            member(&world, &home, hosts, to)?;
+            let files = ["authority.crt", "member.crt", "member.key"];
+            stdout::print(format.get(), "", &json!({ "directory": to.display().to_string(), "files": files }))
         }
         QuorumCommand::Etcdctl { args, .. } => etcdctl(&world, &home, args),
-        QuorumCommand::Users { store, .. } => runtime.block_on(etcd_users::establish(&world, &home, store.as_ref())),
+        QuorumCommand::Users { store, format, .. } => {
+            runtime.block_on(etcd_users::establish(&world, &home, store.as_ref()))?;
+            let store = store.as_ref().unwrap_or(&home.cell.store).to_string();
+            stdout::print(format.get(), "", &json!({ "store": store, "authentication": true }))
+        }
     }
 }
 

@@ -78,12 +78,15 @@ fn nats_configuration(dir: &Path, hosts: &[String]) -> String {
 
 /// `mainstay bus`.
 pub fn bus(request: &BusCommand) -> anyhow::Result<()> {
-    let BusCommand::Server { home, hosts, to, owner } = request;
+    let BusCommand::Server { home, hosts, to, owner, format } = request;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     create_owned_dir(to, owner.as_deref())?;
     write(to, "server", &world, (&home.authority()?, &home.trust_bundle()?.trusted_pem), hosts)?;
     write_private(&to.join("clients.conf"), clients(&home.cell.name).as_bytes())?;
-    write_private(&to.join("nats.conf"), nats_configuration(&std::path::absolute(to)?, hosts).as_bytes())
+    write_private(&to.join("nats.conf"), nats_configuration(&std::path::absolute(to)?, hosts).as_bytes())?;
+    let files = ["authority.crt", "server.crt", "server.key", "clients.conf", "nats.conf"];
+    let value = serde_json::json!({ "directory": to.display().to_string(), "files": files });
+    super::stdout::print(format.get(), "", &value)
 }

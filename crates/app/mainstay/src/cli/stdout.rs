@@ -3,6 +3,27 @@
 use std::io::{ErrorKind, Write};
 
 use anyhow::Context;
+use serde_json::Value;
+
+use super::args::Output;
+
+/// Writes the result of a command: `text`, or `value` as one JSON document.
+pub fn print(output: Output, text: &str, value: &Value) -> anyhow::Result<()> {
+    match output {
+        Output::Table => write(text),
+        Output::Json => write(&(serde_json::to_string_pretty(value)? + "\n")),
+    }
+    .map(drop)
+}
+
+/// Writes a part of a command's progress. With JSON output it goes to standard error.
+pub fn progress(output: Output, text: &str) -> anyhow::Result<()> {
+    match output {
+        Output::Table => write(text),
+        Output::Json => write_to(&mut std::io::stderr().lock(), text),
+    }
+    .map(drop)
+}
 
 /// Writes and flushes, because the reader of a pipe may be waiting. Returns whether the pipe is still open: `head`
 /// closes it early, which is not an error.

@@ -2,14 +2,12 @@
 
 use std::fmt::Write;
 
+use problems::printable;
 use proto::operator::v1 as wire;
 use store::{Generation, Revision};
 use world::Wall;
 
 use super::colours::Colours;
-
-/// The maximum number of agents that `status` lists individually.
-const AGENTS_SHOWN_MAX: usize = 16;
 
 /// Columns as wide as their widest cell; no lines, so that a table can be cut with ordinary tools.
 pub(super) fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
@@ -18,6 +16,8 @@ pub(super) fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
 
 /// Like `columns`, with the STATE or STATUS column coloured.
 pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) -> String {
+    // A cell may contain a name that a user has chosen.
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let states = head.iter().position(|name| ["STATE", "STATUS"].contains(name));
     let cells = |row: &[String], at: usize| row.get(at).map_or(0, |cell| cell.chars().count());
     let widths: Vec<usize> = head
@@ -79,92 +79,6 @@ pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
     }
     let age = now.as_secs().saturating_sub(Wall::from_micros(as_of_us).as_secs());
     format!("this answer is {age} s old and may be out of date\n\n")
-}
-
-/// The cell's state.
-pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
-    let mut out = format!(
-        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n\n",
-        status.cell,
-        status.release,
-        proto::release::Format::new(status.format),
-        status.generation,
-        status.revision,
-        status.config,
-        status.servers,
-        status.nodes_up,
-        status.nodes,
-        status.works,
-        status.works_failing,
-        status.store.as_ref().map_or_else(String::new, |store| format!(
-            "  store {} of {} MiB",
-            store.bytes >> 20,
-            store.limit_bytes >> 20
-        ))
-    );
-    out.push_str(&as_of(status.as_of_us, now));
-    for problem in &status.troubles {
-        let _infallible = writeln!(out, "trouble: {problem}"); // The prefix is kept for compatibility.
-    }
-    if !status.troubles.is_empty() {
-        out.push('\n');
-    }
-    // In a large cell, healthy agents are summarized in one line; `node list` shows them all.
-    let is_healthy = |process: &wire::Process| {
-        process.up && process.serving && process.release == status.release && process.config == status.config
-    };
-    let (agents, control): (Vec<_>, Vec<_>) =
-        status.processes.iter().partition(|process| process.identity.starts_with("agent/"));
-    let shown_agents: Vec<_> = match agents.len() {
-        0..=AGENTS_SHOWN_MAX => agents.clone(),
-        _ => agents.iter().copied().filter(|process| !is_healthy(process)).collect(),
-    };
-    let hidden = agents.len() - shown_agents.len();
-    let rows: Vec<_> = control.into_iter().chain(shown_agents).map(|one| process_row(one, status.config)).collect();
-    let head = ["PROCESS", "ROLES", "STATE", "RELEASE", "UP FOR", "VIEW", "CONFIG", "ENDPOINT", "METRICS"];
-    out.push_str(&columns_in(colours, &head, &rows));
-    if hidden > 0 {
-        let _infallible = writeln!(out, "and {hidden} more agents, all up, with this release and configuration");
-    }
-    for process in status.processes.iter().filter(|process| !process.evidence.is_empty()) {
-        let why = evidence(&process.evidence, process.since_us, now);
-        let _infallible = writeln!(out, "{} is {}: {why}", process.identity, process.status);
-    }
-    for process in status.processes.iter().filter(|process| !process.error.is_empty()) {
-        let _infallible = writeln!(out, "{} does not answer: {}", process.identity, process.error);
-    }
-    for image in &status.images_lacking {
-        let holders = if image.holders.is_empty() { "no host".to_owned() } else { image.holders.join(", ") };
-        let wire::LackingImage { sha256, there, wanted, used_by, .. } = image;
-        let users = if used_by.is_empty() { format!("blob {sha256}") } else { used_by.join(", ") };
-        let _infallible = writeln!(out, "the content of {users} has {there} of {wanted} replicas, on {holders}");
-    }
-    out
-}
-
-fn process_row(process: &wire::Process, config: u64) -> Vec<String> {
-    let state = match (process.up, process.serving) {
-        (true, true) => "up",
-        (true, false) => "starting",
-        (false, _) if process.error.is_empty() => process.status.as_str(),
-        (false, _) => "no answer",
-    };
-    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-    vec![
-        process.identity.clone(),
-        process.roles.join(","),
-        state.to_owned(),
-        or_dash(&process.release),
-        if process.up { span(process.uptime_us / 1_000_000) } else { "-".to_owned() },
-        match (process.views_loaded, process.revision) {
-            (true, revision) => revision.to_string(),
-            (false, 0) => "-".to_owned(),
-            (false, _) => format!("loading, {} so far", process.view_entries),
-        },
-        if process.config < config { format!("{} (behind)", process.config) } else { process.config.to_string() },
-        or_dash(&process.endpoint),
-        or_dash(&process.metrics),
-    ]
 }
 
 /// Formats seconds as a human-readable duration.
@@ -273,6 +187,7 @@ pub(super) fn operation(response: &wire::ShowWorkResponse) -> String {
 pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String {
     let row = |node: &wire::Node| {
         let state = match (node.up, node.disabled.is_empty()) {
+            (true, true) if !node.self_check_failure.is_empty() => "up, cannot start guests".to_owned(),
             (true, true) => "up".to_owned(),
             (true, false) => format!("up, disabled: {}", node.disabled),
             (false, _) if node.status.is_empty() => "not seen yet".to_owned(),
@@ -299,7 +214,11 @@ pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String
         if !node.refused.is_empty() {
             let _infallible = writeln!(out, "{} was refused: {}", node.name, node.refused);
         }
-        for guest in &node.unknown_guests {
+        if !node.self_check_failure.is_empty() {
+            let _infallible =
+                writeln!(out, "{} cannot start guests: {}", node.name, printable(&node.self_check_failure));
+        }
+        for guest in node.unknown_guests.iter().map(|guest| printable(guest)) {
             let _infallible =
                 writeln!(out, "{} has the guest {guest}, which the cell does not know; it is kept", node.name);
         }

@@ -21,14 +21,21 @@ use anyhow::{Context, ensure};
 use rustix::process::geteuid;
 use steps::{Login, Stages};
 
-use super::args::Up;
-use super::this_program;
+use super::args::{Output, Up};
+use super::{stdout, this_program};
 use crate::process::tiny_image;
 use cell_dir::CellDir;
 
 /// Succeeds only if a guest responded.
 pub fn run(args: &Up) -> anyhow::Result<()> {
     let cell = cell_dir::choose(args.home.as_deref())?;
+    if args.format.get() == Output::Json {
+        rerun_as_progress()?;
+        let [home, clouds, openrc] =
+            [cell.dir().to_owned(), cell.clouds_yaml(), cell.openrc()].map(|path| path.display().to_string());
+        let value = serde_json::json!({ "home": home, "clouds_yaml": clouds, "openrc": openrc });
+        return stdout::print(Output::Json, "", &value);
+    }
     let options = args.public.arguments()?;
     if !geteuid().is_root() {
         println!("A cell creates network devices and confines its guests, so it runs as root: continuing with sudo.\n");
@@ -77,6 +84,16 @@ fn build_image(cell: &CellDir) -> anyhow::Result<PathBuf> {
     let image = cell.up().join("guest/tiny.qcow2");
     guest_image::build(&image, &mut |line| println!("{line}"))?;
     Ok(image)
+}
+
+/// Reruns the command with text output, which goes to standard error with that of all programs that its stages run.
+pub fn rerun_as_progress() -> anyhow::Result<()> {
+    let words = std::env::args_os().skip(1).filter(|word| word != "--json");
+    let mut again = Command::new(this_program::path()?);
+    let ended = again.args(words).args(["--output", "table"]).stdout(std::io::stderr()).status();
+    let ended = ended.context("cannot run this program again")?;
+    ensure!(ended.success(), "the command exited with {ended}");
+    Ok(())
 }
 
 /// Reruns the command as root, passing the environment variables that it uses. Reading the resulting files needs sudo.

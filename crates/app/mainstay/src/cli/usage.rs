@@ -34,7 +34,7 @@ pub fn run(args: &UsageArgs) -> anyhow::Result<()> {
     let text = if args.csv {
         report.gaps.iter().for_each(|gap| eprintln!("mainstay: warning: {month} is incomplete: {gap}"));
         export::to_csv(month, &report)?
-    } else if args.json || matches!(args.ask.output, Output::Json) {
+    } else if matches!(args.ask.output, Output::Json) {
         serde_json::to_string_pretty(&export::to_json(month, &report))? + "\n"
     } else {
         to_table(month, &report)

@@ -14,7 +14,7 @@ use store_etcd::EtcdStore;
 use world::World;
 
 use super::certificates::Certificates;
-use super::renew;
+use super::{expiry, renew};
 use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
@@ -25,13 +25,13 @@ pub async fn open(world: &World, home: &Home, members: &[String], role: Role) ->
     open_following(world, home, members, role, None).await
 }
 
-/// The same for a process with `certificates`, which reload the client when etcd's CA is rotated.
+/// The same for a process with `certificates`, which reload the client when etcd's CA is rotated, and a health report.
 pub async fn open_following(
     world: &World,
     home: &Home,
     members: &[String],
     role: Role,
-    certificates: Option<&Certificates>,
+    process: Option<(&Certificates, &rpc::Health)>,
 ) -> anyhow::Result<EtcdStore> {
     let [current, previous] = [Format::CURRENT, Format::PREVIOUS].map(|format| EtcdUser { role, format });
     let mut settings = settings(home, members, || home.quorum_client(world, previous), Generation::FIRST)?;
@@ -40,7 +40,8 @@ pub async fn open_following(
         let tls = tls(home, &home.quorum_client(world, own)?)?;
         start_renewal(world, home, current, &tls);
         start_renewal(world, home, previous, &fallback);
-        if let Some(certificates) = certificates {
+        if let Some((certificates, health)) = process {
+            expiry::report_etcd(health, home, &tls);
             reload_on_change(world, home, current, &tls, certificates);
             reload_on_change(world, home, previous, &fallback, certificates);
         }

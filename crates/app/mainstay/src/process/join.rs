@@ -11,6 +11,7 @@ mod renewal;
 mod revocation;
 mod rotation;
 mod server;
+mod unjoined;
 
 pub use renewal::start_renewal;
 pub use revocation::refuse_removed;

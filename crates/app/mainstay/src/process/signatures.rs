@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coordinator::Coordinator;
+use problems::ProblemKind;
 use rpc::Health;
 use rpc::tls::Credentials;
 use signing::{Refusals, Signatures, Signer, Verifier};
@@ -26,7 +27,7 @@ pub fn start(
 pub fn reported_refusals(world: &World, metrics: &Metrics, health: &Health) -> Arc<Refusals> {
     let refusals = Refusals::new(world, metrics);
     let reported = Arc::clone(&refusals);
-    health.add_problem_source(move || Vec::from_iter(reported.problem()));
+    health.add_problem_source(ProblemKind::SignatureRefused, move || Vec::from_iter(reported.problem()));
     refusals
 }
 

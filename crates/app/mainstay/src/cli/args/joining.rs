@@ -7,7 +7,7 @@ use clap::Subcommand;
 use pki::Role;
 use proto::join::v1 as wire;
 
-use super::ClientArgs;
+use super::{ClientArgs, OutputArgs};
 use crate::cli::request::{MembersRequest, Request};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 
@@ -28,6 +28,8 @@ pub struct Init {
     /// The cell's store: `embedded` (the default) or `etcd:URL,URL`.
     #[arg(long)]
     pub store: Option<StoredAt>,
+    #[command(flatten)]
+    pub format: OutputArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -47,6 +49,8 @@ pub struct JoinArgs {
     /// The role to join with [default: the token's].
     #[arg(long)]
     pub role: Option<Role>,
+    #[command(flatten)]
+    pub format: OutputArgs,
 }
 
 #[derive(Debug, clap::Args)]

@@ -15,7 +15,4 @@ pub struct UsageArgs {
     /// Print CSV, with one row for each project.
     #[arg(long, conflicts_with = "json")]
     pub csv: bool,
-    /// Print JSON, like `--output json`.
-    #[arg(long)]
-    pub json: bool,
 }

@@ -40,10 +40,16 @@ pub(super) async fn ask(
         MembersRequest::Remove(request) => {
             let member_name = format!("{}/{}", request.role, request.name);
             let key_hash = client.remove_member(request).await?.into_inner().key_hash;
-            let text = format!(
-                "removed {member_name}: its key is refused and its connections are closed. To add it again, join with a new token and \
-                 a new home\n"
-            );
+            let text = match key_hash.is_empty() {
+                true => format!(
+                    "removed {member_name}. It never joined, so its key stays valid, and it belongs to the cell again if it \
+                     starts. If its host may be compromised, run `mainstay keys rotate ca`\n"
+                ),
+                false => format!(
+                    "removed {member_name}: its key is refused and its connections are closed. To add it again, join with a \
+                     new token and a new home\n"
+                ),
+            };
             (text, json!({ "who": member_name, "key_hash": key_hash }))
         }
     })

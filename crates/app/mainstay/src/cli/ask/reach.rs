@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use problems::printable;
 use proto::operator::v1 as wire;
 use proto::operator::v1::reach_service_client::ReachServiceClient;
 use rpc::Channel;
@@ -16,10 +17,15 @@ pub(super) async fn ask(channel: Channel, request: wire::ExplainReachRequest) ->
 
 fn render(response: &wire::ExplainReachResponse) -> String {
     let wire::ExplainReachResponse { from, to, traffic, tries, hosts } = response;
-    let name = |end: &Option<wire::ReachEnd>| end.as_ref().map(|end| end.name.clone()).unwrap_or_default();
+    let name = |end: &Option<wire::ReachEnd>| end.as_ref().map(|end| printable(&end.name)).unwrap_or_default();
     let (from, to) = (name(from), name(to));
-    let reaches = if tries.iter().any(|one| one.reached) { "reaches" } else { "does not reach" };
-    let mut out = format!("{from} {reaches} {to} ({traffic})\n");
+    let mut out = match (tries.iter().any(|one| one.reached), hosts.first()) {
+        (true, None) => format!("{from} reaches {to} ({traffic})\n"),
+        (true, Some(difference)) => {
+            format!("{from} may not reach {to} ({traffic}): the rules allow it, but {}\n", printable(difference))
+        }
+        (false, _) => format!("{from} does not reach {to} ({traffic})\n"),
+    };
     if tries.is_empty() {
         let _infallible = writeln!(out, "  {to} has no address yet");
     }
@@ -27,14 +33,14 @@ fn render(response: &wire::ExplainReachResponse) -> String {
         let source = if one.source.is_empty() { "-" } else { &one.source };
         let _infallible = writeln!(out, "\n{source} to {}: {}", one.target, if one.reached { "yes" } else { "no" });
         for reason in &one.because {
-            let _infallible = writeln!(out, "  {reason}");
+            let _infallible = writeln!(out, "  {}", printable(reason));
         }
     }
     if !hosts.is_empty() {
         let _infallible = writeln!(out, "\nBut the actual state on their hosts differs:");
     }
     for difference in hosts {
-        let _infallible = writeln!(out, "  {difference}");
+        let _infallible = writeln!(out, "  {}", printable(difference));
     }
     out
 }
@@ -50,7 +56,29 @@ fn as_json(response: &wire::ExplainReachResponse) -> Value {
         "to": end(&response.to),
         "traffic": response.traffic,
         "reached": response.tries.iter().any(|one| one.reached),
+        "confirmed": response.tries.iter().any(|one| one.reached) && response.hosts.is_empty(),
         "tries": response.tries.iter().map(one).collect::<Vec<_>>(),
         "hosts": response.hosts,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreachable_host_is_in_the_first_line() {
+        let end = |name: &str| Some(wire::ReachEnd { name: name.into(), ..wire::ReachEnd::default() });
+        let tries = vec![wire::Reach { reached: true, ..wire::Reach::default() }];
+        let mut response = wire::ExplainReachResponse {
+            from: end("web"),
+            to: end("db"),
+            traffic: "ping".into(),
+            tries,
+            hosts: vec![],
+        };
+        assert!(render(&response).starts_with("web reaches db (ping)\n"));
+        response.hosts.push("c2 cannot be queried".into());
+        assert!(render(&response).starts_with("web may not reach db (ping): the rules allow it, but c2 cannot be"));
+    }
 }

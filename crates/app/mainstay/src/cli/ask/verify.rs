@@ -37,10 +37,7 @@ impl VerifyReport {
 
 /// Verifies all blobs. With the table output, it prints each problem as soon as it is found.
 pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::Result<VerifyReport> {
-    let print = |line: &str| match output {
-        Output::Table => stdout::write(&format!("{line}\n")).map(drop),
-        Output::Json => Ok(()),
-    };
+    let print = |line: &str| stdout::progress(output, &format!("{line}\n"));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let (operator, target) = (Operator::of(&world, home)?, coordinator(&world, home).await?);

@@ -1,11 +1,12 @@
 //! The certificate of the public API: the operator's, or else one from the cell's CA. Both are replaced at run time.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use api_tls::{CertificateFiles, OperatorCertificate, Reloader, ServedCertificate};
 use pki::IssuedCertificate;
+use problems::CertificatePurpose;
 
 use super::base::Base;
 use crate::home::write_private;
@@ -28,13 +29,24 @@ pub(super) fn start(base: &Base, host: String, hosts: Vec<String>) -> anyhow::Re
     from_operator(base, CertificateFiles { chain, key, ca: options.tls_ca.clone(), host })
 }
 
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn from_cell(base: &Base, hosts: Vec<String>) -> anyhow::Result<PublicCertificate> {
     let (world, home) = (base.world.clone(), base.plan.home.clone());
     let issued = move || home.public_certificate(&world, &hosts);
     let parse = |issued: &IssuedCertificate| ServedCertificate::parse(&issued.certificate_pem, &issued.key_pem);
-    let served = ServedCertificate::new(parse(&issued()?)?);
-    let replaced = served.clone();
-    let install = move |issued: &IssuedCertificate| anyhow::Ok(replaced.replace(parse(issued)?));
+    let first = issued()?;
+    let served = ServedCertificate::new(parse(&first)?);
+    let expiry = Arc::new(Mutex::new(first.validity()?.end));
+    let (replaced, reported) = (served.clone(), Arc::clone(&expiry));
+    base.health.add_certificate(CertificatePurpose::Api, move || Some(*lock(&reported)));
+    let install = move |issued: &IssuedCertificate| {
+        let certified = parse(issued)?;
+        *lock(&expiry) = issued.validity()?.end;
+        anyhow::Ok(replaced.replace(certified))
+    };
     renew::start_renewal_with(&base.world, "public API".to_owned(), issued.clone(), install.clone());
     base.certificates.on_change(move || install(&issued()?).map(drop));
     Ok(PublicCertificate { served, client_trust: base.plan.home.path("pki/authority.crt") })
@@ -56,17 +68,17 @@ fn from_operator(base: &Base, files: CertificateFiles) -> anyhow::Result<PublicC
     install(reloader.current())?;
 
     // A copy, so that a health check never waits for the files.
-    let problems = Arc::new(Mutex::new(reloader.problems(base.world.wall())));
-    let reported = Arc::clone(&problems);
-    let current = move || reported.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    current().iter().for_each(|problem| tracing::warn!("{problem}"));
-    base.health.add_problem_source(current);
+    let state = Arc::new(Mutex::new((reloader.problems(base.world.wall()), reloader.current().expiry())));
+    lock(&state).0.iter().for_each(|(_, problem)| tracing::warn!("{problem}"));
+    let (for_problems, for_expiry) = (Arc::clone(&state), Arc::clone(&state));
+    base.health.add_mixed_problem_source(move || lock(&for_problems).0.clone());
+    base.health.add_certificate(CertificatePurpose::OperatorApi, move || Some(lock(&for_expiry).1));
     let (world, mut reloader) = (base.world.clone(), reloader);
     base.world.spawn("operator's certificate", async move {
         loop {
             world.sleep(api_tls::CHECK_INTERVAL).await;
             reloader.check(world.wall(), |next| install(next).map_err(|error| format!("{error:#}")));
-            *problems.lock().unwrap_or_else(PoisonError::into_inner) = reloader.problems(world.wall());
+            *lock(&state) = (reloader.problems(world.wall()), reloader.current().expiry());
         }
     });
     Ok(PublicCertificate { served, client_trust })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bus::nats::Nats;
+use bus::nats::{Nats, Probe};
 use bus::{Bus, LocalBus, NullBus, Signer};
 use store::View;
 
@@ -15,8 +15,7 @@ pub(super) fn start(base: &Base, view: &Arc<View>) -> anyhow::Result<Arc<dyn Bus
     let bus: Arc<dyn Bus> = match plan.events.bus {
         BusKind::Drop => Arc::new(NullBus),
         BusKind::On => {
-            let bare = |server: &String| server.strip_prefix("nats://").unwrap_or(server).to_owned();
-            let servers: Vec<String> = plan.events.nats.iter().map(bare).collect();
+            let servers = nats_servers(base);
             let nats = if servers.is_empty() {
                 None
             } else {
@@ -27,4 +26,15 @@ pub(super) fn start(base: &Base, view: &Arc<View>) -> anyhow::Result<Arc<dyn Bus
     };
     event_source::Publisher::start(world, view, &bus);
     Ok(bus)
+}
+
+/// The probe of the NATS servers, if this process sends events to any.
+pub(super) fn probe(base: &Base) -> anyhow::Result<Option<Probe>> {
+    let servers = nats_servers(base);
+    let is_used = matches!(base.plan.events.bus, BusKind::On) && !servers.is_empty();
+    Ok(is_used.then(|| Probe::new(&base.world, servers, &base.credentials)).transpose()?)
+}
+
+fn nats_servers(base: &Base) -> Vec<String> {
+    base.plan.events.nats.iter().map(|server| server.strip_prefix("nats://").unwrap_or(server).to_owned()).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use problems::ProblemKind;
 use rpc::Health;
 use store::{Reader, View};
 use telemetry::metrics::{Metrics, table};
@@ -15,7 +16,7 @@ pub(super) fn report(view: &Arc<View>, health: &Health, metrics: &Metrics) {
         tracing::error!("{problem}");
     }
     let (reported, counted) = (Arc::clone(view), Arc::clone(view));
-    health.add_problem_source(move || Vec::from_iter(reported.peek(problem)));
+    health.add_problem_source(ProblemKind::UnreadableRecords, move || Vec::from_iter(reported.peek(problem)));
     metrics.read(&table::UNREADABLE_RECORDS, move || {
         vec![(Vec::new(), counted.peek(|reader| reader.unreadable().len()) as f64)]
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use members::rotation::{AuthorityKind, Phase, Rotation};
-use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Removal};
+use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Refusal, Removal};
 use names::Directory;
 use operator::token_keys::TokenKeys;
 use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
@@ -23,7 +23,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use world::World;
 
-use super::{holdings, rotation};
+use super::{holdings, rotation, unjoined};
 use crate::home::{EtcdUser, Home};
 use crate::process::certificates::Certificates;
 use crate::process::{etcd_users, renew};
@@ -130,7 +130,7 @@ impl Inner {
             match self.home.rotation(kind).map_err(failed)? {
                 // The record may be from before a restore.
                 Some(rotation) if rotation.phase < Phase::Retire => {
-                    return Err(rejected(members::Refusal::Rotating(kind)));
+                    return Err(rejected(Refusal::Rotating(kind)));
                 }
                 applied => completed.extend(applied),
             }
@@ -336,7 +336,17 @@ impl MembersService for JoinServer {
             true => holdings::of_node(reader, &removal.name),
             false => holdings::of_image_service(reader, &self.0.directory, &process),
         };
-        let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
+        let key = match self.0.desk.remove(&removal, holdings).await {
+            Err(Error::Refused(Refusal::NoMember(_))) if self.0.view.peek(|it| unjoined::is_known(it, &removal)) => {
+                unjoined::check(&self.0.directory, &removal, &self.0.view.peek(holdings))?;
+                // The record is removed last, so that the command can be repeated after a crash.
+                self.0.token_keys.forget(&process).await?;
+                unjoined::forget(&self.0.view, &removal).await.map_err(rpc::Error::not_now)?;
+                tracing::warn!(%role, name = removal.name, by = removal.by, "a process that never joined was removed");
+                return Ok(Response::new(wire::RemoveMemberResponse::default()));
+            }
+            removed => removed.map_err(status)?,
+        };
         // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
         // reaches this point again.
         self.0.token_keys.forget(&process).await?;

@@ -47,11 +47,14 @@ export function Reachability() {
 function ReachResult({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }) {
   const reaches = tries.some((it) => it.reached);
   const lacksRule = tries.some((it) => it.because[0]?.startsWith("no rule"));
+  const allowed = hosts.some((it) => it.includes("cannot be queried"))
+    ? ["warn", "Unknown", "may not reach"]
+    : ["good", "Yes", "reaches"];
+  const [tone, answer, verb] = reaches ? allowed : ["bad", "No", "does not reach"];
   return (
     <>
-      <p class={`verdict ${reaches ? "good" : "bad"}`}>
-        {reaches ? "Yes" : "No"}. <bdi>{from.name}</bdi> {reaches ? "reaches" : "does not reach"} <bdi>{to.name}</bdi>{" "}
-        <small>{traffic}</small>
+      <p class={`verdict ${tone}`}>
+        {answer}. <bdi>{from.name}</bdi> {verb} <bdi>{to.name}</bdi> <small>{traffic}</small>
       </p>
       <ul class="concerns">
         {!tries.length && <li class="bad">It has no address yet.</li>}

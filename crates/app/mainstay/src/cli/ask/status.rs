@@ -1,0 +1,233 @@
+//! The cell's status: the request, with failover to other coordinators, and its output.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use pki::Role;
+use problems::{ProblemKind, Severity, printable};
+use proto::operator::v1 as wire;
+use proto::operator::v1::operator_service_client::OperatorServiceClient;
+use rpc::Target;
+use serde_json::{Value, json};
+use world::{Wall, World};
+
+use crate::cli::client::{Operator, call_error};
+use crate::cli::colours::Colours;
+use crate::cli::table::{as_of, columns_in, evidence, span};
+use crate::cli::{names, overload};
+use crate::home::Home;
+
+/// A coordinator answers within 6 s, however many processes hang.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most coordinators that are asked after the first.
+const FAILOVERS_MAX: usize = 2;
+/// The maximum number of agents that are listed individually.
+const AGENTS_SHOWN_MAX: usize = 16;
+
+/// Asks `first`, or else another coordinator, which can then report that `first` hangs.
+pub(super) async fn ask(
+    world: &World,
+    home: &Home,
+    (operator, first): (&Operator, &Target),
+    colours: Colours,
+) -> anyhow::Result<(String, Value)> {
+    let mut answer = request(operator, first).await;
+    if answer.is_err() {
+        let listed = names::resolve(world, home, Role::Coordinator).await.unwrap_or_default();
+        let others = listed.iter().filter_map(::names::Listing::target).filter(|other| other != first);
+        for other in others.take(FAILOVERS_MAX) {
+            if let Ok(status) = request(operator, &other).await {
+                answer = Ok(status);
+                break;
+            }
+        }
+    }
+    let status = classify(answer?);
+    Ok((to_text(&status, world.wall(), colours), to_json(&status)))
+}
+
+async fn request(operator: &Operator, target: &Target) -> anyhow::Result<wire::GetStatusResponse> {
+    let client = OperatorServiceClient::new(operator.channel(target, ANSWER_WAIT_MAX));
+    let response = client.max_decoding_message_size(64 << 20).get_status(wire::GetStatusRequest {}).await;
+    Ok(response.map_err(|status| call_error(target, status))?.into_inner())
+}
+
+/// Derives the problems from the texts of a coordinator of the previous release, which sends no kinds.
+fn classify(mut status: wire::GetStatusResponse) -> wire::GetStatusResponse {
+    if !status.problems.is_empty() {
+        return status;
+    }
+    let lacking = status.images_lacking.iter().map(|image| (ProblemKind::ReplicasMissing, replicas(image)));
+    let texts = status.troubles.iter().map(|text| match text.starts_with("network.encryption is off") {
+        true => (ProblemKind::NetworkEncryptionOff, text.clone()),
+        false => (ProblemKind::Unclassified, text.clone()),
+    });
+    let problem = |(kind, message): (ProblemKind, String)| wire::Problem {
+        kind: kind.name().to_owned(),
+        severity: kind.severity().name().to_owned(),
+        subject: "cell".to_owned(),
+        message,
+        ..wire::Problem::default()
+    };
+    status.problems = texts.chain(lacking).map(problem).collect();
+    status
+}
+
+fn replicas(wire::LackingImage { sha256, holders, there, wanted, used_by }: &wire::LackingImage) -> String {
+    let holders = if holders.is_empty() { "no host".to_owned() } else { holders.join(", ") };
+    let users = if used_by.is_empty() { format!("blob {sha256}") } else { used_by.join(", ") };
+    format!("the content of {users} has {there} of {wanted} replicas, on {holders}")
+}
+
+fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
+    let store =
+        status.store.as_ref().map(|store| format!("  store {} of {} MiB", store.bytes >> 20, store.limit_bytes >> 20));
+    let mut out = format!(
+        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\n\
+         servers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n\n",
+        status.cell,
+        status.release,
+        proto::release::Format::new(status.format),
+        status.generation,
+        status.revision,
+        status.config,
+        status.servers,
+        status.nodes_up,
+        status.nodes,
+        status.works,
+        status.works_failing,
+        store.unwrap_or_default(),
+    );
+    out.push_str(&as_of(status.as_of_us, now));
+    for problem in &status.problems {
+        let is_notice = problem.severity == Severity::Notice.name();
+        let prefix = if is_notice { "notice" } else { "trouble" }; // The prefix is kept for compatibility.
+        let _infallible = writeln!(out, "{prefix}: {} [{}]", printable(&problem.message), problem.kind);
+    }
+    if !status.problems.is_empty() {
+        out.push('\n');
+    }
+    out += &processes(status, now, colours);
+    if !status.etcd_members.is_empty() {
+        let rows: Vec<_> = status.etcd_members.iter().map(etcd_row).collect();
+        let head = ["ETCD MEMBER", "ADDRESS", "STATE", "ROLE", "VERSION", "SIZE", "LAG", "ALARMS"];
+        let _infallible = write!(out, "\n{}", columns_in(colours, &head, &rows));
+    }
+    if let Some(first) = status.certificates.iter().min_by_key(|certificate| certificate.expires_us) {
+        let (purpose, holder) = (&first.purpose, printable(&first.holder));
+        let _infallible = match first.expires_us.saturating_sub(now.as_micros()) / 1_000_000 {
+            0 => writeln!(out, "\nthe {purpose} certificate of {holder} has expired"),
+            left => writeln!(out, "\nthe next certificate expires in {}: {purpose} of {holder}", span(left)),
+        };
+    }
+    out + &overload::tables(status, now)
+}
+
+fn processes(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
+    // In a large cell, healthy agents are summarized in one line; `node list` shows them all.
+    let is_healthy = |process: &wire::Process| {
+        process.up && process.serving && process.release == status.release && process.config == status.config
+    };
+    let (agents, control): (Vec<_>, Vec<_>) =
+        status.processes.iter().partition(|process| process.identity.starts_with("agent/"));
+    let shown_agents: Vec<_> = match agents.len() {
+        0..=AGENTS_SHOWN_MAX => agents.clone(),
+        _ => agents.iter().copied().filter(|process| !is_healthy(process)).collect(),
+    };
+    let hidden = agents.len() - shown_agents.len();
+    let rows: Vec<_> = control.into_iter().chain(shown_agents).map(|one| process_row(one, status.config)).collect();
+    let head = ["PROCESS", "ROLES", "STATE", "RELEASE", "UP FOR", "VIEW", "CONFIG", "ENDPOINT", "METRICS"];
+    let mut out = columns_in(colours, &head, &rows);
+    if hidden > 0 {
+        let _infallible = writeln!(out, "and {hidden} more agents, all up, with this release and configuration");
+    }
+    for process in status.processes.iter().filter(|process| !process.evidence.is_empty()) {
+        let why = evidence(&process.evidence, process.since_us, now);
+        let _infallible = writeln!(out, "{} is {}: {why}", process.identity, process.status);
+    }
+    for process in status.processes.iter().filter(|process| !process.error.is_empty()) {
+        let _infallible = writeln!(out, "{} does not answer: {}", process.identity, printable(&process.error));
+    }
+    out
+}
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-".to_owned() } else { text.to_owned() }
+}
+
+fn process_row(process: &wire::Process, config: u64) -> Vec<String> {
+    let state = match (process.up, process.serving) {
+        (true, true) => "up",
+        (true, false) => "starting",
+        (false, _) if process.error.is_empty() => process.status.as_str(),
+        (false, _) => "no answer",
+    };
+    vec![
+        process.identity.clone(),
+        process.roles.join(","),
+        state.to_owned(),
+        or_dash(&process.release),
+        if process.up { span(process.uptime_us / 1_000_000) } else { "-".to_owned() },
+        match (process.views_loaded, process.revision) {
+            (true, revision) => revision.to_string(),
+            (false, 0) => "-".to_owned(),
+            (false, _) => format!("loading, {} so far", process.view_entries),
+        },
+        if process.config < config { format!("{} (behind)", process.config) } else { process.config.to_string() },
+        or_dash(&process.endpoint),
+        or_dash(&process.metrics),
+    ]
+}
+
+fn etcd_row(member: &wire::EtcdMember) -> Vec<String> {
+    let state = match (member.responds, member.healthy) {
+        (true, true) => "up",
+        (true, false) => "no reads",
+        (false, _) => "no answer",
+    };
+    let role = match (member.leader, member.learner) {
+        (true, _) => "leader",
+        (false, true) => "learner",
+        (false, false) => "follower",
+    };
+    let size = format!("{:.1} MiB", member.size_bytes as f64 / f64::from(1 << 20));
+    let details = [role.to_owned(), member.version.clone(), size, member.lag.to_string()];
+    let details = details.map(|detail| if member.version.is_empty() { "-".to_owned() } else { detail });
+    let known = [or_dash(&member.name), member.address.clone(), state.to_owned()];
+    known.into_iter().chain(details).chain([or_dash(&member.alarms.join(","))]).collect()
+}
+
+fn to_json(status: &wire::GetStatusResponse) -> Value {
+    let process = |process: &wire::Process| {
+        json!({ "identity": process.identity, "roles": process.roles, "up": process.up, "release": process.release,
+                "endpoint": process.endpoint, "uptime_us": process.uptime_us, "serving": process.serving,
+                "views_loaded": process.views_loaded, "revision": process.revision, "view_entries": process.view_entries,
+                "metrics": process.metrics, "clock_skew_us": process.clock_skew_us,
+                "error": process.error, "status": process.status, "evidence": process.evidence,
+                "since_us": process.since_us, "config": process.config, "behind": process.config < status.config,
+                "zone": process.zone, "machine": process.machine, "load": process.load })
+    };
+    json!({
+        "images_lacking": status.images_lacking,
+        "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,
+        "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
+        "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
+        "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
+        "store": status.store, "limited": status.limited,
+        "problems": status.problems, "etcd_members": status.etcd_members, "certificates": status.certificates,
+        "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_of_the_previous_release_become_problems() {
+        let troubles = vec!["agent/n1 does not answer\x1b[2J".to_owned(), "network.encryption is off: …".to_owned()];
+        let status = classify(wire::GetStatusResponse { troubles, ..wire::GetStatusResponse::default() });
+        let text = to_text(&status, Wall::from_micros(0), Colours::Off);
+        assert!(text.contains("\ntrouble: agent/n1 does not answer\\u{1b}[2J [unclassified]\nnotice: net"), "{text}");
+    }
+}

@@ -1,0 +1,36 @@
+//! `mainstay status`, and its exit code with `--check`.
+
+use std::fmt;
+
+use anyhow::Context;
+use problems::Severity;
+
+use super::args::StatusArgs;
+use super::request::Request;
+use super::{ask, stdout};
+use crate::home::{self, Home};
+
+/// The context of an error with which `status --check` got no answer.
+#[derive(Debug)]
+pub struct NoAnswer;
+
+impl NoAnswer {
+    /// 1 means that there are problems, and 2 that the command line is invalid.
+    pub const EXIT_CODE: u8 = 3;
+}
+
+impl fmt::Display for NoAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the status is unknown")
+    }
+}
+
+/// Prints the status. `false`: `--check` was given, and there is a problem.
+pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
+    let home = home::which(args.ask.home.as_deref()).and_then(|dir| Home::open(&dir));
+    let answer = home.and_then(|home| ask::exchange(&home, Request::Status));
+    let (text, value) = if args.check { answer.context(NoAnswer)? } else { answer? };
+    stdout::print(args.ask.output, &text, &value)?;
+    let mut problems = value["problems"].as_array().into_iter().flatten();
+    Ok(!args.check || problems.all(|problem| problem["severity"] == Severity::Notice.name()))
+}

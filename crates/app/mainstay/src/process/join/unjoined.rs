@@ -1,0 +1,51 @@
+//! Removes a process that never joined, because it has its certificate from the home that created the cell.
+//!
+//! The cell does not know its key, and cannot revoke it. So only a process that is down can be removed, and it belongs to the
+//! cell again if it starts.
+
+use members::{Holdings, Member, Removal};
+use names::{Directory, Status as Liveness};
+use pki::Role;
+use placement::Node;
+use store::{Reader, View};
+use tonic::Status;
+
+/// The most resources that a refusal names.
+const NAMED_MAX: usize = 5;
+
+/// Whether the cell expects the process of `removal` to run.
+pub(super) fn is_known(reader: &Reader<'_>, removal: &Removal) -> bool {
+    match removal.role == Role::Agent {
+        true => reader.get::<Node>(&removal.name).is_ok_and(|node| node.is_some_and(|(node, _)| !node.is_retired())),
+        false => upgrade::control_processes(reader).contains(&Member::id_of(removal.role, &removal.name)),
+    }
+}
+
+/// Fails if the process may be running, or if resources would be lost without `--force`.
+pub(super) fn check(directory: &Directory, removal: &Removal, holdings: &Holdings) -> Result<(), Status> {
+    let process = Member::id_of(removal.role, &removal.name);
+    let listing = directory.get(removal.role, &removal.name);
+    if listing.is_some_and(|it| matches!(it.status, Liveness::Alive | Liveness::Suspected { .. })) {
+        return Err(Status::failed_precondition(format!(
+            "{process} is running, and has its certificate from the home that created the cell, so its key cannot be \
+             revoked: stop it first"
+        )));
+    }
+    let servers = holdings.servers.iter().map(|id| format!("server {id}"));
+    let held: Vec<String> = servers.chain(holdings.only_copies.iter().cloned()).collect();
+    if held.is_empty() || removal.force {
+        return Ok(());
+    }
+    let (count, named) = (held.len(), held[..held.len().min(NAMED_MAX)].join(", "));
+    Err(Status::failed_precondition(format!(
+        "{process} has servers or the only copy of data ({count} in all: {named}): start it and migrate them, or add --force"
+    )))
+}
+
+/// Removes the record by which the cell expects the process. Idempotent.
+pub(super) async fn forget(view: &View, removal: &Removal) -> Result<(), String> {
+    match removal.role == Role::Agent {
+        true => nodes::retire(view, &removal.name).await,
+        false => upgrade::forget(view, &Member::id_of(removal.role, &removal.name)).await,
+    }
+}
