@@ -113,7 +113,7 @@ fn cell_is_recovered_from_a_directory_and_an_unlock_key() {
     admin.reaches(&server, "ACTIVE");
     let (intact, report) = hosts.run_binary(&["audit", "log", "verify", "--home", text(&first)]);
     assert!(intact && !report.contains("absent"), "{report}");
-    says(hosts.run_binary(&["audit", "log", "--home", text(&first)]), true, &["image.replicas"]);
+    says(hosts.run_binary(&["audit", "log", "--home", text(&first)]), true, &["SetConfig"]);
 
     // An empty host does not know the first restore, but the destination does.
     let elsewhere = hosts.home("elsewhere");

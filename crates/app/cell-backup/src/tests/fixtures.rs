@@ -106,7 +106,8 @@ impl ObjectStore for Client {
 /// The repository in `files` of the cell with `tag`, for a client that hangs after `requests`.
 pub(super) async fn open(files: &Arc<InMemory>, tag: &str, requests: u64) -> anyhow::Result<Repository> {
     let files = Arc::new(Client { files: Arc::clone(files), requests_left: Arc::new(AtomicU64::new(requests)) });
-    let destination = Destination { world: world_sim::world(), location: Location::Directory("/backup".into()), files };
+    let location = Location::Bucket(config::Bucket::parse("s3://backup").unwrap());
+    let destination = Destination { world: world_sim::world(), location, files };
     Repository::claim(destination, &CellId { name: "one.cloud.example".into(), tag: tag.into() }).await
 }
 

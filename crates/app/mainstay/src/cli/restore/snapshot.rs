@@ -93,7 +93,9 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
 }
 
 fn start_etcd(store: &StoredAt) -> String {
-    format!("start an empty etcd at {store}, with certificates from `mainstay quorum member` (docs/recovery.md)")
+    format!(
+        "start empty members for the store {store}, with certificates from `mainstay quorum member` (docs/recovery.md)"
+    )
 }
 
 fn next_steps(home: &Home, inventory: &Inventory) -> Vec<String> {
@@ -260,8 +262,9 @@ impl Restorer<'_> {
                 format!("move {} away, or restore into another home", dir.join("store").display())
             }
             StoreLocation::Etcd(_) => {
-                let unreachable = || format!("{}; then run this again", start_etcd(&location.stored_at()));
-                self.create_etcd_users(home, location).await.with_context(unreachable)?;
+                if let Err(error) = self.create_etcd_users(home, location).await {
+                    bail!("{error:#}. Next, {}; then run this again", start_etcd(&location.stored_at()));
+                }
                 "stop all control hosts, and replace the members of etcd with empty ones (docs/recovery.md)".to_owned()
             }
         };
