@@ -15,7 +15,9 @@
 //! guests/<id>/monitor        its QMP socket
 //! guests/<id>/console.log    its serial output; older output is in console.log.1
 //! guests/<id>/qemu.pipe      QEMU's output, copied to qemu.log and qemu.log.1
-//! probes/<id>/               a KVM test of an earlier release; removed
+//! guests/<id>/start.json     QEMU's version and command line at its latest start
+//! failed-starts/<id>         the same for a guest's latest failed start, with QEMU's output; it outlives the guest
+//! probes/<id>/               the guest of a self-check, while that runs
 //! kvm.json                   the result of the KVM test
 //! ```
 
@@ -68,7 +70,7 @@ impl Layout {
         guest.disk().exists() || root().is_some_and(has)
     }
 
-    /// The KVM tests of earlier releases, laid out like guests.
+    /// The guests of self-checks, laid out like other guests.
     pub(crate) fn probes(&self) -> PathBuf {
         self.root().join("probes")
     }

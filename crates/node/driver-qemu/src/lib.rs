@@ -5,7 +5,7 @@
 //! takes precedence over any record: a guest runs if a process carries its marker and its lock is held. Every action
 //! checks the state first, and applies only the missing changes.
 //!
-//! - `guest`: records, command line, start, supervision; `layout` lists the files
+//! - `guest`: records, command line, start, supervision, self-check, resource use; `layout` lists the files
 //! - `hotplug`: volumes and NICs
 //! - `migration`: the source and the destination
 //! - `console`: the serial log, interactive consoles, the guest agent
@@ -32,10 +32,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use driver::stats::{GuestStats, NodeStats};
 use driver::{
-    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, FoundGuest, GuestId, GuestSpec, Hypervisor, ImageFormat,
-    ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power, Progress, Run, Storage,
-    Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
+    Capacity, ConsoleSession, ConsoleType, Diagnostics, DiskChange, Driver, FoundGuest, GuestId, GuestSpec, GuestStart,
+    Hypervisor, ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power,
+    Progress, Run, Storage, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
 use node_storage::{Ceph, check_exported};
 use qemu::accel::Acceleration;
@@ -47,6 +48,7 @@ use world::World;
 use crate::guest::guests::Guests;
 
 pub use guest::cpu_flags::MITIGATION_FLAGS;
+pub use guest::diagnostics::stored_starts;
 pub use share::Share;
 
 /// The networking mode of guests.
@@ -93,15 +95,25 @@ impl QemuDriver {
     /// If QEMU is missing or the directory cannot be used; the message says which.
     pub async fn open(world: World, mut config: Config) -> Result<QemuDriver> {
         config.tools = config.tools.resolved();
-        let version = config.tools.version().await?;
+        let version = match config.tools.version().await {
+            Ok(version) => Some(version),
+            // Running guests still need their agent. The self-check reports the failure.
+            Err(error) if config.tools.qemu.is_file() => {
+                tracing::warn!(%error, "QEMU is installed, but does not run");
+                None
+            }
+            Err(error) => return Err(error),
+        };
         let net = net::open(&world, &config.networking)?;
-        let mut guests = Guests::open(world, config, net, version).context("cannot open the state directory")?;
+        let opened = Guests::open(world, config, net, version.unwrap_or_default());
+        let mut guests = opened.context("cannot open the state directory")?;
         guests.storage.ceph = Ceph::find(&guests.tools).await;
         guests.kvm.check()?;
-        guests.remove_old_probes().await?;
-        guests.kvm.probe(&guests.tools, guests.root.then_some(guest::prepare::USERS_FIRST)).await;
-        if let Err(error) = guests.refresh_features().await {
-            tracing::warn!(%error, "the node reports no CPU or disk traits");
+        if let Err(error) = guests.remove_old_probes().await {
+            tracing::warn!(%error, "the guest of an interrupted self-check is removed by the next one");
+        }
+        if version.is_some() {
+            guests.detect_capabilities().await;
         }
         Ok(QemuDriver { guests: Arc::new(guests) })
     }
@@ -137,7 +149,7 @@ impl Hypervisor for QemuDriver {
         host::cpu_facts(&mut facts);
         facts.extend(host::booted().map(|booted| ("booted".to_owned(), booted.to_string())));
         self.guests.facts(&mut facts);
-        let (major, minor, micro) = self.guests.version;
+        let (major, minor, micro) = *self.guests.version.lock();
         Capacity {
             vcpus: self.guests.share.vcpus(),
             memory_mib: self.guests.share.memory_mib(),
@@ -158,6 +170,28 @@ impl Hypervisor for QemuDriver {
         self.guests.inventory().await
     }
 
+    async fn check_start(&self) -> Result<()> {
+        guest::self_check::run(&self.guests).await?;
+        guest::self_check::complete_detection(&self.guests).await;
+        Ok(())
+    }
+
+    async fn node_stats(&self) -> Result<NodeStats> {
+        guest::stats::of_node(&self.guests).await
+    }
+
+    async fn guest_stats(&self, guests: &[Arc<GuestSpec>]) -> Result<Vec<GuestStats>> {
+        guest::stats::of_guests(&self.guests, guests).await
+    }
+
+    async fn diagnostics(&self) -> Diagnostics {
+        self.guests.diagnostics().await
+    }
+
+    fn failed_start(&self, guest: GuestId) -> Option<GuestStart> {
+        guest::diagnostics::failed_start(&self.guests.layout, guest)
+    }
+
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.guests.net.watch(&watcher);
         self.guests.reports.lock().watch(watcher);
@@ -169,7 +203,11 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<()> {
-        self.guests.run(guest, run).await
+        let started = self.guests.run(guest, run).await;
+        if let Err(error) = &started {
+            self.guests.retain_failed_run(guest.id, run, error).await;
+        }
+        started
     }
 
     async fn ensure_stopped(&self, guest: GuestId, graceful: Option<Duration>) -> Result<()> {

@@ -11,7 +11,8 @@ use node_spec::{
     VolumeLocation,
 };
 
-use crate::{Capacity, ConsoleSession, ConsoleType, DriverError, ImageSource, Watcher};
+use crate::stats::{GuestStats, NodeStats};
+use crate::{Capacity, ConsoleSession, ConsoleType, Diagnostics, DriverError, GuestStart, ImageSource, Watcher};
 
 /// The interfaces of one node. All their methods are idempotent and may be called again with the same arguments at any
 /// time. Calls for one guest, volume or network never overlap; calls for different ones do.
@@ -75,6 +76,26 @@ pub trait Hypervisor: Send + Sync {
 
     /// All resources in use on the node, read from the actual state and not from records. For audits.
     async fn inventory(&self) -> Result<Inventory, DriverError>;
+
+    /// Starts and removes a minimal guest that no tenant has specified, so a failure is the node's. It has a deadline.
+    /// Calls never overlap.
+    async fn check_start(&self) -> Result<(), DriverError>;
+
+    /// Measures the host. May be called concurrently with any other method.
+    async fn node_stats(&self) -> Result<NodeStats, DriverError>;
+
+    /// Measures those of `guests` that have a process. May be called concurrently with any other method.
+    async fn guest_stats(&self, guests: &[Arc<GuestSpec>]) -> Result<Vec<GuestStats>, DriverError>;
+
+    /// The evidence for a bundle. It has a deadline, and may be called concurrently with any other method.
+    async fn diagnostics(&self) -> Diagnostics {
+        Diagnostics::default()
+    }
+
+    /// The latest failed start of `guest`, if it is retained. It outlives the guest.
+    fn failed_start(&self, _guest: GuestId) -> Option<GuestStart> {
+        None
+    }
 
     /// Registers `watcher` for guests that end by themselves, including those found running.
     fn watch(&self, watcher: Arc<dyn Watcher>);

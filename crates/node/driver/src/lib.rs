@@ -7,6 +7,8 @@
 //! Guests and networks are described in [`node_spec`].
 
 mod calls;
+mod diagnostics;
+pub mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +17,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub use calls::{Driver, Hypervisor, Network, Op, Storage};
+pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use node_spec::{
     CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter,
     FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,

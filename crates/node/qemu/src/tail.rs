@@ -35,7 +35,7 @@ pub fn console_log(dir: &Path) -> Stream {
 }
 
 /// QEMU's own output.
-pub(crate) fn qemu_log(dir: &Path) -> Stream {
+pub fn qemu_log(dir: &Path) -> Stream {
     Stream::new(dir, "qemu")
 }
 

@@ -43,7 +43,7 @@ impl Guests {
         }
         // A guest with a disk and no record was created by an earlier release, and gets its record at its next start.
         if !dir.disk().exists() && HardwareRecord::read(&dir)?.is_none() {
-            HardwareRecord::fresh(&self.tools, &wanted, &self.processor).await?.write(&dir)?;
+            self.fresh_hardware(spec.id, &wanted).await?.write(&dir)?;
         }
         if wanted.firmware == Firmware::Uefi {
             hardware::ensure_nvram(&dir)?;
