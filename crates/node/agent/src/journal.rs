@@ -19,12 +19,14 @@ use telemetry::Span;
 use tokio::sync::{Notify, Semaphore, watch};
 use world::{DiskError, Log, World};
 
+use crate::log_history::LogHistory;
 use crate::neighbours::NeighbourStore;
 use crate::node::Node;
+use crate::recordings::RecordingStore;
 use crate::signature_log::SignatureLog;
 
 /// The log of the process.
-const LOG: &str = "agent.wal";
+pub(crate) const LOG: &str = "agent.wal";
 
 /// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +44,10 @@ pub enum OpenError {
 
 /// The log of the process, shared by its nodes.
 pub struct Journal {
+    world: World,
     log: Arc<dyn Log>,
+    pub(crate) history: Mutex<LogHistory>,
+    pub(crate) recordings: Arc<RecordingStore>,
     pub(crate) neighbours: Arc<NeighbourStore>,
     waiting: Mutex<Vec<Write>>,
     signatures: Mutex<SignatureLog>,
@@ -78,6 +83,7 @@ impl Journal {
     /// If the disk fails, or the log was written by a release that this one does not know.
     pub async fn open(world: &World) -> Result<Arc<Journal>, OpenError> {
         let (log, records) = world.disk().open_log(LOG).await?;
+        let history = Mutex::new(LogHistory::restored(&records, world.wall()));
         let mut states: BTreeMap<String, State> = BTreeMap::new();
         let (mut format, mut signatures) = (Format::PREVIOUS, SignatureLog::default());
         for record in records {
@@ -90,7 +96,10 @@ impl Journal {
             }
         }
         let journal = Arc::new(Journal {
+            world: world.clone(),
             log,
+            history,
+            recordings: RecordingStore::open(world).await,
             neighbours: NeighbourStore::open(world).await?,
             waiting: Mutex::default(),
             signatures: Mutex::new(signatures),
@@ -210,6 +219,7 @@ impl Journal {
     /// Returns whether the log is still usable.
     async fn write_batch(&self, batch: Vec<Write>) -> bool {
         let mut records = self.signatures.lock().take_unwritten();
+        let signature_count = records.len();
         let mut waiters = Vec::with_capacity(batch.len());
         for mut write in batch {
             records.append(&mut write.records);
@@ -220,9 +230,13 @@ impl Journal {
                 node.feed(Input::Appended(id));
             }
         }
+        let entries = records[signature_count..].to_vec();
         let result = self.log.append(records).await;
         let input: fn(AppendId) -> Input = match result {
-            Ok(()) => Input::Appended,
+            Ok(()) => {
+                self.history.lock().extend(entries, self.world.wall());
+                Input::Appended
+            }
             Err(DiskError::Full { .. }) => {
                 self.signatures.lock().write_failed();
                 Input::AppendFull

@@ -3,13 +3,15 @@
 //! [`Journal`] is the write-ahead log of the process; several nodes may share it and its syncs. [`Node`] feeds one core
 //! and executes its effects: appends, driver calls, replies, reports. [`service`] verifies and answers the cell's calls, and
 //! [`Blobs`] transfers image content between [`Files`] and the image service. Once a node has recovered its guests, it
-//! connects to its coordinators.
+//! connects to its coordinators, and checks periodically that it can start guests. A [`Sampler`] measures its resource use.
 //!
 //! ```text
 //!   AgentService ─▶ Node::feed ─▶ Core ─▶ effects ─┬▶ Journal ── durable ──▶ feed
 //!        ▲                                         ├▶ driver  ── result ───▶ feed
 //!        └──────────── reply ◀─────────────────────┴▶ outbox ── reported ──▶ feed
 //! ```
+//!
+//! The core's recordings are retained for `mainstay replay`, and [`diagnostics_provider`] adds them to a bundle.
 //!
 //! A crash needs no cleanup: everything in progress is in the log, and the next start continues from it. This crate
 //! makes no decisions; an error that needs one is fed to the core.
@@ -22,15 +24,20 @@ mod coverage;
 mod files;
 mod hand_over;
 mod journal;
+mod log_history;
 mod neighbours;
 mod node;
 mod offer;
 mod ops;
 mod outbox;
+mod recordings;
+mod report;
+mod self_check;
 mod service;
 mod session;
 mod signature_log;
 mod signatures;
+mod stats;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -41,4 +48,7 @@ pub use files::{Chunks, FileWriter, Files, OnDisk};
 pub use journal::{Journal, OpenError};
 pub use node::Node;
 pub use offer::OfferOverrides;
+pub use report::{diagnostics_provider, offline_diagnostics_provider};
+pub use self_check::SELF_CHECK_INTERVAL;
 pub use service::service;
+pub use stats::{Sampler, export_stats};

@@ -4,22 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use agent_core::recording::RawRecording;
 use agent_core::{
-    Answer, Command, Core, Descriptions, Effect, Entry, Input, Refusal, RemoteSnapshot, StatusReport, SubjectId, Ticket,
+    Answer, Command, Core, Descriptions, Effect, Entry, Input, OperationId, Refusal, RemoteSnapshot, StatusReport,
+    Subject, SubjectId, Ticket,
 };
 use driver::{GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
 use telemetry::{Cx, Span};
 use tokio::sync::{Semaphore, oneshot};
+use tracing::field::display;
 use world::{Mono, World};
 
 use crate::blobs::Blobs;
 use crate::config::Config;
 use crate::journal::Journal;
 use crate::offer::{Offer, OfferOverrides};
-use crate::ops;
+use crate::ops::{self, Caller};
 use crate::outbox::Outbox;
+use crate::recordings::Source;
+use crate::self_check::{SelfCheck, StartAttempt};
 use crate::signatures::CommandVerifier;
 
 /// A node of the cell. It lives until the process ends.
@@ -29,12 +34,14 @@ pub struct Node {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) outbox: Outbox,
     pub(crate) offer: Offer,
+    pub(crate) self_check: SelfCheck,
     pub(crate) commands: CommandVerifier,
     /// The incarnation under which it connects; 0 until a coordinator has reported the previous one.
     pub(crate) incarnation: AtomicU64,
     /// The revision up to which this process has received the complete network state.
     known: AtomicU64,
     pub(crate) journal: Arc<Journal>,
+    source: Arc<Source>,
     inner: Mutex<Inner>,
     /// Closed when the guests found at startup have been handled.
     ready: Semaphore,
@@ -47,6 +54,24 @@ struct Inner {
     networks: BTreeMap<Ticket, oneshot::Sender<Result<Vec<PortId>, Refusal>>>,
     /// The request context of each subject's action, for tracing.
     contexts: BTreeMap<SubjectId, (Ticket, Cx)>,
+}
+
+/// The fields of a command that identify it in a warning.
+struct CommandSummary {
+    subject: Subject,
+    operation: OperationId,
+    step: u32,
+    action: &'static str,
+    /// The guest of a build, which the undo removes from the node.
+    built: Option<Arc<GuestSpec>>,
+}
+
+impl CommandSummary {
+    fn of(command: &Command) -> CommandSummary {
+        let Command { subject, operation, step, action, .. } = command;
+        let built = action.builds().cloned();
+        CommandSummary { subject: *subject, operation: *operation, step: step.0, action: action.name(), built }
+    }
 }
 
 impl Node {
@@ -68,10 +93,12 @@ impl Node {
             blobs: Arc::new(blobs),
             outbox: Outbox::default(),
             offer: Offer::default(),
+            self_check: SelfCheck::default(),
             commands: CommandVerifier::new(&config.name, &config.verifier),
             incarnation: AtomicU64::new(0),
             known: AtomicU64::new(0),
             journal: Arc::clone(journal),
+            source: Arc::new(Source { node: config.name.clone(), release: config.release.clone() }),
             inner: Mutex::new(inner),
             ready: Semaphore::new(0),
             config,
@@ -104,11 +131,14 @@ impl Node {
 
     /// Whether nothing is in progress on it.
     pub fn is_idle(&self) -> bool {
-        self.inner.lock().core.is_idle()
+        let is_core_idle = self.inner.lock().core.is_idle();
+        is_core_idle && !self.self_check.is_failing() && self.offer.is_acknowledged()
     }
 
     /// Executes `command`, and answers on completion. A caller that disconnects does not cancel it.
     pub async fn perform(self: &Arc<Self>, cx: &Cx, command: Command) -> Answer {
+        let summary = CommandSummary::of(&command);
+        let attempt = StartAttempt::of(&command.action);
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
@@ -118,7 +148,33 @@ impl Node {
             inner.commands.insert(ticket, (command.subject.id(), sender));
             self.feed_locked(inner, Input::Command(ticket, command));
         }
-        answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
+        let answer = answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())));
+        if let Err(refusal) = &answer {
+            self.log_refusal(cx, &summary, refusal);
+        }
+        if let Some(attempt) = attempt {
+            self.self_check.record(&self.offer, attempt, &answer, self.world.wall());
+        }
+        answer
+    }
+
+    fn log_refusal(&self, cx: &Cx, command: &CommandSummary, refusal: &Refusal) {
+        let CommandSummary { subject, operation, step, action, built } = command;
+        let (server, volume) = match subject {
+            Subject::Guest(guest) => (Some(display(guest)), None),
+            Subject::Volume(volume) => (None, Some(display(volume))),
+        };
+        let spec = built.clone().or_else(|| self.described(subject.guest()?));
+        let server_name = spec.as_ref().map(|spec| spec.name.as_str());
+        let (node, request_id, error) = (self.name(), cx.request().map(|id| &**id), refusal.to_string());
+        match refusal {
+            Refusal::No(_) | Refusal::Unknown(_) => tracing::warn!(
+                node, server, server_name, volume, request_id, %operation, step, action, error, "a command failed"
+            ),
+            Refusal::NotNow(_) => tracing::info!(
+                node, server, server_name, volume, request_id, %operation, step, action, error, "a command must wait"
+            ),
+        }
     }
 
     /// Applies the described networks, and answers on completion with the ports that were skipped because their guest
@@ -182,9 +238,16 @@ impl Node {
         self.inner.lock().core.state().live()
     }
 
+    pub(crate) fn open_recordings(&self) -> Vec<RawRecording> {
+        self.inner.lock().core.open_recordings().cloned().collect()
+    }
+
     fn feed_locked(self: &Arc<Self>, inner: &mut Inner, input: Input) {
         let mut effects = Vec::new();
         inner.core.on(self.world.now(), input, &mut effects);
+        for recording in inner.core.take_recordings() {
+            self.journal.recordings.add(&self.source, self.world.wall(), recording);
+        }
         self.run(inner, effects);
     }
 
@@ -198,9 +261,11 @@ impl Node {
                 }
                 Effect::Call(id, subject, op) => {
                     let cx = subject.and_then(|subject| inner.contexts.get(&subject)).map(|(_, cx)| cx.clone());
+                    let operation = subject.and_then(|subject| inner.core.running_operation(subject));
+                    let caller = Caller { cx, subject, operation };
                     let node = Arc::clone(self);
                     self.world.spawn("agent driver call", async move {
-                        let result = ops::call(&node.config, &node.blobs, cx, op).await;
+                        let result = ops::call(&node.config, &node.blobs, caller, op).await;
                         node.feed(Input::Called(id, result));
                     });
                 }

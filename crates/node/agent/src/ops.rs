@@ -2,15 +2,26 @@
 
 use std::path::Path;
 
-use driver::{DriverError, ImageId, Op};
-use telemetry::Cx;
+use agent_core::{OperationId, SubjectId};
+use driver::{DriverError, GuestId, ImageId, Op};
+use telemetry::{Cx, Span};
+use tracing::field::display;
 
 use crate::blobs::Blobs;
 use crate::config::Config;
 
+/// The action that makes a call. A call for a shared network has none.
+pub(crate) struct Caller {
+    /// The context of the request, while its sender waits.
+    pub(crate) cx: Option<Cx>,
+    pub(crate) subject: Option<SubjectId>,
+    pub(crate) operation: Option<OperationId>,
+}
+
 /// Makes the call, within the trace of its requester.
-pub(crate) async fn call(config: &Config, blobs: &Blobs, cx: Option<Cx>, op: Op) -> Result<(), DriverError> {
-    let call = op.name();
+pub(crate) async fn call(config: &Config, blobs: &Blobs, caller: Caller, op: Op) -> Result<(), DriverError> {
+    let (Caller { cx, subject, operation }, call) = (caller, op.name());
+    let started = if let Op::Prepare(spec) | Op::Run(spec, _) = &op { Some(spec.id) } else { None };
     let (cx, mut span) = cx.map(|cx| cx.span(call)).unzip();
     let result = if let Op::Snapshot(_, image) | Op::Upload(.., (image, _)) | Op::UploadUnallocated(_, (image, _)) = op
     {
@@ -19,12 +30,26 @@ pub(crate) async fn call(config: &Config, blobs: &Blobs, cx: Option<Cx>, op: Op)
         config.driver.execute(op, &blobs.traced(cx.as_ref()), Path::new("")).await
     };
     if let Err(error) = &result {
-        tracing::warn!(node = config.name, call, %error, "a driver call failed");
+        let (subject, operation) = (subject.map(display), operation.map(display));
+        let request_id = cx.as_ref().and_then(Cx::request).map(|id| &**id);
+        tracing::warn!(node = config.name, call, subject, request_id, operation, %error, "a driver call failed");
         if let Some(span) = &mut span {
             span.failed(error);
+            if let Some(guest) = started {
+                describe_failed_start(config, guest, error, span);
+            }
         }
     }
     result
+}
+
+/// Adds QEMU's version and command line to `span`, if `error` came from QEMU.
+fn describe_failed_start(config: &Config, guest: GuestId, error: &DriverError, span: &mut Span) {
+    let start = config.driver.hypervisor.failed_start(guest);
+    if let Some(start) = start.filter(|start| start.error == Some(error.to_string())) {
+        span.set_attribute("qemu_version", &start.version);
+        span.set_attribute("qemu_command_line", &driver::shell_command(&start.command_line));
+    }
 }
 
 /// Exports a disk and uploads it. After a crash, the next start clears the scratch directory and repeats the upload

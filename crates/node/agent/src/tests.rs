@@ -3,6 +3,7 @@
 //! Each process is a separate runtime; killing it shuts that runtime down without notifying any peer.
 
 mod cell;
+mod recordings;
 mod signatures;
 
 use std::sync::Arc;

@@ -145,6 +145,7 @@ impl Cell {
             resume_after_boot: false,
             release: "test".into(),
             driver: driver::Driver::new(self.machine.driver(name)),
+            self_check_interval: crate::SELF_CHECK_INTERVAL,
             peers: Arc::new(OnePeer(control.local(identity(Role::Agent, name)))),
             directory: coordinator(),
             named: Arc::new(|| Box::pin(std::future::ready(()))),

@@ -8,6 +8,8 @@ use proto::telemetry::v1::Span;
 
 /// Width of the timeline in characters.
 const BAR_WIDTH: u64 = 40;
+/// A longer attribute, such as QEMU's command line, is printed below its span.
+const INLINE_FACT_BYTES_MAX: usize = 100;
 
 /// Draws a trace: the durable actions first, then every trace of spans.
 pub(super) fn draw(trace: &wire::GetTraceResponse) -> String {
@@ -77,7 +79,9 @@ fn draw_spans(out: &mut String, spans: &[&Span]) {
         let bar = format!("{}{}", " ".repeat(usize_of(from)), "█".repeat(usize_of(length)));
         let width = usize_of(BAR_WIDTH);
         let name = format!("{}{}", "  ".repeat(depth), short(&span.name));
-        let facts: String = span.facts.iter().map(|(name, value)| format!("  {name}: {value}")).collect();
+        let (facts, long_facts): (Vec<_>, Vec<_>) =
+            span.facts.iter().partition(|(_, value)| value.len() <= INLINE_FACT_BYTES_MAX);
+        let facts: String = facts.iter().map(|(name, value)| format!("  {name}: {value}")).collect();
         let error = if span.error.is_empty() { String::new() } else { format!("  ! {}", span.error) };
         let _infallible = writeln!(
             out,
@@ -86,6 +90,9 @@ fn draw_spans(out: &mut String, spans: &[&Span]) {
             millis(span.took_us),
             span.process
         );
+        for (name, value) in long_facts {
+            let _infallible = writeln!(out, "    {name}: {value}");
+        }
         stack.extend(children.get(&span.id).into_iter().flatten().rev().map(|child| (depth + 1, *child)));
     }
 }
