@@ -117,13 +117,13 @@ impl Destination {
             return Err(anyhow!("{location} did not respond within {seconds} s: check its server, and run this again"));
         };
         result.map_err(|error| {
-            let (reason, cause) = (error.to_string(), BlobError::from(error));
+            let (reason, cause) = (without_response_body(&error.to_string()), BlobError::from(error));
             match matches!(cause, BlobError::Full) {
                 true => anyhow!(
                     "{location} is full. Earlier snapshots are intact: add space, or delete some with `mainstay backup prune \
                      {location} --keep N`"
                 ),
-                false => anyhow!("cannot {verb} {location}: {reason}"),
+                false => anyhow!("cannot {verb} {location}: {reason}. Check the destination, and the access to it"),
             }
         })
     }
@@ -174,6 +174,17 @@ impl Destination {
         let dir = root.join(folder);
         delete_partial_files(&dir).with_context(|| format!("cannot delete the partial files in {}", dir.display()))
     }
+}
+
+/// Reduces an error document of S3 to its code and message. The rest may repeat the request, with its session token.
+pub(crate) fn without_response_body(error: &str) -> String {
+    let element = |name: &str| Some(error.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let summary = match (element("Code"), element("Message")) {
+        (Some(code), Some(message)) => format!("{code} ({})", message.trim_end_matches('.')),
+        (Some(code), None) => code.to_owned(),
+        (None, Some(_) | None) => error.split('<').next().unwrap_or_default().trim_end_matches([':', ' ']).to_owned(),
+    };
+    summary.replace(char::is_control, " ")
 }
 
 fn delete_partial_files(dir: &Path) -> io::Result<()> {

@@ -13,7 +13,7 @@ use object_store::memory::InMemory;
 use store::{Generation, Key, Revision};
 
 use crate::create::create;
-use crate::destination::Location;
+use crate::destination::{Location, without_response_body};
 use crate::extract;
 use crate::prune::prune;
 use crate::repository::{Repository, chunk_path, snapshot_path};
@@ -189,6 +189,13 @@ fn other_cells_and_earlier_generations_are_refused() {
         let refused = open(&files, "bb", u64::MAX).await.err().unwrap().to_string();
         assert!(refused.contains("another cell"), "{refused}");
     });
+}
+
+#[test]
+fn s3_errors_never_repeat_the_request() {
+    let refusal = "403: <?xml?>\n<Error><Code>AccessDenied</Code><Message>No.</Message><Token>secret</Token></Error>";
+    assert_eq!(without_response_body(refusal), "AccessDenied (No)");
+    assert_eq!(without_response_body("502 Bad Gateway: <html>secret</html>"), "502 Bad Gateway");
 }
 
 #[test]
