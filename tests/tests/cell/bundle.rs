@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use cell_tests::released::{self, ReleasedHome};
 use cell_tests::{Cell, Client, ProcessSet, SplitCell, Storage, authority, base64, command, until};
 use prost::Message;
 use proto::recording::v1::Recording;
@@ -21,10 +22,10 @@ const PUBLIC_KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9
 const COMPUTE_VERSION: [(&str, &str); 1] = [("openstack-api-version", "compute 2.52")];
 
 /// The files of a bundle by path, as `tar` unpacks them.
-struct Unpacked(BTreeMap<String, Vec<u8>>);
+struct BundleFiles(BTreeMap<String, Vec<u8>>);
 
-impl Unpacked {
-    fn collect(cell: &Cell, args: &[&str]) -> Unpacked {
+impl BundleFiles {
+    fn collect(cell: &Cell, args: &[&str]) -> BundleFiles {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("bundle.tar.gz");
         cell.operator(&[&["bundle", "--to", file.to_str().expect("the path is text")], args].concat());
@@ -40,7 +41,7 @@ impl Unpacked {
                 .expect("tar can be started")
                 .success()
         );
-        Unpacked(files_below(&dir.path().join("mainstay-bundle")))
+        BundleFiles(files_below(&dir.path().join("mainstay-bundle")))
     }
 
     #[track_caller]
@@ -196,9 +197,10 @@ fn planted_secrets_are_in_no_bundle() {
     std::fs::write(cell.path("agents/node-1/fake/broken-node-1"), "no guest starts").unwrap();
     admin.reaches(&create_with_secrets(&admin, "doomed"), "ERROR");
 
-    let (whole, narrowed) = (Unpacked::collect(&cell, &[]), Unpacked::collect(&cell, &["--server", "web"]));
+    let (whole, narrowed) = (BundleFiles::collect(&cell, &[]), BundleFiles::collect(&cell, &["--server", "web"]));
     assert_eq!(["control/main", "agent/node-1"].map(|name| whole.process(name)["outcome"].clone()), ["answered"; 2]);
-    assert!(whole.text("processes/control/main/log.txt").contains(&format!("http://[redacted]@{mock}")));
+    let log = whole.text("processes/control/main/log.txt");
+    assert!(log.contains("no token was issued") && !log.contains("frame="), "only Mainstay's own lines: {log}");
     assert!(whole.text("processes/control/main/config.json").contains("image.import_from"));
     assert!(whole.text("processes/agent/node-1/failed-spans.jsonl").contains("no guest starts"));
     assert!(
@@ -219,7 +221,7 @@ fn planted_secrets_are_in_no_bundle() {
     assert!(!succeeded && error.contains("no server") && !cell.path("b").exists(), "{error}");
 
     cell.kill_all();
-    let stopped = Unpacked::collect(&cell, &[]);
+    let stopped = BundleFiles::collect(&cell, &[]);
     for name in ["control/main", "agent/node-1"] {
         let entry = stopped.process(name);
         assert_eq!((&entry["outcome"], &entry["from_home"]), (&json!("no-answer"), &json!(true)), "{entry}");
@@ -255,6 +257,13 @@ fn deleted_failure_is_traced_after_all_restart() {
         if saved.contains("api/one") && saved.contains("scheduler/one") { Ok(()) } else { Err(saved) }
     });
 
+    until("the coordinator has saved its recording", WITHIN, || {
+        let files =
+            std::fs::read_dir(cell.path("diagnostics/coordinator-one/recordings")).into_iter().flatten().flatten();
+        let names: Vec<String> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+        if names.iter().any(|name| !name.starts_with('.')) { Ok(()) } else { Err(format!("{names:?}")) }
+    });
+
     ROLES.into_iter().for_each(|role| processes.kill(role));
     ROLES.into_iter().for_each(|role| processes.run(role));
     cell.all_nodes_up();
@@ -278,7 +287,7 @@ fn deleted_failure_is_traced_after_all_restart() {
         if starting.0.try_wait().unwrap().is_some() {
             starting.0 = serve.spawn().unwrap();
         }
-        let bundle = Unpacked::collect(&cell, &["--server", "doomed"]);
+        let bundle = BundleFiles::collect(&cell, &["--server", "doomed"]);
         let entry = bundle.process("coordinator/one");
         if entry["outcome"] == "answered" { Ok(bundle) } else { Err(entry.to_string()) }
     });
@@ -288,6 +297,32 @@ fn deleted_failure_is_traced_after_all_restart() {
     );
     assert!(bundle.text("processes/coordinator/one/recordings.jsonl").contains(&server));
     assert!(bundle.text("processes/coordinator/one/log.txt").matches("the process has started").count() >= 3);
+}
+
+#[test]
+fn redacted_records_of_a_released_cell_still_decode() {
+    let cell = ReleasedHome::find(released::ALL.last().unwrap()).unpack();
+    let mut tables = std::collections::BTreeSet::new();
+    for (key, value) in cell.records().records {
+        let (key, revision) = (key.as_bytes(), store::Revision::ZERO);
+        let (redacted, shown) = (redact::record(key, &value), String::from_utf8_lossy(key));
+        assert_eq!(redact::record(key, &redacted), redacted, "{shown}");
+        match redact::table_class(key) {
+            Some(redact::TableClass::Records(_)) => {
+                let table = records::table_of(key).unwrap();
+                let entry = store::Entry {
+                    value: store::Value::Record(redacted.into()),
+                    created: revision,
+                    modified: revision,
+                };
+                assert_eq!((table.damage)(&entry), None, "{shown}");
+                tables.insert(table.prefix);
+            }
+            Some(redact::TableClass::Claims | redact::TableClass::Withheld) => {}
+            None => assert_eq!(redacted, value, "the claim {shown} needs a class, or replays that read it diverge"),
+        }
+    }
+    assert!(tables.len() > 20, "{tables:?}");
 }
 
 struct KillOnDrop(std::process::Child);

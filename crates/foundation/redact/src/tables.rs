@@ -9,7 +9,7 @@ use crate::PLACEHOLDER;
 pub enum TableClass {
     /// Each value is a version byte and the message with this full name.
     Records(&'static str),
-    /// Each value is empty, or the id of the key's holder.
+    /// Each value is a mark, or the id of the key's holder.
     Claims,
     /// Keys and values are secret: they have credentials, hashes of credentials, or personal data.
     Withheld,
@@ -80,12 +80,14 @@ const CLAIMS: &[&str] = &[
     "net-default/",
     "net-shared/",
     "p/long-name/",
+    "p/name-removed",
     "p/name/",
     "physnet/",
     "pool-default/",
     "segment-number/",
     "sg-default/",
     "srv/aggregate-name/",
+    "srv/first-flavors",
     "srv/flavor-name/",
     "vol/types-changed",
     "w/busy/",
