@@ -4,6 +4,8 @@
 //! use only those that they need, and options and logs depend on none.
 
 pub mod agents;
+mod bootstrap_file;
+pub mod bundle_part;
 pub mod certificates;
 pub mod control;
 pub mod etcd_store;
@@ -15,6 +17,7 @@ pub mod renew;
 pub mod runtime;
 pub mod tiny_image;
 
+mod expiry;
 mod format;
 mod join;
 mod keys;

@@ -25,6 +25,7 @@ use telemetry::metrics::Metrics;
 use tonic::service::Routes;
 use world::{DiskError, World};
 
+use super::bundle_part::{self, Retention};
 use super::certificates::Certificates;
 use super::logs::Logs;
 use super::membership::{self, JoinOptions, Membership};
@@ -88,6 +89,7 @@ struct Process<'a> {
     boot: Boot,
     journal: Arc<Journal>,
     ring: Arc<Ring>,
+    retention: Retention,
     metrics: Metrics,
     health: Health,
     refusals: Arc<signing::Refusals>,
@@ -123,6 +125,9 @@ impl RunningAgents {
 pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> {
     let Plan { home, dir, nodes: names, .. } = plan;
     let lock = lock(world, dir).await?;
+    // One ring buffer per process, so a thousand fake nodes retain no more spans than one real node.
+    let ring = Ring::new(world, format!("agent/{} nodes", names.len()));
+    let retention = Retention::start(&dir.join(bundle_part::DIR), &ring);
     shared_machine::choose_naming(home, dir)?;
     let boot_id = std::fs::read_to_string(&plan.boot_id_file)
         .with_context(|| format!("cannot read the boot id from {}", plan.boot_id_file.display()))?;
@@ -136,10 +141,10 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     let metrics = Metrics::default();
     metrics::count_logs(&metrics, world);
     let health = Health::new(world, RELEASE, vec![Role::Agent.to_string()]);
-    let metrics_at = metrics::serve(world, &metrics, plan.telemetry.metrics_listen).await?;
+    let (metrics_at, metrics_tls) = metrics::serve(world, &metrics, &plan.telemetry, plan.rpc_listen.ip()).await?;
+    // The first node serves the metrics of the whole process.
+    let mut metrics_tls = Some(metrics_tls);
     health.metrics_at(metrics_at.to_string());
-    // One ring buffer per process, so a thousand fake nodes retain no more spans than one real node.
-    let ring = Ring::new(world, format!("agent/{} nodes", names.len()));
     ring.measure(&metrics);
     let outbox = otlp::start(world, &metrics, &plan.telemetry)?;
     outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
@@ -151,8 +156,9 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     metrics::describe_release(&metrics, &settings);
     let bootstrap = membership::bootstrap(home, &plan.bootstrap)?;
     let refusals = super::signatures::reported_refusals(world, &metrics, &health);
-    let process = Process { world, plan, boot, journal, ring, metrics, health, refusals, settings, bootstrap };
-    let (mut members, mut nodes) = (Vec::new(), Vec::new());
+    let process =
+        Process { world, plan, boot, journal, ring, retention, metrics, health, refusals, settings, bootstrap };
+    let (mut members, mut nodes, mut samplers) = (Vec::new(), Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
             Some(machine) => Driver::new(machine.driver(name)),
@@ -163,11 +169,14 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
             }
         };
         let listen = if index == 0 { plan.rpc_listen } else { SocketAddr::new(plan.rpc_listen.ip(), 0) };
-        let (member, node) = start_node(&process, name, driver, listen).await?;
+        let (member, node, sampler) = start_node(&process, name, driver, listen, metrics_tls.take()).await?;
         members.push(member);
         nodes.push(node);
+        samplers.push(sampler);
     }
-    offers_file::follow(world, home, nodes)?;
+    agent::export_stats(&process.metrics, samplers);
+    offers_file::follow(world, home, &process.health, nodes)?;
+    super::bootstrap_file::report_problems(home, &process.health);
     process.health.serving();
     Ok(RunningAgents { journal: process.journal, outbox, members, _lock: lock })
 }
@@ -212,11 +221,16 @@ async fn start_node(
     name: &str,
     driver: Driver,
     listen: SocketAddr,
-) -> anyhow::Result<(Membership, Arc<Node>)> {
+    metrics_tls: Option<metrics::TlsListener>,
+) -> anyhow::Result<(Membership, Arc<Node>, agent::Sampler)> {
     let Process { world, plan, boot, journal, metrics, health, settings, .. } = process;
     let Plan { home, dir, .. } = plan;
     let credentials = home.credentials(world, Role::Agent, name)?;
     join::refuse_removed(world, settings, &credentials);
+    // Simulated nodes share one health report, which would otherwise parse all their certificates for each of them.
+    if plan.nodes.first().is_some_and(|first| first == name) {
+        super::expiry::report_own(health, &credentials);
+    }
     let identity = home.identity(Role::Agent, name);
     // Its spans carry its own name, even if the process runs other nodes.
     let ring = process.ring.beside(identity.to_string());
@@ -238,6 +252,9 @@ async fn start_node(
     });
     membership::remember_instances(world, home, &membership, listener.address());
     let certificates = Certificates::start(world, home, (Role::Agent, name), &credentials);
+    if let Some(listener) = metrics_tls {
+        listener.serve(world, home, (&credentials, &certificates), settings, &membership)?;
+    }
     match home.is_member(Role::Agent, name) {
         true => {
             join::start_renewal(world, home, (Role::Agent, name), &ring, &membership, (&credentials, &certificates))
@@ -256,6 +273,7 @@ async fn start_node(
             resume_after_boot: boot.resumes,
             release: RELEASE.to_owned(),
             driver,
+            self_check_interval: agent::SELF_CHECK_INTERVAL,
             peers: Arc::clone(&membership.peers),
             directory: Arc::clone(&membership.directory),
             named: Arc::new(move || {
@@ -270,7 +288,13 @@ async fn start_node(
             ring: Arc::clone(&ring),
         },
     );
+    let sampler = agent::Sampler::new(&node);
+    let is_first = plan.nodes.first().is_some_and(|first| first == name);
+    let diagnostics = process.retention.part(&ring, listener.address(), (health, settings), is_first);
+    diagnostics.add(agent::diagnostics_provider(&node));
     let routes = Routes::new(agent::service(&node))
+        .add_service(diagnostics.service())
+        .add_service(sampler.service())
         .add_service(keys)
         .add_service(certificates.service())
         .add_service(telemetry::service::service(&ring))
@@ -282,5 +306,5 @@ async fn start_node(
     format::follow_log(world, journal, &server, &membership);
     listener.serve(world, server, &credentials)?;
     membership.serving([]);
-    Ok((membership, node))
+    Ok((membership, node, sampler))
 }
