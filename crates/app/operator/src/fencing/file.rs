@@ -24,6 +24,19 @@ pub(super) struct Device {
     pub(super) input: String,
 }
 
+impl Device {
+    /// `output` of the program without the passwords of its input.
+    pub(super) fn mask(&self, output: &str) -> String {
+        let options = self.input.lines().filter_map(|line| line.split_once('='));
+        let secrets = options.filter(|(name, _)| is_secret(name)).map(|(_, value)| value.trim_matches('"'));
+        secrets.filter(|secret| !secret.is_empty()).fold(output.to_owned(), |text, secret| text.replace(secret, "***"))
+    }
+}
+
+fn is_secret(option: &str) -> bool {
+    SECRET_OPTIONS.iter().any(|part| option.contains(part))
+}
+
 impl std::fmt::Display for Device {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.section.as_str() {
@@ -126,7 +139,7 @@ fn value<'a>(name: &str, written: &'a str) -> (&'a str, bool) {
         return (quoted, false);
     }
     let plain = unquote(written, '\'').unwrap_or_else(|| without_comment(written));
-    if SECRET_OPTIONS.iter().any(|part| name.contains(part)) { (written, plain != written) } else { (plain, false) }
+    if is_secret(name) { (written, plain != written) } else { (plain, false) }
 }
 
 /// The text between a leading `quote` and the first one that only a comment follows.
@@ -173,6 +186,12 @@ mod tests {
             let (_, input, count) = only_device(&format!("agent=f\npassword={written}"));
             assert_eq!((input, count), (format!("password={passed}\naction=off\n"), warnings));
         }
+    }
+
+    #[test]
+    fn passwords_are_masked_in_the_output() {
+        let file = FenceFile::parse("agent=f\nip=bmc\npassword=\"s3 cret\"").unwrap();
+        assert_eq!(file.levels[0][0].mask("failed: ipmitool -H bmc -P s3 cret"), "failed: ipmitool -H bmc -P ***");
     }
 
     #[test]

@@ -109,7 +109,7 @@ impl FencePrograms {
             return Ok(());
         }
         let output = String::from_utf8_lossy(if ended.stderr.is_empty() { &ended.stdout } else { &ended.stderr });
-        let last = output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+        let last = device.mask(output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default());
         Err(format!("{device} has failed ({}): {last:.200}", ended.status))
     }
 }
