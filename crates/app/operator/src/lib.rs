@@ -21,12 +21,15 @@ mod operations;
 mod overload;
 mod placements;
 mod reach;
+mod reports;
 pub mod reservations;
 mod service;
 mod status;
 pub mod token_keys;
+mod top;
 mod trace;
 mod volumes;
 
-pub use context::{Context, Operator};
+pub use context::{Context, Operator, StatusSources};
 pub use fencing::FencePrograms;
+pub use status::Survey;
