@@ -87,6 +87,8 @@ struct ProcessTable {
     /// The node sessions of each coordinator.
     node_sessions: BTreeMap<Daemon, Arc<NodeSessions>>,
     nodes: BTreeMap<String, Arc<agent::Node>>,
+    /// The recorders of all coordinators that have run.
+    recorders: Vec<Arc<recording::Recorder>>,
     /// Counts of the activities that kills interrupted, by process kind and activity.
     interrupted: BTreeMap<String, u64>,
 }
@@ -198,6 +200,11 @@ impl Cell {
     pub fn end(&self) {
         self.exec.end();
         self.net.end();
+    }
+
+    /// Takes the recorders of all coordinators that have run.
+    pub fn take_recorders(&self) -> Vec<Arc<recording::Recorder>> {
+        std::mem::take(&mut self.table.lock().recorders)
     }
 
     /// All processes that a cell has.
@@ -490,6 +497,7 @@ impl Cell {
         self.machine.faults(|faults| {
             faults.next.clear();
             faults.disk_full = false;
+            faults.broken.clear();
         });
     }
 

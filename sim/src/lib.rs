@@ -31,6 +31,7 @@ pub mod lost;
 pub mod mutation;
 pub mod net;
 pub mod overload;
+pub mod replays;
 pub mod run;
 pub mod store;
 pub mod sweep;

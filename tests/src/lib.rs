@@ -38,7 +38,7 @@ mod volumes;
 mod wait;
 mod watcher;
 
-pub use binary::use_program;
+pub use binary::{command, use_program};
 pub use cell::{Cell, Route};
 pub use certificates::{authority, issue, issue_on, token_key};
 pub use client::{Answer, Client};

@@ -214,7 +214,9 @@ impl ControlProcess {
             };
             let own_name = name.clone();
             let concurrent = if cell.size.large { OPERATIONS_MAX_LARGE } else { OPERATIONS_MAX };
-            let options = Options { owner: name, concurrent, signatures };
+            let recorder = recording::Recorder::start(world, None, replay::subject_name);
+            cell.table.lock().recorders.push(Arc::clone(&recorder));
+            let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
             let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();

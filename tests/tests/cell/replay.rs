@@ -101,6 +101,9 @@ fn planted_bug_is_found_from_a_bundle_alone() {
     assert!(lines[1].starts_with("  recorded: the step failed permanently and had no effect"), "{fixed}");
     assert!(lines[2].starts_with("  replayed: the step can be retried and may have had an effect"), "{fixed}");
 
+    let (code, continued) = replay(dir, "", &["--operation", "web", "--keep-going"]);
+    assert!(code == 1 && continued.contains("end as failed") && !fixed.contains("end as failed"), "{continued}");
+
     let (code, unplaced) = replay(dir, "", &["--operation", "NOWHERE", "--json"]);
     let unplaced: Value = serde_json::from_str(&unplaced).unwrap();
     assert_eq!((code, &unplaced["operations"][0]["outcome"]), (0, &json!("failed")), "{unplaced}");

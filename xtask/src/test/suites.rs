@@ -243,5 +243,6 @@ fn simulated(target: &str) -> anyhow::Result<()> {
 
 fn simulation() -> anyhow::Result<()> {
     simulated("storms")?;
+    simulated("replays")?;
     sim::fresh()
 }

@@ -28,10 +28,10 @@ pub struct Regression {
 }
 
 impl Regression {
-    /// The inputs of `operation` up to its first divergence, or all of them.
+    /// The inputs of `operation` up to the last divergence that `replay` reaches, or all of them.
     pub fn of(replay: &Replay<'_>, operation: &RecordedOperation) -> Regression {
-        let progress = replay.run_until(operation, true);
-        let (mut recordings, mut left) = (operation.recordings.clone(), progress.visited);
+        let progress = replay.progress_of(operation);
+        let (mut recordings, mut left) = (operation.recordings.clone(), progress.relevant_transitions());
         for recording in &mut recordings {
             recording.transitions.truncate(left);
             left -= recording.transitions.len();
@@ -44,8 +44,8 @@ impl Regression {
     pub fn decisions(&self) -> String {
         let evidence =
             Evidence { commands: self.commands.clone(), ..Evidence::new(self.recordings.clone(), Vec::new()) };
-        let replay = Replay::new(&evidence);
-        evidence.operations.iter().map(|operation| replay.run_until(operation, false).report.decisions()).collect()
+        let replay = Replay::new(&evidence).keep_going();
+        evidence.operations.iter().map(|operation| replay.run(operation).decisions()).collect()
     }
 
     /// Writes the test `name` into `folder`, replacing one of that name. Returns the files.

@@ -49,7 +49,7 @@ pub(crate) struct Line {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub(crate) lines: Vec<Line>,
-    /// The first divergence. The replay ends with its transition.
+    /// The first divergence.
     pub divergence: Option<Divergence>,
     /// The number of transitions that were replayed.
     pub transitions: usize,

@@ -45,50 +45,60 @@ fn workflows() -> Vec<Workflow> {
 pub struct Replay<'a> {
     replayer: Replayer,
     evidence: &'a Evidence,
+    keeps_going: bool,
 }
 
 /// The state of one operation's replay.
 #[derive(Default)]
 pub(crate) struct Progress<'a> {
     pub(crate) report: Report,
-    /// Whether a divergence ends the replay.
-    stops: bool,
+    keeps_going: bool,
     commands: BTreeSet<Command>,
     /// The nodes' recordings that were replayed.
     pub(crate) node_recordings: Vec<&'a node::Recording>,
     /// The number of transitions visited, in all recordings.
-    pub(crate) visited: usize,
+    visited: usize,
+    /// That number at the latest divergence.
+    visited_at_divergence: Option<usize>,
 }
 
 impl Progress<'_> {
     fn is_stopped(&self) -> bool {
-        self.stops && self.report.divergence.is_some()
+        !self.keeps_going && self.report.divergence.is_some()
     }
 
-    /// Returns the type of the divergent line.
+    /// The number of transitions up to the last divergence, or of all.
+    pub(crate) fn relevant_transitions(&self) -> usize {
+        self.visited_at_divergence.unwrap_or(self.visited)
+    }
+
+    /// Returns the type of the divergent line. Only the first of a transition is marked.
     fn diverge(&mut self, divergence: Divergence) -> LineType {
-        if self.report.divergence.is_some() {
-            return LineType::Decision;
-        }
-        self.report.divergence = Some(divergence);
-        LineType::Divergent
+        self.report.divergence.get_or_insert(divergence);
+        let is_first = self.visited_at_divergence.replace(self.visited) != Some(self.visited);
+        if is_first { LineType::Divergent } else { LineType::Decision }
     }
 }
 
 impl<'a> Replay<'a> {
     /// A replay of operations in `evidence`.
     pub fn new(evidence: &'a Evidence) -> Replay<'a> {
-        Replay { replayer: Replayer::new(workflows(), records::indexes()), evidence }
+        Replay { replayer: Replayer::new(workflows(), records::indexes()), evidence, keeps_going: false }
     }
 
-    /// Replays `operation` up to its first divergence.
+    /// The same replay, which continues after a divergence. Each later transition starts from its recorded state.
+    #[must_use]
+    pub fn keep_going(self) -> Replay<'a> {
+        Replay { keeps_going: true, ..self }
+    }
+
+    /// Replays `operation`.
     pub fn run(&self, operation: &RecordedOperation) -> Report {
-        self.run_until(operation, true).report
+        self.progress_of(operation).report
     }
 
-    /// Replays `operation`; with `stops`, up to its first divergence only.
-    pub(crate) fn run_until(&self, operation: &RecordedOperation, stops: bool) -> Progress<'a> {
-        let mut progress = Progress { stops, ..Progress::default() };
+    pub(crate) fn progress_of(&self, operation: &RecordedOperation) -> Progress<'a> {
+        let mut progress = Progress { keeps_going: self.keeps_going, ..Progress::default() };
         introduce(operation, &mut progress.report);
         let mut previous = None;
         for recording in &operation.recordings {
@@ -97,7 +107,7 @@ impl<'a> Replay<'a> {
                 self.recording(recording, &mut progress);
             }
         }
-        if !progress.is_stopped() {
+        if progress.report.divergence.is_none() {
             self.conclude(operation, &mut progress.report);
         }
         progress

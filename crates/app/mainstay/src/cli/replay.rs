@@ -23,6 +23,7 @@ const LISTED_MAX: usize = 30;
 pub fn run(args: &ReplayArgs) -> anyhow::Result<bool> {
     let evidence = read(&args.bundle)?;
     let replay = Replay::new(&evidence);
+    let replay = if args.keep_going { replay.keep_going() } else { replay };
     let mut results: Vec<_> =
         select(&evidence, args)?.into_iter().map(|operation| (operation, replay.run(operation))).collect();
     // The most relevant operation comes last, next to its decisions.

@@ -14,6 +14,9 @@ pub struct ReplayArgs {
     /// Also show the records and messages of each step.
     #[arg(long, short)]
     pub verbose: bool,
+    /// Continue after a divergence, and mark the later ones too.
+    #[arg(long)]
+    pub keep_going: bool,
     /// Save the operation that is shown as a regression test with this name. The test expects this build's decisions.
     #[arg(long, value_name = "NAME", value_parser = test_name)]
     pub save_test: Option<String>,
