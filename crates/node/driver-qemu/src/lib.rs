@@ -95,7 +95,8 @@ impl QemuDriver {
     /// If QEMU is missing or the directory cannot be used; the message says which.
     pub async fn open(world: World, mut config: Config) -> Result<QemuDriver> {
         config.tools = config.tools.resolved();
-        let version = match config.tools.version().await {
+        let reported = world.timeout(features::ANSWER_WAIT_MAX, config.tools.version()).await;
+        let version = match reported.unwrap_or_else(|_| Err(qemu::failed!("QEMU does not report its version"))) {
             Ok(version) => Some(version),
             // Running guests still need their agent. The self-check reports the failure.
             Err(error) if config.tools.qemu.is_file() => {

@@ -69,6 +69,15 @@ impl Process {
         }
     }
 
+    /// The same for its whole process group, if it leads one. The caller must have just seen it running.
+    pub fn kill_group(&self) -> std::io::Result<()> {
+        let group = i32::try_from(self.pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
+        match rustix::process::kill_process_group(group, Signal::KILL) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => self.kill(),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     #[expect(
         deprecated,
         reason = "the safe constructor; its unchecked requirement holds: the `AsyncFd` owns the descriptor"

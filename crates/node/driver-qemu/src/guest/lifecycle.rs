@@ -179,7 +179,8 @@ impl Guests {
         let cannot = |error: std::io::Error| io_error("cannot remove an old test guest", &error);
         for left in process::scan().map_err(cannot)?.into_iter().filter(|one| one.guest == id) {
             if let Some((process, _)) = process::find_in(&[left], id, left.uid).map_err(cannot)? {
-                process.kill().map_err(cannot)?;
+                // The children of a wrapper script have no marker.
+                process.kill_group().map_err(cannot)?;
                 process.ended().await.map_err(cannot)?;
             }
         }
