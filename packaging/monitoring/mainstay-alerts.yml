@@ -19,7 +19,7 @@ groups:
         expr: |
           max by (cell, process) (up{job="mainstay"}) == 0
           unless on (cell, process)
-          label_replace(mainstay_problem_subjects{severity="notice"}, "process", "$1", "subject", "(.*)")
+          label_replace(mainstay_problem_subjects{kind="node-in-maintenance"}, "process", "$1", "subject", "(.*)")
         for: 5m
         labels:
           severity: warning

@@ -18,7 +18,7 @@ const CONTROL: [&str; 2] = ["control/main", "control/c2"];
 const PROCESSES: [&str; 4] = ["control/main", "control/c2", "agent/n1", "agent/n2"];
 
 /// A cell with its Prometheus.
-struct Monitored {
+struct MonitoredCell {
     prometheus: Prometheus,
     site: Site,
     /// The directory of `mainstay monitoring add`.
@@ -27,15 +27,15 @@ struct Monitored {
     fired: BTreeSet<String>,
 }
 
-impl Monitored {
-    fn start() -> Monitored {
+impl MonitoredCell {
+    fn start() -> MonitoredCell {
         let site = Site::start();
         let files = site.hosts.home("files");
         site.hosts.operator("first", &["monitoring", "add", "central", "--to", &files.display().to_string()]);
         let prometheus = Prometheus::start(&files, &site.hosts.home("prometheus"));
         prometheus.has_targets(&[PROCESSES.as_slice(), &["agent/n3"]].concat(), &[]);
         prometheus.is_quiet();
-        Monitored { prometheus, site, files, fired: BTreeSet::new() }
+        MonitoredCell { prometheus, site, files, fired: BTreeSet::new() }
     }
 
     /// Waits for the alert, and checks that it links to the section `anchor`.
@@ -57,7 +57,7 @@ impl Monitored {
 }
 
 /// One node is repaired, and the other is removed.
-fn dead_nodes(cell: &mut Monitored) {
+fn dead_nodes(cell: &mut MonitoredCell) {
     ["n2", "n3"].into_iter().for_each(|node| cell.site.hosts.kill(node));
     for node in ["n2", "n3"] {
         cell.fires("MainstayNodeDown", &[("node", node)], "node-down");
@@ -68,7 +68,7 @@ fn dead_nodes(cell: &mut Monitored) {
     cell.prometheus.has_targets(&PROCESSES, &[]);
 }
 
-fn broken_hypervisor(cell: &mut Monitored) {
+fn broken_hypervisor(cell: &mut MonitoredCell) {
     let marker = cell.site.hosts.home("n1").join("agents/n1/fake/broken-n1");
     std::fs::write(&marker, "error while loading shared libraries").expect("the fake driver's directory");
     // Servers are spread, so one is tried on n1, which starts its self-check.
@@ -80,7 +80,7 @@ fn broken_hypervisor(cell: &mut Monitored) {
     std::fs::remove_file(marker).expect("the marker exists");
 }
 
-fn low_capacity_and_failed_backup(cell: &mut Monitored) {
+fn low_capacity_and_failed_backup(cell: &mut MonitoredCell) {
     // A fake node has 16 TiB.
     cell.operator(&["config", "set", "compute.reserved_memory_mib", &((16 << 20) - 128).to_string()]);
     let blocked = cell.site.hosts.home("backups");
@@ -95,7 +95,7 @@ fn low_capacity_and_failed_backup(cell: &mut Monitored) {
     cell.site.command(&backup).expect("a backup");
 }
 
-fn dead_etcd_members(cell: &mut Monitored) {
+fn dead_etcd_members(cell: &mut MonitoredCell) {
     cell.site.etcd[2].kill();
     cell.fires("MainstayEtcdMemberDown", &[("member", "m2")], "etcd-member-down");
     cell.site.etcd[1].pause();
@@ -106,7 +106,7 @@ fn dead_etcd_members(cell: &mut Monitored) {
     cell.site.etcd[2].restart();
 }
 
-fn dead_control_hosts(cell: &mut Monitored) {
+fn dead_control_hosts(cell: &mut MonitoredCell) {
     cell.site.hosts.kill("first");
     let fresh = cell.fresh_prometheus("without-first");
     let labels = [("kind", "control-process-down"), ("subject", "control/main")];
@@ -120,7 +120,7 @@ fn dead_control_hosts(cell: &mut Monitored) {
 }
 
 /// Prometheus still has the file of the old CA.
-fn rotated_ca_and_revoked_key(cell: &mut Monitored) {
+fn rotated_ca_and_revoked_key(cell: &mut MonitoredCell) {
     cell.operator(&["keys", "rotate", "ca"]);
     cell.fresh_prometheus("after-rotation").has_targets(&PROCESSES, &[]);
     cell.operator(&["monitoring", "remove", "central"]);
@@ -132,7 +132,7 @@ fn rotated_ca_and_revoked_key(cell: &mut Monitored) {
 }
 
 /// Each query must have had a value at some time during the faults.
-fn check_dashboard(cell: &Monitored) {
+fn check_dashboard(cell: &MonitoredCell) {
     let text = std::fs::read_to_string(cell.files.join("mainstay-dashboard.json")).expect("the dashboard");
     let dashboard: Value = serde_json::from_str(&text).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels");
@@ -148,7 +148,7 @@ fn check_dashboard(cell: &Monitored) {
 
 #[test]
 fn each_alert_fires_for_its_fault_and_clears() {
-    let mut cell = Monitored::start();
+    let mut cell = MonitoredCell::start();
     for case in [
         dead_nodes,
         broken_hypervisor,

@@ -74,7 +74,11 @@ impl Site {
         let listen = ["--metrics-tls-listen", &metrics, "--rpc-listen", &rpc];
         match host {
             "first" => self.hosts.first_with(&listen[..2]),
-            "c2" => self.hosts.serve(host, &listen),
+            "c2" => {
+                // On one machine the first host does not record the others, so they must find it after a restart.
+                let first = self.hosts.rpc_address().to_owned();
+                self.hosts.serve(host, &[listen.as_slice(), &["--bootstrap", &first]].concat());
+            }
             node => {
                 self.hosts.start(node, &[["agent", "--driver", "fake", "--node", node].as_slice(), &listen].concat())
             }

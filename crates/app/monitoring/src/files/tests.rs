@@ -21,7 +21,8 @@ fn quoted<'a>(text: &'a str, start: &str) -> Option<&'a str> {
 
 /// Whether a rule selects the problems of `kind`.
 fn covers(rule: &str, kind: ProblemKind) -> bool {
-    let Some((_, rest)) = rule.split_once("mainstay_problem_subjects{") else { return false };
+    let selecting = rule.split("unless").next().unwrap();
+    let Some((_, rest)) = selecting.split_once("mainstay_problem_subjects{") else { return false };
     let selector = rest.split_once('}').unwrap().0;
     let is_excluded = quoted(selector, "kind!~\"").is_some_and(|kinds| kinds.split('|').any(|it| it == kind.name()));
     let has_severity = quoted(selector, "severity=\"") == Some(kind.severity().name());
