@@ -154,7 +154,15 @@ fn compare(location: &str, recorded: &Value, now: &Value, grows: bool, found: &m
             let has = |name: &str, value: &str| recorded.get(name).is_some_and(|found| found == value);
             let is_built_in =
                 has("name", "__DEFAULT__") || (location.contains("/metadefs/") && has("owner", "mainstay"));
-            let is_compared = |name: &str| !(is_ignored(location, name) || is_built_in && name == "description");
+            // Earlier releases showed these as active although no node had a bridge to the external network.
+            let needs_bridge = has("device_owner", "network:router_gateway")
+                || recorded.contains_key("floating_ip_address")
+                || recorded.get("external_gateway_info").is_some_and(Value::is_object);
+            let is_compared = |name: &str| {
+                !(is_ignored(location, name)
+                    || is_built_in && name == "description"
+                    || needs_bridge && name == "status")
+            };
             for (name, value) in recorded.iter().filter(|(name, _)| is_compared(name)) {
                 match now.get(name) {
                     Some(now) => compare(&format!("{location} {name}"), value, now, grows, found),

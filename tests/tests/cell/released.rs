@@ -29,10 +29,11 @@ fn opens_intact(release: &str) {
     retries_are_replayed(released, &admin);
     operations_end(released, &cell, &admin);
     cell.audits_clean(WITHIN);
-    until("the nodes have confirmed the floating IPs", WITHIN, || {
-        let down = admin.get("/network/v2.0/floatingips?status=DOWN").body;
-        let mut all = down["floatingips"].as_array().into_iter().flatten();
-        if all.all(|ip| ip["port_id"].is_null()) { Ok(()) } else { Err(down.to_string()) }
+    // The cell no longer maps its physical network to a bridge, so a router with a gateway has no gateway node.
+    until("exactly the routers without a gateway are active", WITHIN, || {
+        let listed = admin.get("/network/v2.0/routers").body;
+        let is_right = |router: &Value| (router["status"] == "ACTIVE") == router["external_gateway_info"].is_null();
+        if listed["routers"].as_array().into_iter().flatten().all(is_right) { Ok(()) } else { Err(listed.to_string()) }
     });
     let differences = released.differences(&cell, &admin);
     assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, Signal, Storage, signal, until};
+use cell_tests::{Cell, Client, SplitCell, Storage, until};
 use serde_json::{Value, json};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -37,7 +37,10 @@ fn routed_network(cell: &Cell, admin: &Client, ann: &Client) -> (String, String)
     let external = json!({ "network": {
         "router:external": true, "provider:network_type": "flat", "provider:physical_network": "physnet1",
     }});
-    let external = admin.post("/network/v2.0/networks", &external).is(201).text("/network/id");
+    let external = until("the API knows the physical network", WITHIN, || {
+        let answer = admin.post("/network/v2.0/networks", &external);
+        if answer.status == 201 { Ok(answer.text("/network/id")) } else { Err(answer.body.to_string()) }
+    });
     let subnet = |client: &Client, network: &str, cidr: &str| {
         create(client, "network/v2.0", "subnet", &json!({ "network_id": network, "ip_version": 4, "cidr": cidr }))
     };
@@ -63,7 +66,12 @@ fn all_become(ann: &Client, status: &str) {
 
 #[test]
 fn tenant_sees_failures_of_its_host_and_volume() {
-    let cell = Cell::start(1);
+    // The API process has no other role.
+    let mut cell = Cell::start(1);
+    cell.stop();
+    cell.wait_agents_exit();
+    let mut apart = SplitCell::start(&cell, 1);
+    cell.all_nodes_up();
     let admin = cell.admin();
     let ann = member(&admin);
     let (network, external) = routed_network(&cell, &admin, &ann);
@@ -90,11 +98,13 @@ fn tenant_sees_failures_of_its_host_and_volume() {
     assert!(message["request_id"].as_str().is_some_and(|id| id.starts_with("req-")), "{message}");
 
     let host_status = || get(&ann, &format!("/compute/v2.1/servers/{server}"))["server"]["host_status"].clone();
-    let agent = cell.agent_pid().expect("the agent runs");
-    signal(agent, Signal::STOP);
+    apart.kill("coordinator");
+    all_become(&ann, "ACTIVE");
+    apart.run("coordinator");
+    apart.kill("agents");
     all_become(&ann, "DOWN");
     assert_eq!(host_status(), "UNKNOWN");
-    signal(agent, Signal::CONT);
+    apart.run("agents");
     all_become(&ann, "ACTIVE");
     assert_eq!(host_status(), Value::Null);
 

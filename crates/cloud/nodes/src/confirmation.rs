@@ -60,12 +60,12 @@ impl From<&wire::NodeConfirmation> for Confirmation {
 /// The confirmations of all nodes, numbered by their last change.
 #[derive(Default)]
 pub struct Confirmations {
-    published: Mutex<Published>,
+    published: Mutex<PublishedState>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Published {
+struct PublishedState {
     /// The store revision that the confirmations account for.
     revision: u64,
     /// Each node's confirmation, or `None` once it has disconnected, with the number of that change.

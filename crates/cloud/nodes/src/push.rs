@@ -265,6 +265,7 @@ impl Pusher {
             progress: Progress::default(),
         };
         self.reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
+        self.reconciler.assign_missing(&at.tracker).await;
         self.reconciler.note(&mut at.routers_due, at.tracker.routers());
         at.routers_due.values_mut().for_each(|when| *when = at.settled);
         loop {

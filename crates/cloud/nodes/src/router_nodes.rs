@@ -87,6 +87,16 @@ impl RouterReconciler {
         }
     }
 
+    /// Gives nodes to the routers that have none yet, such as those of an earlier release. They are down until then, and
+    /// have no gateway node that waiting for the nodes to connect would preserve.
+    pub(crate) async fn assign_missing(&self, tracker: &Tracker) {
+        let is_missing =
+            |router: &RouterId| self.view.peek(|reader| reader.entry(&RouterNodes::key_of(router)).is_none());
+        let now = self.world.now();
+        let mut missing = tracker.routers().into_iter().filter(is_missing).map(|router| (router, now)).collect();
+        self.write(&mut missing, tracker, |_| true).await;
+    }
+
     /// Stores the updates that are due. Failed ones stay scheduled.
     pub(crate) async fn write(&self, due: &mut RouterSchedule, tracker: &Tracker, is_connected: impl Fn(&str) -> bool) {
         let now = self.world.now();

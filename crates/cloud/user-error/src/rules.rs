@@ -34,6 +34,13 @@ pub(crate) const UNKNOWN: Rule =
     rule(Infrastructure, &[], Text("The operation failed in the cloud's infrastructure"), OPERATOR);
 
 pub(crate) const RULES: &[Rule] = &[
+    rule(Tenant, &["the guest's kernel panicked"], Matched, "Read the server's console log, and start it again."),
+    rule(
+        Infrastructure,
+        &["the server is paused and continues when there is space"],
+        Text("The server is paused, because the storage of its disk or of a volume is full"),
+        "It continues when there is space. Contact your operator.",
+    ),
     rule(
         Infrastructure,
         &["QEMU did not start", "KVM is forced", "is not installed on this node"],

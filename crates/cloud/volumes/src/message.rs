@@ -144,7 +144,7 @@ impl UserMessage {
             return;
         }
         txn.unchanged(project.key(), revision);
-        txn.put(self.key(), self.encode());
+        txn.create(self.key(), self.encode());
         let max = config::source::cell_integer(reader, LIMIT_VOLUME_MESSAGES.spec());
         let surplus = surplus(reader, &self.key(), &[], usize::try_from(max).unwrap_or(usize::MAX));
         let oldest_shown = format!("{ALL}{}", expiry_bound(self.created));
