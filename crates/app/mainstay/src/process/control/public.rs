@@ -71,6 +71,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let secrets = (signer, plan.home.vault());
     let identity = Identity::with(world, Arc::clone(view), passwords, secrets, user_cleanups, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
+    let identity = identity.with_project_tables(&[volumes::UserMessage::TABLE]);
     let platform = Platform {
         world: world.clone(),
         auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
@@ -106,7 +107,9 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         ring: Arc::clone(ring),
     });
     let directory = Arc::clone(&membership.directory);
-    let networking = api_network::Networking { networks: networks.clone(), directory };
+    let statuses = network_status::Statuses::new(&directory, settings);
+    statuses.follow(ring, &membership.peers);
+    let networking = api_network::Networking { networks: networks.clone(), directory, statuses };
     let origins = api::Origins::default();
     let named = origins.clone();
     settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
