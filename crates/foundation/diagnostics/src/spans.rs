@@ -86,7 +86,7 @@ impl FailedTraces {
             // Marked as retained first, so that a span that ends during the search counts as a change again.
             self.state.lock().begin(&changed);
             let records = ring.select(|record| changed.contains(&record.trace));
-            self.add(records.into_iter().map(telemetry::service::to_wire).collect());
+            self.add(records.into_iter().map(Into::into).collect());
             let unwritten = std::mem::take(&mut self.state.lock().unwritten);
             let all = || self.state.lock().traces.all().cloned().collect();
             if let Err(error) = file.write(world, &unwritten, all).await {

@@ -44,6 +44,25 @@ pub struct Record {
     pub facts: Vec<(&'static str, String)>,
 }
 
+impl From<Record> for Span {
+    fn from(record: Record) -> Span {
+        Span {
+            trace: record.trace.0.to_be_bytes().to_vec().into(),
+            id: record.id.0,
+            parent: record.parent.0,
+            name: record.name.to_owned(),
+            process: record.process.to_string(),
+            start_us: record.start.as_micros(),
+            took_us: u64::try_from(record.took.as_micros()).unwrap_or(u64::MAX),
+            request_id: record.request.map(|request| request.to_string()).unwrap_or_default(),
+            subject: record.subject.map(|subject| subject.to_string()).unwrap_or_default(),
+            error: record.error.unwrap_or_default(),
+            work: record.operation.map(|operation| operation.to_string()).unwrap_or_default(),
+            facts: record.facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        }
+    }
+}
+
 /// Selects the spans that match any field that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Query {
@@ -165,7 +184,7 @@ impl Ring {
         let mut spans = self.spans.archive.get().map(|archive| archive.find(query)).unwrap_or_default();
         let archived: BTreeSet<u64> = spans.iter().map(|span| span.id).collect();
         let recent = self.find(query).into_iter().filter(|record| !archived.contains(&record.id.0));
-        spans.extend(recent.map(crate::service::to_wire));
+        spans.extend(recent.map(Span::from));
         spans
     }
 

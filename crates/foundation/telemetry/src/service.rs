@@ -7,7 +7,7 @@ use proto::telemetry::v1::telemetry_service_server::{TelemetryService, Telemetry
 use tonic::{Request, Response, Status};
 
 use crate::cx::TraceId;
-use crate::ring::{Query, Record, Ring};
+use crate::ring::{Query, Ring};
 
 struct Service(Arc<Ring>);
 
@@ -28,23 +28,5 @@ impl TelemetryService for Service {
         let query = Query { trace, request: given(request.request_id), subject: given(request.subject) };
         let spans = self.0.find_with_archived(&query);
         Ok(Response::new(wire::FindSpansResponse { spans }))
-    }
-}
-
-/// Converts a span to its wire form.
-pub fn to_wire(record: Record) -> wire::Span {
-    wire::Span {
-        trace: record.trace.0.to_be_bytes().to_vec().into(),
-        id: record.id.0,
-        parent: record.parent.0,
-        name: record.name.to_owned(),
-        process: record.process.to_string(),
-        start_us: record.start.as_micros(),
-        took_us: u64::try_from(record.took.as_micros()).unwrap_or(u64::MAX),
-        request_id: record.request.map(|request| request.to_string()).unwrap_or_default(),
-        subject: record.subject.map(|subject| subject.to_string()).unwrap_or_default(),
-        error: record.error.unwrap_or_default(),
-        work: record.operation.map(|operation| operation.to_string()).unwrap_or_default(),
-        facts: record.facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
     }
 }

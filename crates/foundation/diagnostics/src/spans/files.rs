@@ -37,8 +37,7 @@ impl Provider for SpanFiles {
             let is_wanted = |record: &Record| {
                 *record.process == *ring.process() && (request.only_subjects || record.start >= request.since)
             };
-            let mut spans =
-                select(ring.select(is_wanted).into_iter().map(telemetry::service::to_wire).collect(), request);
+            let mut spans = select(ring.select(is_wanted).into_iter().map(Into::into).collect(), request);
             if spans.len() > RECENT_SPANS_MAX {
                 part.omit(format_args!(
                     "spans.jsonl is limited to the newest {RECENT_SPANS_MAX} of {} spans",

@@ -15,7 +15,7 @@ fn rows(text: &str) -> String {
 fn columns_have_any_order_and_rows_are_sorted() {
     let text = "vcpus,memory_mib,disk_gib,arrival_s,lifetime_s,project\n\
                 # a remark\n\
-                #8,8192,40,3,,disabled\n\
+                # 8,8192,40,3,,disabled\n\
                 4,8192,40,3.25,,p2\n\
                 1,1024,10,0,60.0009,p1\n\
                 2,2048,20,7.125\n";
