@@ -66,11 +66,11 @@ table! {
     RESERVED_MEMORY: u64 = "compute.reserved_memory_mib", integer("MiB", 0, 16 << 20, 0), schema 1, NODES;
     /// The overcommit ratio for a node's CPUs. Most guests are idle most of the time.
     VCPU_RATIO: Ratio = "compute.vcpu_ratio", ratio(100, 64_000, 16_000), schema 1, NODES;
+    /// Whether coordinators record operations, so that `mainstay replay` can run them again from a bundle.
+    RECORD_OPERATIONS: bool = "coordinator.record_operations", boolean(true), schema 1, ZONES;
     /// The most commands that one coordinator has in progress on nodes, and the most operations that it computes at the
     /// same time. Others wait, in equal shares by project.
     OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
-    /// Whether coordinators record operations, so that `mainstay replay` can run them again from a bundle.
-    RECORD_OPERATIONS: bool = "coordinator.record_operations", boolean(true), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
     /// How many wrong passwords or passcodes in a row lock a user. 0: any number may be tried.
