@@ -38,6 +38,7 @@ fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wire::Node {
     let status = listing.as_ref().map(|listing| &listing.status);
     let endpoint = listing.as_ref().and_then(|listing| listing.endpoints.get(Listing::RPC).cloned());
     wire::Node {
+        self_check_failure: node.health().self_check_failure.unwrap_or_default(),
         up: status.is_some_and(|status| *status == names::Status::Alive),
         status: status.map(|status| status.name().to_owned()).unwrap_or_default(),
         evidence: status.map(names::Status::evidence).unwrap_or_default(),
