@@ -22,13 +22,20 @@ pub struct PruneSummary {
     pub freed_bytes: Option<u64>,
 }
 
-/// Deletes all but the `keep` newest snapshots. `owner` names the caller, which runs one backup or prune at a time.
+/// Deletes all but the `keep` newest snapshots and the newest complete one. `owner` names the caller, which runs one backup or
+/// prune at a time.
 ///
 /// # Errors
 /// If the destination fails, or a manifest cannot be read. The remaining snapshots are intact.
 pub async fn prune(repository: &Repository, keep: NonZeroUsize, owner: &str) -> anyhow::Result<PruneSummary> {
     let mut deleted_snapshots = 0;
-    for snapshot in repository.snapshots().await?.snapshots.into_iter().skip(keep.get()) {
+    let snapshots = repository.snapshots().await?.snapshots;
+    // It may have the only copy of the files or the blocks of the audit log that later snapshots lack.
+    let newest_complete = snapshots.iter().position(|snapshot| snapshot.manifest.is_complete());
+    for (index, snapshot) in snapshots.iter().enumerate().skip(keep.get()) {
+        if Some(index) == newest_complete {
+            continue;
+        }
         repository.destination.delete(snapshot_path(&snapshot.id)).await?;
         deleted_snapshots += 1;
     }

@@ -192,6 +192,26 @@ fn other_cells_and_earlier_generations_are_refused() {
 }
 
 #[test]
+fn incomplete_snapshots_never_displace_a_complete_one() {
+    world_sim::run(async {
+        let (_, repository, cell) = setup().await;
+        let complete = create(&repository, &cell, "c1").await.unwrap().snapshot.id;
+        let (key, hash) = cell.add_image("lost", "lost");
+        cell.lose_blob(&hash);
+        for _ in 0..3 {
+            create(&repository, &cell, "c1").await.unwrap();
+            prune(&repository, ONE, "c1").await.unwrap();
+        }
+        assert_eq!(assert_intact(&repository).await, 2);
+        assert_eq!(repository.snapshots().await.unwrap().snapshots[1].id, complete);
+
+        cell.records.lock().remove(&key);
+        create(&repository, &cell, "c1").await.unwrap();
+        assert_eq!(prune(&repository, ONE, "c1").await.unwrap().deleted_snapshots, 2);
+    });
+}
+
+#[test]
 fn s3_errors_never_repeat_the_request() {
     let refusal = "403: <?xml?>\n<Error><Code>AccessDenied</Code><Message>No.</Message><Token>secret</Token></Error>";
     assert_eq!(without_response_body(refusal), "AccessDenied (No)");
