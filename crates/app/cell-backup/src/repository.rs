@@ -91,6 +91,22 @@ async fn read_marker(destination: &Destination) -> anyhow::Result<Option<CellId>
     Ok(Some(marker.cell))
 }
 
+/// Refuses a destination without a marker that has another program's data. restic names its files as chunks are named here, so a
+/// prune would delete them.
+async fn check_unused(destination: &Destination) -> anyhow::Result<()> {
+    if destination.list(DATA).await?.is_empty() {
+        return Ok(());
+    }
+    // The marker may have been lost, or another host may have begun the first backup meanwhile.
+    let has_manifests = destination.list(SNAPSHOTS).await?.iter().any(|file| file.name.ends_with(".json"));
+    ensure!(
+        has_manifests || read_marker(destination).await?.is_some(),
+        "{}/{DATA} has files of another program, which a prune could delete: use an empty directory or folder",
+        destination.location
+    );
+    Ok(())
+}
+
 impl Repository {
     /// Opens an existing repository, and changes nothing.
     ///
@@ -106,7 +122,7 @@ impl Repository {
     /// Opens the repository of `cell`, or creates it.
     ///
     /// # Errors
-    /// If the destination cannot be written, or belongs to another cell.
+    /// If the destination cannot be written, or belongs to another cell or program.
     pub async fn open_or_create(world: &World, location: &Location, cell: &CellId) -> anyhow::Result<Repository> {
         location.prepare(&[DATA, SNAPSHOTS, LOCKS, GENERATIONS])?;
         Repository::claim(Destination::open(world, location)?, cell).await
@@ -114,6 +130,7 @@ impl Repository {
 
     pub(crate) async fn claim(destination: Destination, cell: &CellId) -> anyhow::Result<Repository> {
         let Some(owner) = read_marker(&destination).await? else {
+            check_unused(&destination).await?;
             let marker = serde_json::to_vec_pretty(&Marker { format: FORMAT, cell: cell.clone() })?;
             destination.put(MARKER.to_owned(), marker.into()).await?;
             return Ok(Repository { destination, cell: cell.clone() });

@@ -212,6 +212,22 @@ fn incomplete_snapshots_never_displace_a_complete_one() {
 }
 
 #[test]
+fn data_of_another_program_is_never_adopted() {
+    world_sim::run(async {
+        let (files, repository, cell) = setup().await;
+        let manifest = snapshot_path(&create(&repository, &cell, "c1").await.unwrap().snapshot.id);
+        repository.destination.delete("repository.json".into()).await.unwrap();
+        assert!(open(&files, "aa", u64::MAX).await.is_ok(), "a lost marker is written again");
+
+        for path in ["repository.json".to_owned(), manifest] {
+            repository.destination.delete(path).await.unwrap();
+        }
+        let refused = open(&files, "aa", u64::MAX).await.err().unwrap().to_string();
+        assert!(refused.contains("another program"), "{refused}");
+    });
+}
+
+#[test]
 fn s3_errors_never_repeat_the_request() {
     let refusal = "403: <?xml?>\n<Error><Code>AccessDenied</Code><Message>No.</Message><Token>secret</Token></Error>";
     assert_eq!(without_response_body(refusal), "AccessDenied (No)");
