@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 use world::Wall;
 
+use crate::destination::Location;
 use crate::text;
 
 /// The file in the home.
@@ -45,6 +47,20 @@ impl BackupStatus {
         BackupStatus { overdue_after_secs: overdue_after.as_secs(), ..previous.unwrap_or(first) }
     }
 
+    /// Returns `location` if a run may use it. After a success, a missing directory usually means an absent mount, and a new one
+    /// would be on the host's own disk.
+    ///
+    /// # Errors
+    /// For such a directory.
+    pub fn check_destination(&self, location: Location) -> anyhow::Result<Location> {
+        let is_missing = matches!(&location, Location::Directory(dir) if !dir.is_dir());
+        ensure!(
+            !is_missing || self.last_success_us.is_none(),
+            "{location} is not a directory: mount its file system, or create it"
+        );
+        Ok(location)
+    }
+
     /// Records the end of a run.
     pub fn end(&mut self, now: Wall, error: Option<&str>) {
         let printable = |char: char| if char.is_control() { ' ' } else { char };
@@ -76,6 +92,16 @@ impl BackupStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_directory_is_refused_after_a_success() {
+        let (dir, mut status) = (tempfile::tempdir().unwrap(), BackupStatus::default());
+        let missing = Location::Directory(dir.path().join("mainstay"));
+        assert!(status.check_destination(missing.clone()).is_ok());
+        status.end(Wall::from_micros(1), None);
+        assert!(status.check_destination(missing).is_err());
+        assert!(status.check_destination(Location::Directory(dir.path().into())).is_ok());
+    }
 
     #[test]
     fn failures_show_at_once_and_silence_after_the_limit() {

@@ -40,6 +40,7 @@ pub(super) async fn create(
     let mut status = BackupStatus::begin(BackupStatus::read(&home.path("")), world.wall(), overdue_after);
     let save = |status: &BackupStatus| write_private(&home.path(schedule::FILE), &serde_json::to_vec_pretty(status)?);
     save(&status)?;
+    let location = location.and_then(|location| status.check_destination(location));
     let result = write_snapshot(world, home, location, args).await;
     status.end(world.wall(), result.as_ref().err().map(|error| format!("{error:#}")).as_deref());
     let saved = save(&status);
