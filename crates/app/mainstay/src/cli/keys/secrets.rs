@@ -77,7 +77,7 @@ pub(super) async fn rotate(session: &Session) -> anyhow::Result<Report> {
     let (reencrypted, problems) = reencrypt(&api).await.with_context(incomplete)?;
     let text = format!(
         "the secrets key {id} is active; secrets encrypted with it again: {reencrypted}\n{}\
-         back up pki/ now: earlier copies cannot decrypt the secrets in new backups\n\
+         take a backup now: earlier backups lack this key\n\
          old keys are retained for old backups, until `mainstay keys drop secrets`\n",
         holders.offline_text("fetches the key when it returns")
     );

@@ -32,8 +32,7 @@ pub(super) async fn rotate(session: &Session) -> anyhow::Result<Report> {
             .iter()
             .map(|file| format!("the previous key is in {}: delete it if no other home uses it", file.display())),
     );
-    lines
-        .push("copy the key to a safe place and back up pki/; earlier copies of pki/ need the previous key".to_owned());
+    lines.push("copy the key to a safe place, and take a backup; earlier backups need the previous key".to_owned());
     if !is_recorded {
         lines.push("the cell does not run, so its audit log has no entry for this rotation".to_owned());
     }
