@@ -328,10 +328,15 @@ impl Home {
 
     /// Records the current addresses of the liveness instances, if a bootstrap file exists or some instances are
     /// `elsewhere`. Restarted processes use them, and so do operators on a host without a local instance.
+    ///
+    /// The address of an absent instance stays, behind the others, until a new address replaces it. Otherwise hosts that
+    /// stop or start one by one would each retain only their own address, and never find each other again.
     pub fn note_instances(&self, addresses: &[String], elsewhere: bool) -> anyhow::Result<()> {
         let file = self.dir.join("bootstrap.json");
         let known = self.bootstrap()?;
-        let fresh = Bootstrap { liveness: addresses.to_vec(), ..known };
+        let absent = known.liveness.iter().filter(|address| !addresses.contains(address));
+        let count = addresses.len().max(known.liveness.len());
+        let fresh = Bootstrap { liveness: addresses.iter().chain(absent).take(count).cloned().collect(), ..known };
         if addresses.is_empty() || !(elsewhere || file.exists()) || known == fresh {
             return Ok(());
         }
@@ -483,6 +488,22 @@ mod tests {
         let first = make();
         fs::remove_file(first.path("cell.json")).unwrap();
         assert_ne!(operator(first), operator(make()), "the CA was recreated");
+    }
+
+    #[tokio::test]
+    async fn absent_instance_stays_noted_until_it_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        let addresses = |hosts: &[u8]| hosts.iter().map(|host| format!("10.0.0.{host}:5000")).collect::<Vec<_>>();
+        let noted = |live: &[u8]| {
+            home.note_instances(&addresses(live), live.len() > 1).unwrap();
+            home.bootstrap().unwrap().liveness
+        };
+        assert_eq!(noted(&[1, 2, 3]), addresses(&[1, 2, 3]));
+        assert_eq!(noted(&[2, 3]), addresses(&[2, 3, 1]));
+        assert_eq!(noted(&[3]), addresses(&[3, 2, 1]), "the last host that runs, or the first");
+        assert_eq!(noted(&[3, 4]), addresses(&[3, 4, 2]), "the longest absent one is replaced");
     }
 
     #[tokio::test]
