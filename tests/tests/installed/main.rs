@@ -5,6 +5,7 @@
 //! --suite installed` builds both. The module `upgrade` also needs the previous release's package, and is run by `cargo
 //! xtask upgrade`.
 
+mod monitoring;
 mod recovery;
 mod site;
 mod upgrade;
@@ -56,6 +57,7 @@ fn three_host_cluster_follows_the_manual() {
     until("every node is up", SETTLES_WITHIN, || site.nodes_up(3));
     let servers: Vec<_> = (1..=3).map(|number| site.server(&format!("web-{number}"))).collect();
     until("events are published", SETTLES_WITHIN, || site.events_published());
+    monitoring::connect_prometheus(&site);
     let mut placed: Vec<&str> = servers.iter().map(|server| server.host.as_str()).collect();
     placed.sort_unstable();
     assert_eq!(placed, ["c1", "c2", "c3"]);
