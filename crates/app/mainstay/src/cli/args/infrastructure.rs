@@ -1,6 +1,7 @@
 //! Arguments for a cell's infrastructure: its store, etcd and NATS.
 
 use std::ffi::OsString;
+use std::net::{AddrParseError, Ipv6Addr};
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -44,7 +45,7 @@ pub enum QuorumCommand {
         #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
         home: PathBuf,
         /// A name or address of the member. May be repeated.
-        #[arg(long = "host", required = true)]
+        #[arg(long = "host", required = true, value_parser = without_brackets)]
         hosts: Vec<String>,
         /// The directory for the files.
         #[arg(long)]
@@ -93,7 +94,7 @@ pub enum BusCommand {
         home: PathBuf,
         /// A name or address of the server. May be repeated. It listens at the first address, or at all if there are only
         /// names.
-        #[arg(long = "host", required = true)]
+        #[arg(long = "host", required = true, value_parser = without_brackets)]
         hosts: Vec<String>,
         /// The directory for the files.
         #[arg(long)]
@@ -104,4 +105,25 @@ pub enum BusCommand {
         #[command(flatten)]
         format: super::OutputArgs,
     },
+}
+
+/// The units pass `ADDRESS`, which has brackets if it is an IPv6 address. With them, a certificate would have it as a DNS name.
+fn without_brackets(host: &str) -> Result<String, AddrParseError> {
+    match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().map(|address| address.to_string()),
+        None => Ok(host.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_brackets;
+
+    #[test]
+    fn ipv6_address_of_a_host_may_have_brackets() {
+        for (given, host) in [("[fd00::1]", "fd00::1"), ("fd00::1", "fd00::1"), ("c1.example", "c1.example")] {
+            assert_eq!(without_brackets(given).unwrap(), host);
+        }
+        assert!(without_brackets("[c1]").is_err());
+    }
 }
