@@ -4,10 +4,19 @@ use crate::{Explanation, FailureKind};
 
 const START: &str = "No valid host was found";
 const LAST_HOST: &str = "; the last host tried: ";
-const ADVICE: &str = "Try a smaller flavor, another zone or fewer constraints, or ask your operator for capacity.";
+const SMALLER: &str = "Try a smaller flavor, another zone or fewer constraints, or ask your operator for capacity.";
+const LOOSER: &str = "Try another zone, flavor or image, or fewer constraints, or contact your operator.";
+const LATER: &str = "Try again later, or contact your operator.";
+
+/// Reasons that no change of the request removes.
+const BROKEN: &str = "it cannot start guests";
+const UNAVAILABLE: &str = "unavailable";
+/// A host that was proposed, but lacked the capacity when it was claimed.
+const TRIED: &str = "it was tried already";
 
 /// Reasons that follow from the request, and name no host.
-const PLAIN: [&str; 8] = [
+const PLAIN: [&str; 9] = [
+    TRIED,
     "the request names another host",
     "the request names another availability zone",
     "its server group allows no other member there",
@@ -34,9 +43,22 @@ pub(crate) fn explain(reason: &str, explain_host: fn(&str) -> Explanation) -> Op
             }
         });
     }
-    let counts: Vec<String> = counts(rest).iter().map(|(count, reason)| format!("{count} × {reason}")).collect();
+    let counts = counts(rest);
+    let advice = advice(&counts);
+    let counts: Vec<String> = counts.iter().map(|(count, reason)| format!("{count} × {reason}")).collect();
     let cause = if counts.is_empty() { START.to_owned() } else { format!("{START}. {}", counts.join(", ")) };
-    Some(Explanation { kind: FailureKind::Capacity, cause, advice: ADVICE })
+    Some(Explanation { kind: FailureKind::Capacity, cause, advice })
+}
+
+/// The next step: a change of the request only if some host has rejected the request itself.
+fn advice(counts: &[(u64, &str)]) -> &'static str {
+    if counts.iter().any(|(_, reason)| *reason == TRIED || reason.starts_with("too little ")) {
+        SMALLER
+    } else if counts.iter().all(|(_, reason)| [BROKEN, UNAVAILABLE].contains(reason)) {
+        LATER
+    } else {
+        LOOSER
+    }
 }
 
 /// The items of `2 × too little VCPU, 1 × disabled: TEXT`, merged by the reason that a tenant sees.
@@ -62,9 +84,9 @@ fn for_tenants(reason: &str) -> &str {
         "its address is not in the range of the hint build_near_host_ip"
     } else if reason.starts_with("none of its aggregates") {
         "it is in no aggregate that the flavor requires"
-    } else if reason.contains("it cannot start guests") {
-        "it cannot start guests"
+    } else if reason.contains(BROKEN) {
+        BROKEN
     } else {
-        "unavailable"
+        UNAVAILABLE
     }
 }

@@ -47,6 +47,22 @@ fn no_valid_host_retains_counts_and_resources() {
 }
 
 #[test]
+fn smaller_flavor_is_advised_only_for_full_hosts() {
+    let excluded = "disabled: it cannot start guests (self-check failed)";
+    for (hosts, advice) in [
+        (format!("3 × {excluded}"), "Try again later"),
+        (format!("1 × {excluded}, 2 × its agent is dead"), "Try again later"),
+        ("There are no hosts".to_owned(), "Try again later"),
+        (format!("1 × {excluded}, 2 × the request names another availability zone"), "Try another zone"),
+        (format!("1 × {excluded}, 2 × too little VCPU"), "Try a smaller flavor"),
+        ("2 × it was tried already".to_owned(), "Try a smaller flavor"),
+    ] {
+        let shown = explain(&format!("No valid host was found. {hosts}"));
+        assert!(shown.advice.starts_with(advice), "{hosts}: {shown}");
+    }
+}
+
+#[test]
 fn every_pattern_selects_its_own_rule() {
     for rule in RULES {
         for pattern in rule.patterns {
