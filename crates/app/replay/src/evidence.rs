@@ -55,7 +55,8 @@ impl Evidence {
     /// matched in any letter case if no operation matches it exactly.
     pub fn select(&self, text: &str) -> Vec<&RecordedOperation> {
         let query = Query { text: Some(text.to_owned()), since: None };
-        let lower = text.trim().to_lowercase();
+        // A name such as `db:a@eu` looks like credentials, so it was recorded in redacted form.
+        let lower = redact::text(text.trim()).to_lowercase();
         let digits = lower.replace('-', "");
         let is_similar = |summary: &wire::Summary| {
             let begins = |id: &String| digits.len() >= PREFIX_MIN && id.replace('-', "").starts_with(&digits);
@@ -106,4 +107,24 @@ pub fn subject_name(subject: &str, transition: &wire::Transition) -> Option<Stri
         let entry = read.entries.iter().find(|entry| entry.key == key.as_bytes())?;
         Server::decode(&entry.record).ok().map(|server| server.name)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_that_redaction_changes_selects_its_operation() {
+        let names = ["db:a@eu", "http://host/a?b", "web"];
+        let recordings = names.map(|name| {
+            let summary =
+                wire::Summary { operation: name.len().to_string(), subject_name: name.into(), ..<_>::default() };
+            redact::typed(&wire::Recording { summary: Some(summary), ..<_>::default() })
+        });
+        let evidence = Evidence::new(recordings.into(), Vec::new());
+        for name in names {
+            let selected: Vec<_> = evidence.select(name).into_iter().map(|it| it.summary.operation.clone()).collect();
+            assert_eq!(selected, [name.len().to_string()], "{name}");
+        }
+    }
 }
