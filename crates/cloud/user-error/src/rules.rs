@@ -134,6 +134,13 @@ pub(crate) const RULES: &[Rule] = &[
     ),
     rule(Tenant, &["cannot hot-plug"], Text("The server cannot hot-plug this device until its next start"), REBOOT),
     rule(
+        Tenant,
+        &["shows its screen after its next start"],
+        Text("The server has no screen until its next start"),
+        REBOOT,
+    ),
+    rule(Tenant, &["fake guests have no screen"], Matched, "Use the serial console."),
+    rule(
         Infrastructure,
         &["cannot read the guest's memory"],
         Text("The saved memory of the server cannot be read"),

@@ -23,6 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const PING: Duration = Duration::from_secs(30);
 /// The maximum input chunks queued for the guest.
 const INPUT_CHUNKS_MAX: usize = 64;
+/// The WebSocket protocol's limit for a close reason.
+const CLOSE_REASON_BYTES_MAX: usize = 123;
 
 /// Relays bytes in both directions until either side closes or the login of the `visitor` ends.
 pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Option<Visitor>, socket: WebSocket) {
@@ -40,7 +42,8 @@ pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Opt
         Ok(answer) => answer.into_inner(),
         Err(status) => {
             let reason = rpc::Error::from(status).reason;
-            return close(&mut sink, &reason).await;
+            tracing::info!(server = %ticket.server, reason, "a server's console cannot be opened");
+            return close(&mut sink, &refusal(&reason)).await;
         }
     };
     let inbound = forward_input(input, input_tx);
@@ -91,9 +94,34 @@ async fn forward_input(mut input: SplitStream<WebSocket>, input_tx: mpsc::Sender
     }
 }
 
+/// The close reason for a console that cannot be opened. The error itself may name or quote the host.
+fn refusal(error: &str) -> String {
+    let mut text = user_error::explain(error).to_string();
+    while text.len() > CLOSE_REASON_BYTES_MAX {
+        text.pop();
+    }
+    text
+}
+
 async fn close(sink: &mut SplitSink<WebSocket, Message>, reason: &str) {
-    // A close reason is limited to 123 bytes.
-    let reason: String = reason.chars().take(60).collect();
     let frame = CloseFrame { code: close_code::AWAY, reason: reason.into() };
     let _it_may_have_gone = sink.send(Message::Close(Some(frame))).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn close_reason_has_the_cause_but_not_the_host() {
+        for (error, cause) in [
+            ("the node rack-7 is unreachable", "The host is unreachable."),
+            ("cannot connect to the screen: /var/lib/rack-7/qmp", "The operation failed"),
+            ("the server does not run", "The server does not run."),
+            ("fake guests have no screen", "Fake guests have no screen."),
+        ] {
+            let shown = refusal(error);
+            assert!(shown.starts_with(cause) && shown.ends_with('.') && !shown.contains("rack-7"), "{shown}");
+        }
+    }
 }
