@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use cell_backup::destination::Location;
 use cell_backup::extract;
 use cell_backup::files::{self, ArchiveKind};
@@ -69,6 +69,7 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
         return Ok(true);
     }
 
+    check_store_change(&home, &store)?;
     let restored = Box::pin(restorer.data(&home, &store, generation)).await;
     let _absent_or_removed = fs::remove_file(home.path(RECORDS));
     let RestoredData { inventory, damaged, generation } = restored?;
@@ -90,6 +91,17 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
     value["next"] = json!(next);
     stdout::print(output, &text, &value)?;
     Ok(damaged.is_empty())
+}
+
+/// Refuses to give a running home another store: its processes would continue with the old one, and restart with the new one.
+fn check_store_change(home: &Home, store: &StoredAt) -> anyhow::Result<()> {
+    ensure!(
+        home.cell.store == *store || home.processes().unwrap_or_default().is_empty(),
+        "the cell in {} is running with the store {}: stop it, or restore into another home with --home",
+        home.path("").display(),
+        home.cell.store
+    );
+    Ok(())
 }
 
 fn start_etcd(store: &StoredAt) -> String {
@@ -277,5 +289,30 @@ impl Restorer<'_> {
             Some(_) | None if is_fillable => Ok(None),
             Some(_) | None => bail!("the store {location} holds a cell, which a restore never overwrites: {fix}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use world::os::OsHost;
+
+    use super::*;
+    use crate::home::HomeOptions;
+
+    #[test]
+    fn store_of_a_running_home_is_never_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let world = OsHost::world(runtime.handle().clone(), dir.path());
+        let mut home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        home.cell.store = StoredAt::Etcd(Vec::new());
+        check_store_change(&home, &StoredAt::Embedded).unwrap();
+
+        make_dir(&home.path("run")).unwrap();
+        let process = json!({ "endpoint": "", "pid": std::process::id() });
+        fs::write(home.path("run/control-main.json"), process.to_string()).unwrap();
+        let refused = check_store_change(&home, &StoredAt::Embedded).unwrap_err().to_string();
+        assert!(refused.contains("is running"), "{refused}");
+        check_store_change(&home, &home.cell.store).unwrap();
     }
 }
