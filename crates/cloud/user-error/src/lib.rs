@@ -4,7 +4,7 @@
 //! shown, so that those of earlier releases are covered too. An explanation is built only from this crate's own texts, and
 //! from numbers, ids and resource names at known positions; an unknown reason gets a general one.
 //!
-//! Out of scope: the errors of requests that are refused at once, which are worded for tenants at their source.
+//! Out of scope: other errors of requests that are refused at once, which are worded for tenants at their source.
 
 mod no_valid_host;
 mod rules;
@@ -52,7 +52,12 @@ impl fmt::Display for Explanation {
 
 /// Translates a stored reason.
 pub fn explain(reason: &str) -> Explanation {
-    no_valid_host::explain(reason, by_rules).unwrap_or_else(|| by_rules(reason))
+    explain_no_valid_host(reason).unwrap_or_else(|| by_rules(reason))
+}
+
+/// Translates the reason why servers found no host. `None` if `reason` is about something else.
+pub fn explain_no_valid_host(reason: &str) -> Option<Explanation> {
+    no_valid_host::explain(reason, by_rules)
 }
 
 /// The explanation for a request to a server whose host is unreachable.

@@ -3,6 +3,9 @@
 use crate::{Explanation, FailureKind};
 
 const START: &str = "No valid host was found";
+/// Precedes the counts if the servers of one request were to be placed together.
+const NOT_RESERVED: &str = " together. No capacity was reserved: ";
+const TOGETHER: &str = "No valid host was found for all servers together, so none was created";
 const LAST_HOST: &str = "; the last host tried: ";
 const SMALLER: &str = "Try a smaller flavor, another zone or fewer constraints, or ask your operator for capacity.";
 const LOOSER: &str = "Try another zone, flavor or image, or fewer constraints, or contact your operator.";
@@ -43,10 +46,13 @@ pub(crate) fn explain(reason: &str, explain_host: fn(&str) -> Explanation) -> Op
             }
         });
     }
-    let counts = counts(rest);
-    let advice = advice(&counts);
+    let (start, list) = rest.split_once(NOT_RESERVED).map_or((START, rest), |(_, list)| (TOGETHER, list));
+    let counts = counts(list);
+    // Without counts, the last attempt to place the servers together has failed on a full host.
+    let is_full = start == TOGETHER && counts.is_empty() && !list.is_empty();
+    let advice = if is_full { SMALLER } else { advice(&counts) };
     let counts: Vec<String> = counts.iter().map(|(count, reason)| format!("{count} × {reason}")).collect();
-    let cause = if counts.is_empty() { START.to_owned() } else { format!("{START}. {}", counts.join(", ")) };
+    let cause = if counts.is_empty() { start.to_owned() } else { format!("{start}. {}", counts.join(", ")) };
     Some(Explanation { kind: FailureKind::Capacity, cause, advice })
 }
 

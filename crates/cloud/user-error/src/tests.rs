@@ -47,6 +47,20 @@ fn no_valid_host_retains_counts_and_resources() {
 }
 
 #[test]
+fn refusal_of_several_servers_names_no_host() {
+    let refused = |list: &str| {
+        let reason = format!("No valid host was found for 5 servers together. No capacity was reserved: {list}");
+        explain_no_valid_host(&reason).unwrap().to_string()
+    };
+    let start = "No valid host was found for all servers together, so none was created.";
+    let shown = refused("2 × too little VCPU, 1 × its agent is dead: not reached by agent/secret");
+    assert!(shown.starts_with(&format!("{start} 2 × too little VCPU, 1 × unavailable. Try a smaller")), "{shown}");
+    let shown = refused("secret has 3 DISK_GB left, 9 wanted");
+    assert!(shown.starts_with(&format!("{start} Try a smaller")), "{shown}");
+    assert_eq!(explain_no_valid_host("the reservation has expired"), None);
+}
+
+#[test]
 fn smaller_flavor_is_advised_only_for_full_hosts() {
     let excluded = "disabled: it cannot start guests (self-check failed)";
     for (hosts, advice) in [

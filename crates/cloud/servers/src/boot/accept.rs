@@ -149,7 +149,15 @@ impl Servers {
             duration: BATCH_RESERVATION_TTL,
         };
         // The reservation only prepares the request; the commit hook runs with the first server.
-        self.with_commit_hook(None).reserve(cx, &hold).await
+        let mut reserved = self.with_commit_hook(None).reserve(cx, &hold).await;
+        // A lack of capacity is reported with node names, and with the operator's reasons for disabling nodes.
+        if let Err(AcceptError::Conflict(reason)) = &mut reserved
+            && !caller.is_admin()
+            && let Some(explanation) = user_error::explain_no_valid_host(reason)
+        {
+            *reason = explanation.to_string();
+        }
+        reserved
     }
 
     async fn create_each(
