@@ -293,6 +293,12 @@ pub(crate) const RULES: &[Rule] = &[
         Text("No other host is compatible with the running server"),
         "Use a cold migration, or contact your operator.",
     ),
+    rule(
+        Infrastructure,
+        &["does not reach the pool", "cannot use volumes in pools", "no host reaches it"],
+        Text("The host has no access to the storage backend of the volume type"),
+        "Choose another volume type, or contact your operator.",
+    ),
     rule(Capacity, &[" does not have "], Text("The host lacks a trait that the flavor or image requires"), PROPERTY),
     rule(
         Infrastructure,

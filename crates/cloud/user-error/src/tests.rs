@@ -61,6 +61,17 @@ fn refusal_of_several_servers_names_no_host() {
 }
 
 #[test]
+fn refusals_of_volume_requests_keep_their_cause() {
+    for (reason, cause) in [
+        ("secret does not reach the pool fast, according to volume.pools", "The host has no access"),
+        ("secret cannot use volumes in pools: it needs the packages ceph-common", "The host has no access"),
+        ("the agent of secret is of an earlier release, which does not support this", "The host does not support"),
+    ] {
+        assert!(explain(reason).cause.starts_with(cause), "{reason}");
+    }
+}
+
+#[test]
 fn smaller_flavor_is_advised_only_for_full_hosts() {
     let excluded = "disabled: it cannot start guests (self-check failed)";
     for (hosts, advice) in [

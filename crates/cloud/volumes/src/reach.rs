@@ -1,5 +1,6 @@
 //! Which nodes can reach a volume pool, and which support a command.
 
+use auth::Caller;
 use config::{ConfigLocation, pools};
 use node_spec::CEPH;
 use node_spec::commands::Level;
@@ -36,6 +37,11 @@ pub fn nodes(reader: &Reader<'_>, pool: &str) -> Result<Vec<String>, DecodeError
 pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
     let with_nodes = |pool: String| (pool.clone(), nodes(reader, &pool).unwrap_or_default());
     pools::known(reader).into_iter().map(with_nodes).collect()
+}
+
+/// The text of a refusal that names a node, as `caller` may see it.
+pub fn refusal_for(caller: &Caller, reason: String) -> String {
+    if caller.is_admin() { reason } else { user_error::explain(&reason).to_string() }
 }
 
 /// Rejects a node whose agent does not support commands of this level.

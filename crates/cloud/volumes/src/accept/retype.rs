@@ -53,7 +53,7 @@ impl Volumes {
             }
             require_available(reader, &volume)?;
             require_data(&volume)?;
-            let node = migration_node(reader, &volume, pool.as_ref())?;
+            let node = migration_node(reader, caller, &volume, pool.as_ref())?;
             recharge(reader, txn, &volume, &next)?;
             txn.replace(next.key(), revision, next.encode());
             let input = VolumeOperation {
@@ -71,7 +71,12 @@ impl Volumes {
 }
 
 /// The node that migrates a volume's data to `pool`, or to its own disk if that has enough free space.
-fn migration_node(reader: &Reader<'_>, volume: &VolumeRecord, pool: Option<&String>) -> Result<String, VolumeError> {
+fn migration_node(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    volume: &VolumeRecord,
+    pool: Option<&String>,
+) -> Result<String, VolumeError> {
     let mut candidates: Vec<String> = match &volume.pool {
         Some(source_pool) => reach::nodes(reader, source_pool)?,
         None => volume.host().map(str::to_owned).into_iter().collect(),
@@ -92,5 +97,6 @@ fn migration_node(reader: &Reader<'_>, volume: &VolumeRecord, pool: Option<&Stri
             },
         }
     }
+    let why = reach::refusal_for(caller, why);
     Err(VolumeError::Conflict(format!("Volume {} cannot be migrated to the new backend: {why}", volume.id)))
 }

@@ -36,7 +36,8 @@ impl Volumes {
                     if (volume.host(), &volume.pool) == (snapshot.host(), &snapshot.pool)
                         && have_same_key(volume.encryption.as_ref(), snapshot.encryption.as_ref()) =>
                 {
-                    reach::require_level(reader, node, Level::Volumes).map_err(VolumeError::Conflict)?;
+                    reach::require_level(reader, node, Level::Volumes)
+                        .map_err(|reason| VolumeError::Conflict(reach::refusal_for(caller, reason)))?;
                     VOLUME_REVERT
                 }
                 (Some(_) | None, Some(_)) => {
