@@ -17,6 +17,9 @@ use crate::store::StoreDisk;
 use crate::sweep::trial::{self, FaultKind, Injection};
 use crate::sweep::{Change, Data, Script};
 
+/// The gate tries every fifth boundary of the longest scripts. The suite `sweep` tries all of them.
+const LONG_SCRIPT_STRIDE: usize = 5;
+
 #[test]
 fn run_is_deterministic() {
     let fault = [Injection { at: 20, fault: FaultKind::Crash }];
@@ -52,13 +55,13 @@ fn import_of_staged_data_survives_crash_at_every_boundary() {
 }
 
 #[test]
-fn live_migration_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::Change(Change::Live), 40);
+fn live_migration_survives_crashes() {
+    survives(Script::Change(Change::Live), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
 }
 
 #[test]
 fn guest_exit_around_resume_is_shown_as_stopped() {
-    survives_at_every_boundary(Script::Change(Change::Resume), FaultKind::GuestsEnd, 20);
+    survives(Script::Change(Change::Resume), FaultKind::GuestsEnd, 20, 1);
 }
 
 #[test]
@@ -84,7 +87,7 @@ fn corrupt_backup_never_replaces_a_volume() {
 
 #[test]
 fn drained_volumes_keep_their_content_across_crashes() {
-    survives_crash_at_every_boundary(Script::Data(Data::Drain), 40);
+    survives(Script::Data(Data::Drain), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
 }
 
 #[test]
@@ -95,13 +98,13 @@ fn overload_ends_with_its_triggers() {
 }
 
 fn survives_crash_at_every_boundary(script: Script, least: usize) {
-    survives_at_every_boundary(script, FaultKind::Crash, least);
+    survives(script, FaultKind::Crash, least, 1);
 }
 
-fn survives_at_every_boundary(script: Script, fault: FaultKind, least: usize) {
+fn survives(script: Script, fault: FaultKind, least: usize, stride: usize) {
     let boundaries = trial::run(script, 1, &[]).points.len();
     assert!(boundaries > least, "{} has {boundaries} boundaries only", script.name());
-    for at in 0..boundaries {
+    for at in (0..boundaries).step_by(stride) {
         let injection = Injection { at, fault };
         let repeat = format!("cargo xtask sweep --script {} --strikes {injection}", script.name());
         let trial = trial::run(script, 1, &[injection]);
