@@ -139,6 +139,10 @@ impl Run<'_> {
         while !remaining.is_empty() {
             let name = remaining.swap_remove(self.rng.below(remaining.len()));
             let coordinates = |name: &String| self.deployment.member(name).role.coordinates();
+            // While the only agent process restarts, creates and migrations rightly fail for lack of a host.
+            let has_all_nodes =
+                self.deployment.member(&name).role == Role::Agent && self.deployment.agent_pids().len() == 1;
+            let _suspended = has_all_nodes.then(|| self.workload.suspend());
             if coordinates(&name) && !remaining.iter().any(coordinates) {
                 crossed = self.restart_with_operations(&name, release);
             } else {

@@ -173,29 +173,20 @@ impl Tenant<'_> {
         })
     }
 
-    /// A migration that is rolled back counts as lost. It is repeated if it found no host while the agents restarted: one
-    /// process may run all of them.
+    /// A migration that is rolled back counts as lost.
     fn migrate(&self, server: &str, action: &Value, status: &str) -> Result<(), Stop> {
         let path = format!("{}/{server}", ResourceKind::Server.path());
         let source = self.workload.request("GET", &path, &Value::Null)?["server"][HOST].take();
         self.workload.release_guest(server);
+        self.action(server, action)?;
         let is_idle = |answer: &Answer| answer.status == 200 && answer.body["server"][TASK].is_null();
-        let host = loop {
-            self.action(server, action)?;
-            let host = self.workload.poll(&path, "the end of its migration", is_idle)?["server"][HOST].take();
-            if host != source {
-                break host;
-            }
+        let host = self.workload.poll(&path, "the end of its migration", is_idle)?["server"][HOST].take();
+        if host == source {
             let events = self.workload.request("GET", &format!("{path}/os-instance-actions"), &Value::Null)?;
-            let reason = text(&events["instanceActions"][0]["message"]);
-            if reason.starts_with("No valid host") && reason.contains("its agent is left") {
-                crate::pause(std::time::Duration::from_millis(200));
-                continue;
-            }
             let detail = format!("server {server} stayed on {source} after {action}: {}", events["instanceActions"][0]);
             self.workload.record(Problem::LostOrStuck, detail);
             return Err(Stop);
-        };
+        }
         self.expect(ResourceKind::Server, server, json!({ "status": status, HOST: host }))?;
         self.workload.expect_guest(server);
         Ok(())
