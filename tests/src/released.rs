@@ -1,7 +1,7 @@
 //! Cell homes written by released binaries: every later release must open them.
 //!
 //! `tests/released/RELEASE/` contains such a home, packed, and the API responses recorded at that time. [`write()`]
-//! creates both with a released binary; [`Released`] unpacks the home for the current binary and provides the recorded
+//! creates both with a released binary; [`ReleasedHome`] unpacks it for the current binary and provides the recorded
 //! responses.
 //!
 //! The home is from a cell that was killed with operations in flight. It also contains expiring records (join tokens,

@@ -2,7 +2,7 @@
 //!
 //! [`Core`] is fed [`Input`]s (commands, results of its effects, guest events) and returns [`Effect`]s (append to the
 //! log, call the driver, reply, report). The shell executes them and feeds back the results. No call is made before its
-//! intent is durable in the log ([`Entry::ActionBegun`]), and no outcome is reported before it is logged
+//! intent is durable in the log ([`Entry::Begun`]), and no outcome is reported before it is logged
 //! ([`Entry::Ended`]); so after a crash at any moment, the next [`Core`] can continue from the log.
 //!
 //! ```text

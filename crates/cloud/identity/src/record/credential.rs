@@ -37,7 +37,7 @@ pub struct UserCredential {
     pub project: Option<ProjectId>,
     /// The type: `ec2`, `totp`, `cert`, or any client-defined string.
     pub kind: String,
-    /// The secret, encrypted by [`crate::vault`].
+    /// The secret, encrypted with the secrets key.
     pub encrypted: String,
     /// Extra attributes.
     pub extra: Extra,
