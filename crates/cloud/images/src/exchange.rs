@@ -134,11 +134,11 @@ impl PeerServices for RpcPeers {
     }
 
     fn changes(&self) -> u64 {
-        self.directory.changes()
+        self.directory.control_changes()
     }
 
     async fn changed(&self, seen: u64) {
-        self.directory.changed(seen).await;
+        self.directory.control_changed(seen).await;
     }
 
     async fn hold(&self, peer: &str, replica: &ReplicaRequest) -> Result<(), PeerError> {

@@ -25,11 +25,11 @@ pub fn follow(world: &World, view: &Arc<View>, directory: &Arc<Directory>) {
     let (own, view, directory) = (world.clone(), Arc::clone(view), Arc::clone(directory));
     world.spawn("releases of processes", async move {
         loop {
-            let (listed, revision) = (directory.changes(), view.revision());
+            let (listed, revision) = (directory.control_changes(), view.revision());
             match record(&view, &directory).await {
                 Ok(true) => continue,
                 Ok(false) => {
-                    select(pin!(directory.changed(listed)), pin!(process_started(&view, revision))).await;
+                    select(pin!(directory.control_changed(listed)), pin!(process_started(&view, revision))).await;
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot record the releases of processes yet; retrying");
@@ -43,7 +43,7 @@ pub fn follow(world: &World, view: &Arc<View>, directory: &Arc<Directory>) {
 
 /// Writes one difference, and returns whether there was one.
 pub(crate) async fn record(view: &View, directory: &Directory) -> Result<bool, String> {
-    // Nodes come and go far more often than control processes, and must not cause reads of the store.
+    // Most changes of a listing, such as its load, must not cause reads of the store.
     if view.peek(|reader| plan(reader, directory).is_ok_and(|txn| txn.ops.is_empty())) {
         return Ok(false);
     }

@@ -213,8 +213,7 @@ impl Core {
 
     /// All processes with a certificate for `role`, without looking at the others.
     pub fn of(&self, role: Role) -> impl Iterator<Item = &Arc<Listing>> {
-        let first: ProcessKey = Arc::new((role, String::new()));
-        self.records.range(first..).take_while(move |(process, _)| process.0 == role).map(|(_, record)| &record.listing)
+        log::with_role(&self.records, role).map(|record| &record.listing)
     }
 
     /// Every process that may be an instance: those with a liveness certificate, and control processes with that role.

@@ -256,8 +256,8 @@ impl Instance {
         let stream = |process: &ProcessKey| self.inside.lock().streams.get(process).cloned();
         match effect {
             Effect::Look(process, attempt) => {
-                let link = stream(&process).and_then(|stream| stream.link.clone());
-                looks.push((process, attempt, link.and_then(|link| link.heard())));
+                let ago = stream(&process).and_then(|stream| stream.link.as_ref()?.heard());
+                looks.push((process, attempt, ago));
             }
             Effect::Nudge(process) => {
                 if let Some(stream) = stream(&process) {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use pki::Role;
 use tokio::sync::Notify;
 use world::Mono;
 
-use crate::listing::Listing;
+use crate::listing::{Listing, Status};
 
 /// The version of a directory. Numbers are ordered only within one liveness instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +45,7 @@ pub struct OutOfOrder {
 pub struct Directory {
     inside: Mutex<Inside>,
     changed: Notify,
+    control_changed: Notify,
 }
 
 /// The role and the name of a certificate.
@@ -56,10 +57,14 @@ struct Inside {
     listings: BTreeMap<Key, Arc<Listing>>,
     /// The same, indexed by role, so that a lookup need not scan ten thousand agents.
     by_role: BTreeMap<Role, BTreeMap<Key, Arc<Listing>>>,
+    /// Those that are not alive.
+    unavailable: BTreeMap<Key, Arc<Listing>>,
     /// The time from which on no process is missing from the listings.
     complete_from: Option<Mono>,
     /// The number of changes so far, for callers that wait.
     changes: u64,
+    /// The number of those that concerned more than agents.
+    control_changes: u64,
 }
 
 impl Inside {
@@ -69,11 +74,15 @@ impl Inside {
         for role in &listing.roles {
             self.by_role.entry(*role).or_default().insert(key.clone(), Arc::clone(&listing));
         }
+        if listing.status != Status::Alive {
+            self.unavailable.insert(key.clone(), Arc::clone(&listing));
+        }
         self.listings.insert(key, listing);
     }
 
     fn forget(&mut self, key: &Key) {
         let Some(before) = self.listings.remove(key) else { return };
+        self.unavailable.remove(key);
         for role in &before.roles {
             if let Some(by_role) = self.by_role.get_mut(role) {
                 by_role.remove(key);
@@ -99,10 +108,9 @@ impl Directory {
         inside.version = version;
         inside.listings.clear();
         inside.by_role.clear();
+        inside.unavailable.clear();
         listings.into_iter().for_each(|one| inside.put(one));
-        inside.changes += 1;
-        drop(inside);
-        self.changed.notify_waiters();
+        self.announce(inside, true);
     }
 
     /// Applies changes that continue from number `after` of the instance that this directory is from.
@@ -120,16 +128,21 @@ impl Directory {
         if have.instance != version.instance || have.number != after || version.number < after {
             return Err(OutOfOrder { received: version, after, have });
         }
+        let mut concerns_control = false;
         for change in changes {
             match change {
-                Change::Put(listing) => inside.put(listing),
-                Change::Forget(role, name) => inside.forget(&(role, name)),
+                Change::Put(listing) => {
+                    concerns_control |= listing.identity.role != Role::Agent;
+                    inside.put(listing);
+                }
+                Change::Forget(role, name) => {
+                    concerns_control |= role != Role::Agent;
+                    inside.forget(&(role, name));
+                }
             }
         }
         inside.version = version;
-        inside.changes += 1;
-        drop(inside);
-        self.changed.notify_waiters();
+        self.announce(inside, concerns_control);
         Ok(())
     }
 
@@ -141,9 +154,17 @@ impl Directory {
             return;
         }
         inside.complete_from = complete_from;
+        self.announce(inside, true);
+    }
+
+    fn announce(&self, mut inside: MutexGuard<'_, Inside>, concerns_control: bool) {
         inside.changes += 1;
+        inside.control_changes += u64::from(concerns_control);
         drop(inside);
         self.changed.notify_waiters();
+        if concerns_control {
+            self.control_changed.notify_waiters();
+        }
     }
 
     /// From this time on, a process that is not listed does not exist: all have had the time to find the instance that updates
@@ -167,6 +188,16 @@ impl Directory {
         self.inside.lock().by_role.get(&role).map(|by_role| by_role.values().cloned().collect()).unwrap_or_default()
     }
 
+    /// The processes with `role` that are not alive. The cost does not depend on the number of live ones.
+    pub fn unavailable(&self, role: Role) -> Vec<Arc<Listing>> {
+        self.inside.lock().unavailable.values().filter(|listing| listing.roles.contains(&role)).cloned().collect()
+    }
+
+    /// As [`Directory::changes`], without those that concerned only agents.
+    pub fn control_changes(&self) -> u64 {
+        self.inside.lock().control_changes
+    }
+
     /// How many changes there have been.
     pub fn changes(&self) -> u64 {
         self.inside.lock().changes
@@ -185,15 +216,24 @@ impl Directory {
 
     /// Waits until there have been more than `seen` changes, and returns how many there were.
     pub async fn changed(&self, seen: u64) -> u64 {
-        loop {
-            let mut changed = std::pin::pin!(self.changed.notified());
-            changed.as_mut().enable();
-            let changes = self.inside.lock().changes;
-            if changes > seen {
-                return changes;
-            }
-            changed.await;
+        wait_for_more(&self.changed, seen, || self.changes()).await
+    }
+
+    /// As [`Directory::changed`], for [`Directory::control_changes`].
+    pub async fn control_changed(&self, seen: u64) -> u64 {
+        wait_for_more(&self.control_changed, seen, || self.control_changes()).await
+    }
+}
+
+async fn wait_for_more(notify: &Notify, seen: u64, count: impl Fn() -> u64) -> u64 {
+    loop {
+        let mut changed = std::pin::pin!(notify.notified());
+        changed.as_mut().enable();
+        let changes = count();
+        if changes > seen {
+            return changes;
         }
+        changed.await;
     }
 }
 
@@ -211,6 +251,23 @@ mod tests {
             release: "1".into(),
             ..Listing::new(Identity { cell: "c".into(), role, name: name.into() }, roles.iter().copied(), "127.0.0.1:1")
         })
+    }
+
+    #[test]
+    fn agents_are_no_control_change() {
+        let directory = Directory::new();
+        let at = |number| Version { instance: 7, number };
+        let agent =
+            |name: &str, status| Arc::new(Listing { status, ..(*listing(Role::Agent, name, &[Role::Agent])).clone() });
+        let left = || Status::Left { since: world::Wall::from_micros(1) };
+        directory.replace(at(1), [agent("n1", left()), agent("n2", Status::Alive)]);
+        assert_eq!(directory.unavailable(Role::Agent), [agent("n1", left())]);
+        directory.apply(1, at(2), [agent("n1", Status::Alive), agent("n2", left())].map(Change::Put)).unwrap();
+        assert_eq!(directory.unavailable(Role::Agent), [agent("n2", left())]);
+        assert_eq!((directory.changes(), directory.control_changes()), (2, 1));
+        let control = Change::Put(listing(Role::Control, "main", &[Role::Api]));
+        directory.apply(2, at(3), [control, Change::Forget(Role::Agent, "n2".into())]).unwrap();
+        assert_eq!((directory.control_changes(), directory.unavailable(Role::Agent).len()), (2, 0));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use names::{Listing, Observer, Version};
+use pki::Role;
 
 use super::record::{Phase, ProbeState, Record};
 use super::{Core, Lock, Now, ProcessKey};
@@ -177,8 +178,9 @@ impl Core {
         let held = self.records.iter().filter(|(process, record)| {
             record.holder == *instance && record.phase == Phase::Elsewhere && which(process)
         });
-        let machine = self.records.values().find(|record| record.listing.identity.to_string() == *instance);
-        let machine = machine.map(|record| record.listing.machine.clone());
+        let mut candidates = [Role::Control, Role::Liveness].into_iter().flat_map(|role| self.of(role));
+        let machine = candidates.find(|it| it.identity.to_string() == *instance).map(|it| it.machine.clone());
+        drop(candidates);
         let same_machine = |record: &Record| machine.as_ref().is_some_and(|machine| *machine == record.listing.machine);
         let orphans: Vec<(ProcessKey, bool)> =
             held.map(|(process, record)| (Arc::clone(process), same_machine(record))).collect();

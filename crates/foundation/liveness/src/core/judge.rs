@@ -279,7 +279,7 @@ impl Core {
     }
 
     fn ask_if_due(&mut self, now: Now, process: &ProcessKey, was_paused: bool) {
-        let (settings, own) = (self.settings, self.own.clone());
+        let settings = self.settings;
         let Some(record) = self.records.get_mut(process) else { return };
         match &mut record.asked {
             None if now.mono.since(record.last_report) >= settings.ask_every => self.question(now, process),
@@ -290,7 +290,8 @@ impl Core {
                 if silent >= settings.silent_for {
                     self.close(process);
                     self.move_to(process, Phase::Lost(ProbeState::new(now.mono)));
-                    self.set_verdict(process, Status::Unreachable { since: now.wall, by: BTreeSet::from([own]) });
+                    let by = BTreeSet::from([self.own.clone()]);
+                    self.set_verdict(process, Status::Unreachable { since: now.wall, by });
                     self.probe_again(now, process, Duration::ZERO);
                 } else if silent >= settings.answer_within {
                     self.suspect_unless_unreachable(now, process, Cause::Silent);

@@ -75,6 +75,12 @@ impl Changes {
     }
 }
 
+/// The records of the processes with a certificate for `role`.
+pub(super) fn with_role(records: &BTreeMap<ProcessKey, Record>, role: Role) -> impl Iterator<Item = &Record> {
+    let first: ProcessKey = Arc::new((role, String::new()));
+    records.range(first..).take_while(move |(process, _)| process.0 == role).map(|(_, record)| record)
+}
+
 impl Log {
     pub(super) fn new(instance: u64) -> Log {
         Log { version: Version { instance, number: 0 }, all: Changes::default(), by_role: BTreeMap::new() }
@@ -125,8 +131,15 @@ impl Log {
         let version = self.version;
         let Some(missed) = self.missed_of(seen, wanted) else {
             let has = |record: &&Record| wanted.has(record.listing.identity.role, &record.listing.roles);
-            let all = records.values().filter(has);
-            let changes = all.map(|record| Change::Put(Arc::clone(&record.listing))).collect();
+            let put = |record: &Record| Change::Put(Arc::clone(&record.listing));
+            let changes = match wanted {
+                WatchFilter::All => records.values().map(put).collect(),
+                WatchFilter::Roles(roles) => {
+                    // Only a control process has roles besides its own, so the agents need not be visited.
+                    let candidates: BTreeSet<Role> = roles.iter().copied().chain([Role::Control]).collect();
+                    candidates.into_iter().flat_map(|role| with_role(records, role)).filter(has).map(put).collect()
+                }
+            };
             return News { whole: true, after: 0, version, changes };
         };
         let change = |process: &ProcessKey| match records.get(process) {
