@@ -8,15 +8,17 @@
 //! engine ends, and the caller of [`open`] has to end the process and open the store again.
 //!
 //! - `open`: the lock, the schema, the committer's thread.
-//! - `journal`: one group, one transaction; checkpoints; which failures are harmless.
-//! - `recent`: why a change is appended first and folded into the main table later.
+//! - `journal`: one group, one transaction; checkpoints; which failures are harmless. `rows`: its statements.
+//! - `log`: why a change is appended first and moved later. `schema`, `load`: the tables, and reading them.
 //!
 //! Out of scope: a second process. Others reach this store through the process that has it open.
 
 mod journal;
+mod load;
 mod lock;
+mod log;
 mod open;
-mod recent;
+mod rows;
 mod schema;
 
 pub use open::{NoObserver, Observer, OpenError, Settings, open, open_at, open_with};

@@ -11,6 +11,7 @@ use store::core::Core;
 use store::engine::Engine;
 
 use crate::journal::SqliteJournal;
+use crate::load::load;
 use crate::lock::Lock;
 use crate::schema;
 
@@ -94,15 +95,15 @@ pub trait Observer: Send {
 /// Tuning of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Changes that are appended to one table of recent rows before switching to the other. More: fewer bytes written;
-    /// fewer: less memory, and faster to open. Any value is safe.
+    /// Changes that are appended to the log before it is flushed. More: fewer bytes written; fewer: shorter flushes, and
+    /// faster to open. Any value is safe.
     pub recent_rows_max: u64,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        // A few seconds of a busy cell, and a tenth of a second to load.
-        Settings { recent_rows_max: 65_536 }
+        // About 1,500 creates, so that most operations have ended before their rows would be moved.
+        Settings { recent_rows_max: 32_768 }
     }
 }
 
@@ -161,8 +162,8 @@ fn open_from(
     if generation > Generation::FIRST {
         schema::raise(&connection, path, generation)?;
     }
-    let (core, recent) = schema::load(&connection, path, settings.recent_rows_max)?;
-    let journal = SqliteJournal::new(connection, recent, lock, Box::new(observer))
+    let (core, log) = load(&connection, path, settings.recent_rows_max)?;
+    let journal = SqliteJournal::new(connection, log, lock, Box::new(observer))
         .map_err(|source| OpenError::Sqlite { path: path.to_path_buf(), source })?;
     start(core, journal, on_broken).map_err(|source| OpenError::Io { path: path.to_path_buf(), source })
 }
@@ -202,7 +203,9 @@ pub(crate) fn connect(path: &Path) -> Result<Connection, OpenError> {
     // The journal checkpoints explicitly, so that it can detect failures.
     set("wal_autocheckpoint", &0)?;
     set("temp_store", &"MEMORY")?;
-    // KiB. Only upserts read pages; the state itself is in memory already.
+    // The check of `kind` builds a temporary index for every row. Loading checks the rows instead.
+    set("ignore_check_constraints", &true)?;
+    // KiB. Only flushes read pages; the state itself is in memory already.
     set("cache_size", &-8192)?;
     // The directory entries of new files must be as durable as their content.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));

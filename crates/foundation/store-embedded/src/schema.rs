@@ -1,21 +1,20 @@
-//! The schema of the file, and reading all of it.
+//! The schema of the file.
 //!
-//! `entry` is the main table, with a row for each key: `kind` 0 is a record (its value is bytes), 1 is a counter (its
-//! value is a number). Rows in `recent_a` and `recent_b` are newer, and the row with the highest `n` is the newest:
-//! `kind` 2 is a tombstone, 3 means that the main table is current. `meta` holds the revision of the newest commit. The
-//! view `readable` combines all this, with keys as text, for inspection: `sqlite3 store.db 'SELECT * FROM readable'`,
-//! on a copy or while no process has the store open.
+//! `entry` is sorted by key: `kind` 0 is a record (its value is bytes), 1 is a counter (its value is a number). Rows in
+//! `recent_a` and `recent_b` override it, and the row with the highest `n` is the newest: `kind` 2 is a tombstone, 3
+//! means that `entry` is current. `meta` holds the revision of the newest commit. The view `readable` combines all this,
+//! with keys as text, for inspection: `sqlite3 store.db 'SELECT * FROM readable'`, on a copy or while no process has the
+//! store open.
+//!
+//! This release uses `recent_a` as the log and `recent_b` as the heap ([`crate::log`]). The previous release reads such a
+//! file, but writes to both tables in turn. It does not update the row `heap` of `meta`, which reveals its commits.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use bytes::Bytes;
-use rusqlite::{Connection, Row, types::ValueRef};
-use store::core::Core;
-use store::{Entry, Generation, Key, Revision, Value};
+use rusqlite::Connection;
+use store::{Generation, Revision};
 
 use crate::OpenError;
-use crate::recent::{RecentRow, RecentRows, Rows, Table};
 
 /// `PRAGMA application_id` of our files: "MsSt".
 const APPLICATION: i32 = 0x4d73_5374;
@@ -28,10 +27,13 @@ const WITHOUT_RECENT: i32 = 1;
 pub(crate) const RECORD: i64 = 0;
 /// `kind` of a counter.
 pub(crate) const COUNTER: i64 = 1;
-/// `kind` of a recent row: a tombstone.
+/// `kind` of a tombstone.
 pub(crate) const TOMBSTONE: i64 = 2;
-/// `kind` of a recent row: the main table has the current value.
-pub(crate) const IN_PLACE: i64 = 3;
+
+/// The table to which each group appends its changes.
+pub(crate) const LOG: &str = "recent_a";
+/// The table of records in the order of their revisions.
+pub(crate) const HEAP: &str = "recent_b";
 
 const LAYOUT: &str = "
     CREATE TABLE entry (
@@ -42,7 +44,7 @@ const LAYOUT: &str = "
         modified INTEGER NOT NULL
     ) WITHOUT ROWID;
     CREATE TABLE meta (name TEXT NOT NULL PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
-    INSERT INTO meta VALUES ('revision', 0);";
+    INSERT INTO meta VALUES ('revision', 0), ('heap', 0);";
 
 const RECENT: &str = "
     CREATE TABLE recent_a (
@@ -75,8 +77,33 @@ const RECENT: &str = "
                value, created, modified
         FROM state;";
 
-/// Creates the layout in an empty file, or checks that the file has it.
+/// Moves the newest row of each key from both other tables to the sorted one.
+const SORT_ALL: &str = "
+    CREATE TEMP TABLE newest AS
+        SELECT key, kind, value, created, modified, max(n)
+        FROM (SELECT * FROM recent_a UNION ALL SELECT * FROM recent_b) GROUP BY key;
+    DELETE FROM recent_a;
+    DELETE FROM recent_b;
+    DELETE FROM entry WHERE key IN (SELECT key FROM newest WHERE kind = 2);
+    INSERT OR REPLACE INTO entry SELECT key, kind, value, created, modified FROM newest WHERE kind NOT IN (2, 3);
+    DROP TABLE newest;
+    INSERT OR REPLACE INTO meta SELECT 'heap', value FROM meta WHERE name = 'revision';";
+
+/// Creates the layout in an empty file, or checks that the file has it. Afterwards its tables are a log and a heap.
 pub(crate) fn prepare(connection: &mut Connection, path: &Path) -> Result<(), OpenError> {
+    let sqlite = |source| OpenError::Sqlite { path: path.to_path_buf(), source };
+    prepare_layout(connection, path)?;
+    let is_heap = "SELECT count(*) = 1 FROM meta
+                   WHERE name = 'heap' AND value = (SELECT value FROM meta WHERE name = 'revision')";
+    if connection.query_row(is_heap, [], |row| row.get::<_, bool>(0)).map_err(sqlite)? {
+        return Ok(());
+    }
+    let transaction = connection.transaction().map_err(sqlite)?;
+    transaction.execute_batch(SORT_ALL).map_err(sqlite)?;
+    transaction.commit().map_err(sqlite)
+}
+
+fn prepare_layout(connection: &mut Connection, path: &Path) -> Result<(), OpenError> {
     let sqlite = |source| OpenError::Sqlite { path: path.to_path_buf(), source };
     let number = |name| connection.pragma_query_value(None, name, |row| row.get::<_, i32>(0));
     let (application, version) = (number("application_id").map_err(sqlite)?, number("user_version").map_err(sqlite)?);
@@ -113,93 +140,12 @@ pub(crate) fn raise(connection: &Connection, path: &Path, generation: Generation
         return Err(OpenError::LaterGeneration { path: path.to_path_buf(), found, wanted: generation });
     }
     let first = Revision::first_of(generation).as_u64().cast_signed();
-    let raised = "UPDATE meta SET value = ?1 WHERE name = 'revision' AND value < ?1";
+    let raised = "UPDATE meta SET value = ?1 WHERE value < ?1";
     connection.execute(raised, [first]).map(drop).map_err(sqlite)
 }
 
-fn revision(connection: &Connection) -> rusqlite::Result<Revision> {
+/// The revision of the newest commit.
+pub(crate) fn revision(connection: &Connection) -> rusqlite::Result<Revision> {
     let found: i64 = connection.query_row("SELECT value FROM meta WHERE name = 'revision'", [], |row| row.get(0))?;
     Ok(Revision::from_u64(found.cast_unsigned()))
-}
-
-/// Reads the whole state, and the rows that are not folded yet.
-pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Result<(Core, RecentRows), OpenError> {
-    let sqlite = |source| OpenError::Sqlite { path: path.to_path_buf(), source };
-    let damaged = |what| OpenError::Damaged { path: path.to_path_buf(), what };
-    let revision = revision(connection).map_err(sqlite)?;
-    let mut tables = [(Table::A, Rows::default()), (Table::B, Rows::default())];
-    for (table, rows) in &mut tables {
-        let select = format!("SELECT key, kind, value, created, modified, n FROM {} ORDER BY n", table.name());
-        let mut statement = connection.prepare(&select).map_err(sqlite)?;
-        let mut found = statement.query([]).map_err(sqlite)?;
-        while let Some(row) = found.next().map_err(sqlite)? {
-            let (key, recent_row) = recent_row(row, revision).map_err(damaged)?;
-            rows.newest.insert(key, recent_row);
-            (rows.count, rows.last) = (rows.count + 1, row.get(5).map_err(sqlite)?);
-        }
-    }
-    // Row numbers rise across both tables: the newer table has the last row.
-    let [mut young, mut old] = tables;
-    if old.1.last > young.1.last {
-        std::mem::swap(&mut young, &mut old);
-    }
-    let last_row = young.1.last;
-    let mut recent = RecentRows::load(rows_max, young.0, last_row, young.1, old.1);
-
-    // In key order, which is the order of the file and makes building the map cheap.
-    let mut statement =
-        connection.prepare("SELECT key, kind, value, created, modified FROM entry ORDER BY key").map_err(sqlite)?;
-    let mut rows = statement.query([]).map_err(sqlite)?;
-    let mut main_rows = Vec::new();
-    while let Some(row) = rows.next().map_err(sqlite)? {
-        main_rows.push(entry(row, revision).map_err(damaged)?);
-    }
-    let mut state: BTreeMap<Key, Entry> = main_rows.into_iter().collect();
-    for (key, recent_row) in recent.newest() {
-        match recent_row {
-            RecentRow::Value(entry) => drop(state.insert(key.clone(), entry.clone())),
-            RecentRow::Deleted => drop(state.remove(key)),
-            RecentRow::InPlace => {}
-        }
-    }
-    state.iter().for_each(|(key, entry)| recent.note_size(key, Some(entry)));
-    Ok((Core::open(state, revision), recent))
-}
-
-fn recent_row(row: &Row<'_>, newest: Revision) -> Result<(Key, RecentRow), String> {
-    let kind: i64 = row.get(1).map_err(|error| error.to_string())?;
-    let key = || {
-        let ValueRef::Blob(key) = row.get_ref(0).map_err(|error| error.to_string())? else {
-            return Err("a key is not bytes".to_owned());
-        };
-        Ok(Key::new(Bytes::copy_from_slice(key)))
-    };
-    match kind {
-        TOMBSTONE => Ok((key()?, RecentRow::Deleted)),
-        IN_PLACE => Ok((key()?, RecentRow::InPlace)),
-        _ => entry(row, newest).map(|(key, entry)| (key, RecentRow::Value(entry))),
-    }
-}
-
-fn entry(row: &Row<'_>, newest: Revision) -> Result<(Key, Entry), String> {
-    let column = |index| row.get_ref(index).map_err(|error| error.to_string());
-    let ValueRef::Blob(key) = column(0)? else { return Err("a key is not bytes".into()) };
-    let key = Key::new(Bytes::copy_from_slice(key));
-    let value = match (column(1)?, column(2)?) {
-        (ValueRef::Integer(RECORD), ValueRef::Blob(bytes)) => Value::Record(Bytes::copy_from_slice(bytes)),
-        (ValueRef::Integer(COUNTER), ValueRef::Integer(number)) if number >= 0 => {
-            Value::Counter(number.cast_unsigned())
-        }
-        (_, _) => return Err(format!("the value of {key} does not fit its kind")),
-    };
-    let revision = |index| match column(index)? {
-        ValueRef::Integer(number) if number > 0 && number.cast_unsigned() <= newest.as_u64() => {
-            Ok(Revision::from_u64(number.cast_unsigned()))
-        }
-        ValueRef::Integer(_) | ValueRef::Null | ValueRef::Real(_) | ValueRef::Text(_) | ValueRef::Blob(_) => {
-            Err(format!("a revision of {key} is none of this store's, whose newest is {newest}"))
-        }
-    };
-    let (created, modified) = (revision(3)?, revision(4)?);
-    Ok((key, Entry { value, created, modified }))
 }

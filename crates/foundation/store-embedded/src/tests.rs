@@ -5,6 +5,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rusqlite::Connection;
@@ -14,7 +15,8 @@ use store::{CommitError, Entry, Generation, Key, KeyRange, Revision, Store, Txn}
 use tempfile::TempDir;
 use world::World;
 
-use crate::journal::SqliteJournal;
+use crate::journal::{SqliteJournal, pause};
+use crate::load::load;
 use crate::open::{connect, open_with, start};
 use crate::{NoObserver, OpenError, Settings, lock::Lock, open, open_at, schema};
 
@@ -226,6 +228,92 @@ async fn previous_layout_is_upgraded() {
     assert_eq!(everything(&open_in(dir.path())).await, before);
 }
 
+fn number(file: &Connection, query: &str) -> i64 {
+    file.query_row(query, [], |row| row.get(0)).unwrap()
+}
+
+/// Opens a store that flushes its log with every second group.
+fn open_flushing(path: &Path) -> Engine {
+    open_with(path, |reason| panic!("broken: {reason}"), NoObserver, Settings { recent_rows_max: 1 }).unwrap()
+}
+
+#[tokio::test]
+async fn commits_of_the_previous_release_are_adopted() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("store.db");
+    let store = open_flushing(&path);
+    for name in ["a", "b", "c", "d", "e"] {
+        store.commit(create(name, b"old".to_vec())).await.unwrap();
+    }
+    store.close().await;
+    // It deletes `a`, replaces `b` twice and `c` in place, has copied `d` to the sorted table, and switches tables.
+    let file = Connection::open(&path).unwrap();
+    assert_eq!(number(&file, "SELECT count(*) FROM recent_b"), 4);
+    file.execute_batch(
+        "INSERT INTO recent_a VALUES (NULL, x'61', 2, NULL, 0, 0), (NULL, x'62', 0, x'01', 2, 6), (NULL, x'63', 3, NULL, 3, 6);
+         INSERT INTO entry VALUES (x'63', 0, x'03', 3, 6), (x'64', 0, CAST('old' AS BLOB), 4, 4);
+         INSERT INTO recent_b SELECT max(n) + 1, x'62', 0, x'02', 2, 7 FROM recent_a;
+         UPDATE meta SET value = 7 WHERE name = 'revision';",
+    )
+    .unwrap();
+    drop(file);
+    let values = |(entries, _): (Vec<(Key, Entry)>, Revision)| -> Vec<(String, Vec<u8>)> {
+        entries.iter().map(|(key, entry)| (key.to_string(), entry.record().unwrap().to_vec())).collect()
+    };
+    let pair = |name: &str, value: &[u8]| (name.to_owned(), value.to_vec());
+    let store = open_flushing(&path);
+    assert_eq!(
+        values(everything(&store).await),
+        [pair("b", &[2]), pair("c", &[3]), pair("d", b"old"), pair("e", b"old")]
+    );
+
+    // The records are in the sorted table now, where later changes must find them.
+    let mut txn = create("f", vec![6]);
+    txn.delete(Key::from("b")).delete(Key::from("e")).put(Key::from("d"), vec![4]);
+    store.commit(txn).await.unwrap();
+    let mut txn = Txn::new();
+    txn.exists(Key::from("f")).delete(Key::from("f"));
+    store.commit(txn).await.unwrap();
+    store.close().await;
+    assert_eq!(number(&Connection::open(&path).unwrap(), "SELECT count(*) FROM recent_a"), 0);
+    assert_eq!(values(found_in(dir.path()).await), [pair("c", &[3]), pair("d", &[4])]);
+}
+
+#[tokio::test]
+async fn flush_of_new_records_is_independent_of_size() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("store.db");
+    let mut created = 0_u64;
+    // Fifty scattered keys for each commit. Closing empties the WAL, so its size is what was written since.
+    let mut written_by = async |commits: usize| {
+        let store = open_flushing(&path);
+        for _ in 0..commits {
+            let mut txn = Txn::new();
+            for _ in 0..50 {
+                created += 1;
+                txn.create(Key::from(format!("{:016x}", created.wrapping_mul(0x9e37_79b9_7f4a_7c15))), vec![1; 300]);
+            }
+            store.commit(txn).await.unwrap();
+        }
+        let bytes = std::fs::metadata(dir.path().join("store.db-wal")).unwrap().len();
+        store.close().await;
+        bytes
+    };
+    written_by(2).await;
+    let small = written_by(4).await;
+    written_by(100).await;
+    let large = written_by(4).await;
+    assert!(large < small + small / 4, "{small} bytes in a small store, {large} in a large one");
+}
+
+#[test]
+fn only_small_groups_on_a_fast_disk_pause() {
+    let micros = Duration::from_micros;
+    assert_eq!(pause(10, micros(100)), Some(micros(400)));
+    assert_eq!(pause(10, micros(1500)), Some(micros(500)));
+    assert_eq!([pause(1, micros(100)), pause(64, micros(100)), pause(10, micros(5000))], [None; 3]);
+}
+
 async fn found_in(dir: &Path) -> (Vec<(Key, Entry)>, Revision) {
     let store = open_in(dir);
     let found = everything(&store).await;
@@ -233,10 +321,10 @@ async fn found_in(dir: &Path) -> (Vec<(Key, Entry)>, Revision) {
     found
 }
 
-/// Small tables, so that they are switched often; large and small values, deletions and counters; reopened repeatedly,
+/// A short log, so that it is flushed often; large and small values, deletions and counters; reopened repeatedly,
 /// after a clean close and after a crash.
 #[tokio::test]
-async fn folding_never_changes_the_state() {
+async fn flushing_never_changes_the_state() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store.db");
     let mut seed = 7_u64;
@@ -253,14 +341,21 @@ async fn folding_never_changes_the_state() {
             let mut txn = create(&format!("once/{round:03}/{commit:03}"), vec![1; 10]);
             for _ in 0..draw(6) {
                 let key = Key::from(format!("key/{}", draw(30)));
-                match draw(4) {
+                match draw(5) {
                     0 => txn.delete(key),
+                    4 => txn.add(key, 1, None),
                     1 => txn.put(key, vec![2; 3_000]),
                     _ => txn.put(key, vec![3; 20]),
                 };
             }
             txn.add(Key::from("count"), 1, None);
-            // A transaction that names a key twice is refused and has no effect.
+            let audit_entry = Key::from(format!("{}{}", Key::AUDIT_ENTRIES, draw(5)));
+            if draw(2) == 0 {
+                txn.delete(audit_entry)
+            } else {
+                txn.put(audit_entry, "entry")
+            };
+            // A transaction that names a key twice, or mistakes its kind, is refused and has no effect.
             let _refused = store.commit(txn).await;
         }
         let before = everything(&store).await;
@@ -278,6 +373,11 @@ async fn folding_never_changes_the_state() {
         let file = Connection::open(&path).unwrap();
         let shown: i64 = file.query_row("SELECT count(*) FROM readable", [], |row| row.get(0)).unwrap();
         assert_eq!(usize::try_from(shown).unwrap(), before.0.len(), "round {round}");
+        let twice =
+            "SELECT count(*) - count(DISTINCT key) FROM (SELECT key FROM entry UNION ALL SELECT key FROM recent_b)";
+        assert_eq!(number(&file, twice), 0, "round {round}: outside the log, a key has one row");
+        let misordered = "SELECT count(*) FROM recent_b WHERE n >= (SELECT min(n) FROM recent_a)";
+        assert_eq!(number(&file, misordered), 0, "round {round}: the previous release finds the newer table by `n`");
         drop(file);
         assert!(found_in(dir.path()).await == before, "round {round}: the state differs after reopening");
     }
@@ -293,13 +393,12 @@ async fn without_space_commits_are_refused_until_there_is_some() {
     schema::prepare(&mut connection, &path).unwrap();
     // SQLite then behaves as on a full disk.
     connection.pragma_update(None, "max_page_count", 60).unwrap();
-    let (core, recent) = schema::load(&connection, &path, 40).unwrap();
-    let store = start(
-        core,
-        SqliteJournal::new(connection, recent, lock, Box::new(crate::open::NoObserver)).unwrap(),
-        |reason| panic!("broken: {reason}"),
-    )
-    .unwrap();
+    let (core, log) = load(&connection, &path, 40).unwrap();
+    let store =
+        start(core, SqliteJournal::new(connection, log, lock, Box::new(crate::open::NoObserver)).unwrap(), |reason| {
+            panic!("broken: {reason}")
+        })
+        .unwrap();
 
     let mut accepted = Vec::new();
     let refused = loop {
@@ -328,15 +427,15 @@ async fn write_with_unknown_outcome_ends_the_engine() {
     let lock = Lock::acquire(&path).unwrap();
     let mut connection = connect(&path).unwrap();
     schema::prepare(&mut connection, &path).unwrap();
-    let (core, recent) = schema::load(&connection, &path, 40).unwrap();
+    let (core, log) = load(&connection, &path, 40).unwrap();
     // A commit that SQLite reports as failed although it happened.
-    let mut journal = SqliteJournal::new(connection, recent, lock, Box::new(crate::open::NoObserver)).unwrap();
+    let mut journal = SqliteJournal::new(connection, log, lock, Box::new(crate::open::NoObserver)).unwrap();
     journal.fail_after_commit();
     let (sender, broken) = mpsc::channel();
     let store = start(core, journal, move |reason| sender.send(reason).unwrap()).unwrap();
     let unknown = store.commit(create("a", vec![])).await;
     assert!(matches!(unknown, Err(CommitError::Unknown { .. })), "{unknown:?}");
-    broken.recv_timeout(std::time::Duration::from_secs(20)).expect("the owner is notified");
+    broken.recv_timeout(Duration::from_secs(20)).expect("the owner is notified");
     store.get(&Key::from("a")).await.expect_err("the state of the key is unknown");
     let store = open_in(dir.path());
     assert!(store.get(&Key::from("a")).await.unwrap().is_some(), "reopening shows the outcome");

@@ -58,7 +58,7 @@ fn child_dir() -> Option<PathBuf> {
 async fn child_that_commits() {
     let Some(dir) = child_dir() else { return };
     let first: u64 = std::env::var(CHILD_FIRST).unwrap().parse().unwrap();
-    // Small, so that kills also hit the folding of recent rows.
+    // Small, so that kills also hit flushes of the log.
     let settings = Settings { recent_rows_max: 100 };
     let broken = |reason| panic!("broken: {reason}");
     let store = Arc::new(open_with(&dir.join("store.db"), broken, NoObserver, settings).unwrap());

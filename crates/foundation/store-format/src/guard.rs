@@ -72,7 +72,7 @@ impl Store for Guard {
                     (precondition, format)
                 }
             };
-            let mut guarded = txn.clone();
+            let mut guarded = txn.clone_for_commit();
             guarded.require(precondition);
             match self.store.commit(guarded).await {
                 Err(CommitError::Conflict { index, .. }) if index == txn.preconditions.len() => {}
@@ -107,5 +107,9 @@ impl Store for Guard {
 
     async fn head(&self) -> Result<Revision, ReadError> {
         self.store.head().await
+    }
+
+    fn head_now(&self) -> Option<Revision> {
+        self.store.head_now()
     }
 }

@@ -61,6 +61,10 @@ impl Store for Guard {
         self.store.head().await
     }
 
+    fn head_now(&self) -> Option<Revision> {
+        self.store.head_now().filter(|_| !self.monitor.is_due() || user_change().is_none())
+    }
+
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
         self.store.get(key).await
     }

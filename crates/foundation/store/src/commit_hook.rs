@@ -84,4 +84,8 @@ impl Store for ObservedStore {
     async fn head(&self) -> Result<Revision, ReadError> {
         self.store.head().await
     }
+
+    fn head_now(&self) -> Option<Revision> {
+        self.store.head_now()
+    }
 }

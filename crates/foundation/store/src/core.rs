@@ -7,12 +7,16 @@
 //!
 //! State, history, watchers and views share the bytes of their values, so a value is in memory only once.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+mod entries;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use hashbrown::HashTable;
 use planted::Bug;
 
+use self::entries::{Entries, KeyHash};
 use crate::port::{
     Batch, COUNTER_MAX, CommitError, Entry, Event, Key, KeyRange, Op, Page, Precondition, Revision, Txn, TxnError,
     Value,
@@ -31,17 +35,32 @@ const EVENT_BYTES: usize = 128;
 /// The newest state and the recent commits.
 #[derive(Debug, Default)]
 pub struct Core {
-    state: BTreeMap<Key, Entry>,
+    state: Entries,
     revision: Revision,
-    history: VecDeque<Arc<Batch>>,
+    /// The batches with their weights.
+    history: VecDeque<(Arc<Batch>, usize)>,
     history_bytes: usize,
 }
 
 /// Prepared batches that are not applied yet, and the resulting state.
 #[derive(Clone, Debug, Default)]
 pub struct Pending {
-    overlay: BTreeMap<Key, Option<Entry>>,
+    changes: Vec<KeyChange>,
+    /// The position of each key in `changes`.
+    positions: HashTable<usize>,
     batches: Vec<Arc<Batch>>,
+}
+
+/// The combined effect of the prepared batches on one key.
+#[derive(Clone, Debug)]
+pub struct KeyChange {
+    /// The key.
+    pub key: Key,
+    /// Its entry in the applied state.
+    pub before: Option<Entry>,
+    /// Its entry after the prepared batches.
+    pub after: Option<Entry>,
+    hash: KeyHash,
 }
 
 impl Pending {
@@ -50,9 +69,14 @@ impl Pending {
         &self.batches
     }
 
-    /// The combined result of the prepared batches, in the order of the keys; `None`: the key is deleted.
+    /// The combined result of the prepared batches, each key once; `None`: the key is deleted.
     pub fn changes(&self) -> impl Iterator<Item = (&Key, Option<&Entry>)> {
-        self.overlay.iter().map(|(key, entry)| (key, entry.as_ref()))
+        self.changes.iter().map(|change| (&change.key, change.after.as_ref()))
+    }
+
+    /// The same, with the entries that they replace.
+    pub fn key_changes(&self) -> &[KeyChange] {
+        &self.changes
     }
 
     /// The revision after the prepared batches, if anything was prepared.
@@ -64,12 +88,36 @@ impl Pending {
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
+
+    fn position(&self, hash: KeyHash, key: &Key) -> Option<usize> {
+        self.positions.find(hash.spread(), |position| self.changes[*position].key == *key).copied()
+    }
+
+    fn record(&mut self, state: &Entries, event: &Event) {
+        let (hash, after) = (state.hash(&event.key), event.entry.clone());
+        if let Some(position) = self.position(hash, &event.key) {
+            self.changes[position].after = after;
+            return;
+        }
+        let Pending { changes, positions, .. } = self;
+        positions.insert_unique(hash.spread(), changes.len(), |position| changes[*position].hash.spread());
+        let before = state.find(hash, &event.key).map(|(_, entry)| entry.clone());
+        changes.push(KeyChange { key: event.key.clone(), before, after, hash });
+    }
 }
 
 impl Core {
-    /// The state that an engine found on its disk.
+    /// The state that an engine found on its disk, in any order.
     pub fn open(entries: impl IntoIterator<Item = (Key, Entry)>, revision: Revision) -> Core {
         Core { state: entries.into_iter().collect(), revision, ..Core::default() }
+    }
+
+    /// Corrects the opened state by a change that the engine found in its log. Returns the replaced entry.
+    pub fn recover(&mut self, key: Key, entry: Option<Entry>) -> Option<Entry> {
+        let hash = self.state.hash(&key);
+        let before = self.state.find(hash, &key).map(|(_, entry)| entry.clone());
+        self.state.set(hash, key, entry);
+        before
     }
 
     /// The newest applied commit.
@@ -80,46 +128,40 @@ impl Core {
     /// The newest value of `key`. [`Key::HEAD`] is as old as the newest commit.
     pub fn get(&self, key: &Key) -> Option<Entry> {
         if *key == Key::HEAD {
-            let value = Value::Record(bytes::Bytes::new());
+            let value = Value::Record(Bytes::new());
             return (self.revision > Revision::ZERO).then_some(Entry {
                 value,
                 created: Revision::ZERO.next(),
                 modified: self.revision,
             });
         }
-        self.state.get(key).cloned()
+        self.state.find(self.state.hash(key), key).map(|(_, entry)| entry.clone())
     }
 
     /// At most `limit` entries of `range`.
     pub fn range(&self, range: &KeyRange, limit: usize) -> Page {
-        let end = range.end.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        // A range that ends before it starts is empty; BTreeMap would panic.
-        let empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
-        let mut found =
-            if empty { None } else { Some(self.state.range::<Key, _>((Bound::Included(&range.start), end))) };
-        let mut next = || found.as_mut().and_then(Iterator::next);
-        let mut entries = Vec::new();
-        while entries.len() < limit {
-            let Some((key, entry)) = next() else { break };
-            entries.push((key.clone(), entry.clone()));
-        }
-        let more = next().is_some();
+        let is_inside = |(key, _): &&(Key, Entry)| range.end.as_ref().is_none_or(|end| key < end);
+        let mut found = self.state.starting_at(&range.start).take_while(is_inside).fuse();
+        let entries = found.by_ref().take(limit).cloned().collect();
+        let more = found.next().is_some();
         Page { entries, more, revision: self.revision }
     }
 
     /// All entries: for a snapshot. Shares the bytes.
     pub fn entries(&self) -> Vec<(Key, Entry)> {
-        self.state.iter().map(|(key, entry)| (key.clone(), entry.clone())).collect()
+        let mut entries = Vec::with_capacity(self.state.len());
+        entries.extend(self.state.starting_at(&Key::from_static(b"")).cloned());
+        entries
     }
 
     /// The applied commits after `after`, at most `limit`; `None` if the history does not reach back that far.
     pub fn since(&self, after: Revision, limit: usize) -> Option<Vec<Arc<Batch>>> {
-        let oldest = self.history.front().map_or(self.revision.next(), |batch| batch.revision);
+        let oldest = self.history.front().map_or(self.revision.next(), |(batch, _)| batch.revision);
         if after.next() < oldest {
             return None;
         }
         let skip = usize::try_from(after.next().as_u64() - oldest.as_u64()).unwrap_or(usize::MAX);
-        Some(self.history.iter().skip(skip).take(limit).cloned().collect())
+        Some(self.history.iter().skip(skip).take(limit).map(|(batch, _)| Arc::clone(batch)).collect())
     }
 
     /// Evaluates `txn`, which has passed [`Txn::check`], against the state after `pending`, and adds its batch there.
@@ -135,7 +177,7 @@ impl Core {
             events.extend(self.event(pending, revision, op)?);
         }
         for event in &events {
-            pending.overlay.insert(event.key.clone(), event.entry.clone());
+            pending.record(&self.state, event);
         }
         pending.batches.push(Arc::new(Batch { revision, events }));
         Ok(revision)
@@ -143,32 +185,32 @@ impl Core {
 
     /// Makes everything prepared in `pending` visible: it is durable now.
     pub fn apply(&mut self, pending: Pending) {
-        for (key, entry) in pending.overlay {
-            match entry {
-                Some(entry) => self.state.insert(key, entry),
-                None => self.state.remove(&key),
-            };
+        for KeyChange { key, after, hash, .. } in pending.changes {
+            self.state.set(hash, key, after);
         }
         for batch in pending.batches {
+            let bytes = weight(&batch);
             self.revision = batch.revision;
-            self.history_bytes += weight(&batch);
-            self.history.push_back(batch);
+            self.history_bytes += bytes;
+            self.history.push_back((batch, bytes));
         }
         while self.history.len() > HISTORY_COMMITS_MAX || self.history_bytes > HISTORY_BYTES_MAX {
-            let Some(oldest) = self.history.pop_front() else { break };
-            self.history_bytes -= weight(&oldest);
+            let Some((_, bytes)) = self.history.pop_front() else { break };
+            self.history_bytes -= bytes;
         }
     }
 
-    fn current<'a>(&'a self, pending: &'a Pending, key: &Key) -> Option<&'a Entry> {
-        match pending.overlay.get(key) {
-            Some(entry) => entry.as_ref(),
-            None => self.state.get(key),
+    /// The stored key and its entry after `pending`, if it exists then.
+    fn current<'a>(&'a self, pending: &'a Pending, key: &Key) -> Option<(&'a Key, &'a Entry)> {
+        let hash = self.state.hash(key);
+        match pending.position(hash, key).map(|position| &pending.changes[position]) {
+            Some(change) => change.after.as_ref().map(|entry| (&change.key, entry)),
+            None => self.state.find(hash, key).map(|(key, entry)| (key, entry)),
         }
     }
 
     fn holds(&self, pending: &Pending, precondition: &Precondition) -> bool {
-        let entry = self.current(pending, precondition.key());
+        let entry = self.current(pending, precondition.key()).map(|(_, entry)| entry);
         match precondition {
             Precondition::Absent(_) => entry.is_none(),
             Precondition::Exists(_) => entry.is_some(),
@@ -183,8 +225,9 @@ impl Core {
 
     /// The effect of `op`; `None` if there is none (the deletion of an absent key).
     fn event(&self, pending: &Pending, revision: Revision, op: &Op) -> Result<Option<Event>, CommitError> {
-        let key = op.key().clone();
-        let current = self.current(pending, &key);
+        let (stored_key, current) = self.current(pending, op.key()).unzip();
+        // All versions of a key share one allocation of its exact size. The caller's may be twice as large.
+        let key = stored_key.map_or_else(|| Key::new(Bytes::copy_from_slice(op.key().as_bytes())), Key::clone);
         let created = current.map_or(revision, |entry| entry.created);
         let wrong_kind = || CommitError::Invalid(TxnError::WrongKind { key: op.key().clone() });
         let value = match (op, current.map(|entry| &entry.value)) {
@@ -206,7 +249,7 @@ impl Core {
 /// The memory needed to retain `batch`, in bytes.
 pub(crate) fn weight(batch: &Batch) -> usize {
     let of = |event: &Event| {
-        let value = event.entry.as_ref().and_then(Entry::record).map_or(0, bytes::Bytes::len);
+        let value = event.entry.as_ref().and_then(Entry::record).map_or(0, Bytes::len);
         EVENT_BYTES + event.key.as_bytes().len() + value
     };
     batch.events.iter().map(of).sum()

@@ -39,6 +39,10 @@ pub trait Journal: Send {
     /// Returns when all of `group`, which is not empty, is durable. After a crash a commit exists entirely or not at
     /// all, and only if all earlier ones exist.
     async fn append(&mut self, group: &Pending) -> Result<(), AppendError>;
+
+    /// Called between two groups, with the number of transactions that already wait for the second. A journal with a
+    /// thread of its own may pause here, so that more of them share the next write.
+    fn between_groups(&mut self, _waiting: usize) {}
 }
 
 /// A group was not made durable, or may not have been.
@@ -162,6 +166,10 @@ impl Store for Engine {
     async fn head(&self) -> Result<Revision, ReadError> {
         self.readable()?;
         Ok(Revision::from_u64(self.shared.head.load(Ordering::Acquire)))
+    }
+
+    fn head_now(&self) -> Option<Revision> {
+        self.readable().ok().map(|()| Revision::from_u64(self.shared.head.load(Ordering::Acquire)))
     }
 }
 

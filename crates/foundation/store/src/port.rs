@@ -266,6 +266,24 @@ impl KeyRange {
     pub fn contains(&self, key: &Key) -> bool {
         *key >= self.start && self.end.as_ref().is_none_or(|end| key < end)
     }
+
+    /// The part of `batch` that lies in this range, if any; the batch itself where that is all of it.
+    pub(crate) fn part_of(&self, batch: &Arc<Batch>) -> Option<Arc<Batch>> {
+        if self.start.0.is_empty() && self.end.is_none() {
+            return (!batch.events.is_empty()).then(|| Arc::clone(batch));
+        }
+        // Most keys already differ from a table's range in their first byte.
+        let (first, last) = (self.start.0.first(), self.end.as_ref().map_or(Some(&u8::MAX), |end| end.0.first()));
+        let is_inside = |event: &&Event| (first..=last).contains(&event.key.0.first()) && self.contains(&event.key);
+        match batch.events.iter().filter(is_inside).count() {
+            0 => None,
+            all if all == batch.events.len() => Some(Arc::clone(batch)),
+            _ => {
+                let events = batch.events.iter().filter(is_inside).cloned().collect();
+                Some(Arc::new(Batch { revision: batch.revision, events }))
+            }
+        }
+    }
 }
 
 /// One page of a range, all of one revision.
@@ -425,6 +443,11 @@ pub trait Store: Send + Sync {
     /// The revision of the newest commit. A view that has applied it may answer reads that began before this call.
     async fn head(&self) -> Result<Revision, ReadError> {
         Ok(self.get(&Key::HEAD).await?.map_or(Revision::ZERO, |entry| entry.modified))
+    }
+
+    /// [`Store::head`], if it is known without waiting: the engine is in this process.
+    fn head_now(&self) -> Option<Revision> {
+        None
     }
 }
 

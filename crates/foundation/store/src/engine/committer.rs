@@ -43,6 +43,9 @@ impl<J: Journal> Committer<J> {
                 self.end(&error.to_string());
                 return Err(error);
             }
+            if let Some(journal) = &mut self.journal {
+                journal.between_groups(self.queue.len());
+            }
         }
         self.end("the store was closed");
         Ok(())

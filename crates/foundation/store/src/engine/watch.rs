@@ -42,7 +42,7 @@ impl Watch for EngineWatch {
             let Some(batches) = batches else { return Err(WatchError::Compacted { after: self.after }) };
             if let Some(last) = batches.last() {
                 self.after = last.revision;
-                let mut touched: Vec<_> = batches.iter().filter_map(|batch| narrowed(batch, &self.range)).collect();
+                let mut touched: Vec<_> = batches.iter().filter_map(|batch| self.range.part_of(batch)).collect();
                 if planted::is(Bug::WatchLosesTheRest) {
                     touched.truncate(1);
                 }
@@ -57,17 +57,4 @@ impl Watch for EngineWatch {
             applied.await;
         }
     }
-}
-
-/// The part of `batch` that lies in `range`, if any; the batch itself where that is all of it.
-fn narrowed(batch: &Arc<Batch>, range: &KeyRange) -> Option<Arc<Batch>> {
-    let inside = batch.events.iter().filter(|event| range.contains(&event.key)).count();
-    if inside == 0 {
-        return None;
-    }
-    if inside == batch.events.len() {
-        return Some(Arc::clone(batch));
-    }
-    let events = batch.events.iter().filter(|event| range.contains(&event.key)).cloned().collect();
-    Some(Arc::new(Batch { revision: batch.revision, events }))
 }

@@ -270,6 +270,17 @@ impl Txn {
         self.preconditions.len() + self.ops.len()
     }
 
+    /// A copy that takes one more precondition and one more change without growing: the format level and the audit log
+    /// entry, which every commit gets on its way to the engine.
+    pub fn clone_for_commit(&self) -> Txn {
+        fn with_spare<T: Clone>(items: &[T]) -> Vec<T> {
+            let mut copy = Vec::with_capacity(items.len() + 1);
+            copy.extend_from_slice(items);
+            copy
+        }
+        Txn { preconditions: with_spare(&self.preconditions), ops: with_spare(&self.ops) }
+    }
+
     /// Adds everything in `other`.
     pub fn merge(&mut self, other: Txn) -> &mut Txn {
         for precondition in other.preconditions {

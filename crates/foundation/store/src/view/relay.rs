@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::core::weight;
-use crate::port::{Batch, Event, KeyRange, Revision, Store, Watch, WatchError};
+use crate::port::{Batch, KeyRange, Revision, Store, Watch, WatchError};
 
-/// Limits of the retained batches. The watchers are tasks of this process that do little per batch.
-const BATCHES_MAX: usize = 1024;
-const BYTES_MAX: usize = 8 << 20;
+/// Limits of the retained batches: nearly half a second of a cell at full speed, for watchers that work in rounds.
+const BATCHES_MAX: usize = 4096;
+const BYTES_MAX: usize = 12 << 20;
 
 /// The batches that a view has received recently.
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl RecentBatches {
     /// The batches after a revision.
     fn after(&self, after: Revision) -> impl Iterator<Item = &Arc<Batch>> {
         let skipped = self.batches.partition_point(|batch| batch.revision <= after);
-        self.batches.iter().skip(skipped)
+        self.batches.range(skipped..)
     }
 }
 
@@ -111,22 +111,10 @@ impl RelayedWatch {
         let (mut found, mut seen) = (Vec::new(), self.after);
         for batch in latest.after(self.after) {
             seen = batch.revision;
-            found.extend(self.of_range(batch));
+            found.extend(self.range.part_of(batch));
         }
         self.after = seen;
         Some(found)
-    }
-
-    fn of_range(&self, batch: &Arc<Batch>) -> Option<Arc<Batch>> {
-        let within = |event: &&Event| self.range.contains(&event.key);
-        match batch.events.iter().filter(within).count() {
-            0 => None,
-            all if all == batch.events.len() => Some(Arc::clone(batch)),
-            _ => {
-                let events = batch.events.iter().filter(within).cloned().collect();
-                Some(Arc::new(Batch { revision: batch.revision, events }))
-            }
-        }
     }
 }
 
