@@ -6,19 +6,19 @@
 //! safe: its next commit finds the fence missing, is not applied, and creates a new one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use store::{CommitError, Revision, Txn};
+use store::{CommitError, Key, Revision, Txn, Value, View};
 use tokio::sync::{mpsc, oneshot};
 use world::{Mono, World};
 
 use crate::cluster::CallError;
 use crate::compaction::Compactor;
 use crate::keys;
-use crate::merge::{Answer, Lane, NextRequest, Outcome, Reply};
+use crate::merge::{Answer, KeyState, Lane, NextRequest, Outcome, Reply, ValueKind, ViewState};
 use crate::read::Reader;
 use crate::wire::{self, pb};
 
@@ -46,6 +46,9 @@ pub(crate) struct Request {
     pub(crate) reply: oneshot::Sender<Result<Revision, CommitError>>,
 }
 
+/// The view of the process, once it has one.
+pub(crate) type SharedView = Arc<OnceLock<Weak<View>>>;
+
 struct Caller {
     bytes: usize,
     reply: oneshot::Sender<Result<Revision, CommitError>>,
@@ -57,6 +60,7 @@ pub(crate) struct Committer {
     reader: Reader,
     queue: mpsc::Receiver<Request>,
     waiting_bytes: Arc<AtomicUsize>,
+    view: SharedView,
     lane: Lane,
     /// Distinguishes this committer from all others, of this process and of every other.
     id: String,
@@ -73,6 +77,7 @@ impl Committer {
         reader: Reader,
         queue: mpsc::Receiver<Request>,
         waiting_bytes: Arc<AtomicUsize>,
+        view: SharedView,
     ) -> Committer {
         Committer {
             id: format!("{:032x}", u128::from_le_bytes(world.random())),
@@ -81,6 +86,7 @@ impl Committer {
             reader,
             queue,
             waiting_bytes,
+            view,
             callers: BTreeMap::new(),
             tickets: 0,
             compactor: Compactor::default(),
@@ -93,7 +99,7 @@ impl Committer {
         while self.gather().await {
             let late = self.lane.expire(self.world.now());
             self.answer(late);
-            let (next, refused) = self.lane.next();
+            let (next, refused) = self.next_request();
             self.answer(refused);
             let begun = self.world.now();
             let outcome = self.send(&next).await;
@@ -120,6 +126,26 @@ impl Committer {
             }
         }
         self.remove_fence().await;
+    }
+
+    /// The lane's next request, planned with the view if that is loaded.
+    fn next_request(&mut self) -> (NextRequest, Vec<Answer>) {
+        let Some(view) = self.view.get().and_then(Weak::upgrade).filter(|view| view.is_complete()) else {
+            return self.lane.next(None);
+        };
+        let generation = self.reader.generation;
+        view.peek(|reader| {
+            let state_of = |key: &Key| {
+                let Some(entry) = reader.entry(key) else { return Some(KeyState::Absent) };
+                let kind = match entry.value {
+                    Value::Record(_) => ValueKind::Record,
+                    Value::Counter(number) => ValueKind::Counter(number),
+                };
+                Some(KeyState::Present { modified: generation.of_etcd(entry.modified)?, kind })
+            };
+            let as_of = generation.of_etcd(reader.revision());
+            self.lane.next(as_of.map(|as_of| ViewState { as_of, state_of: &state_of }))
+        })
     }
 
     /// Dequeues the waiting transactions; if there are none, waits for one. False when the queue is closed.
@@ -166,7 +192,7 @@ impl Committer {
                 Err(error) => return outcome(error),
             }
         }
-        match self.reader.etcd.change(question.request.clone()).await {
+        match self.reader.etcd.change(std::mem::take(&mut question.request)).await {
             Ok(response) => match wire::reply(&question, response) {
                 Ok(reply) => Outcome::Reply(reply),
                 // It may have been applied all the same: only the data read along with it was damaged.

@@ -13,6 +13,6 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use facts::{KeyState, ValueKind};
+pub(crate) use facts::{KeyState, ValueKind, ViewState};
 pub(crate) use lane::{Answer, Lane, NextRequest, Outcome, Reply};
 pub(crate) use plan::{Change, Comparison, Plan};

@@ -8,12 +8,12 @@ use futures_util::FutureExt;
 use store::engine::{WAITING_BYTES_MAX, WAITING_COMMITS_MAX};
 use store::heads::Heads;
 use store::port::Snapshot;
-use store::{CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError};
+use store::{CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, View, Watch, WatchError};
 use tokio::sync::{mpsc, oneshot};
 use world::World;
 
 use crate::cluster::Cluster;
-use crate::commit::{COMMIT_WAIT_MAX, Committer, Request};
+use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedView};
 use crate::endpoint::Endpoint;
 use crate::keys::Keys;
 use crate::read::Reader;
@@ -30,6 +30,7 @@ pub struct EtcdStore {
     heads: Arc<Heads>,
     queue: mpsc::Sender<Request>,
     waiting_bytes: Arc<AtomicUsize>,
+    view: SharedView,
 }
 
 /// The client for the members in `settings`, and the cell's key names.
@@ -65,12 +66,19 @@ pub(crate) fn over(world: &World, cluster: Cluster, keys: Keys, generation: Gene
     let reader = Reader { etcd: Arc::new(cluster), keys, generation };
     let (queue, requests) = mpsc::channel(WAITING_COMMITS_MAX);
     let waiting_bytes = Arc::new(AtomicUsize::new(0));
-    let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&waiting_bytes));
+    let view = SharedView::default();
+    let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&waiting_bytes), Arc::clone(&view));
     world.spawn("etcd committer", committer.run());
-    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, waiting_bytes }
+    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, waiting_bytes, view }
 }
 
 impl EtcdStore {
+    /// Lets the committer take counters and the kinds of keys from `view`, which follows this store, instead of reading
+    /// them before a commit. etcd still compares them. Only the first view is accepted.
+    pub fn attach(&self, view: &Arc<View>) {
+        let _first_stays = self.view.set(Arc::downgrade(view));
+    }
+
     fn enqueue(&self, request: Request) -> Result<(), CommitError> {
         let bytes = request.bytes;
         let waiting = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::future::{Either, select};
-use store::{Batch, Event, KeyRange, Revision, Watch, WatchError};
+use store::{Batch, Event, Key, KeyRange, Revision, Value, Watch, WatchError};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use world::World;
@@ -102,7 +103,7 @@ impl WatchPosition {
                 mvccpb::event::EventType::Put => Some(keys::entry(&kv, self.generation)?),
                 mvccpb::event::EventType::Delete => None,
             };
-            partial.events.push(Event { key, entry });
+            partial.events.push(copied(Event { key, entry }));
         }
         if !response.fragment {
             whole.extend(self.finish());
@@ -117,6 +118,14 @@ impl WatchPosition {
         let revision = self.generation.revision(number);
         (!events.is_empty()).then(|| Arc::new(Batch { revision, events }))
     }
+}
+
+/// `event` in memory of its own. As received, it is a slice of a buffer that a view would retain with its record.
+fn copied(mut event: Event) -> Event {
+    if let Some(Value::Record(bytes)) = event.entry.as_mut().map(|entry| &mut entry.value) {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
+    Event { key: Key::new(Bytes::copy_from_slice(event.key.as_bytes())), entry: event.entry }
 }
 
 /// How a stream ended.
@@ -212,7 +221,6 @@ async fn listen(
 
 #[cfg(test)]
 mod tests {
-    use store::Key;
     use world::os::OsHost;
 
     use super::*;

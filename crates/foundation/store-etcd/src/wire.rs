@@ -148,7 +148,8 @@ pub(crate) fn fence(found: &mut impl Iterator<Item = pb::RangeResponse>) -> Opti
     Some((keys::fence_number(&kv.value)?, keys::number(kv.mod_revision)))
 }
 
-fn key_state(kv: &mvccpb::KeyValue, value: bool) -> Result<KeyState, ForeignValue> {
+/// The state of a key that was read, with its value or without.
+pub(crate) fn key_state(kv: &mvccpb::KeyValue, value: bool) -> Result<KeyState, ForeignValue> {
     let modified = keys::number(kv.mod_revision);
     if !value {
         return Ok(KeyState::Present { modified, kind: ValueKind::NotRead });

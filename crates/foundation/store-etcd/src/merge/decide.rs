@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use store::core::bounded_add;
 use store::{CommitError, Key, Op, Precondition, Txn, TxnError};
 
-use super::facts::{Facts, KeyState, ValueKind};
+use super::facts::{Facts, KeyState, ValueKind, ViewState};
 use super::plan::{Change, Comparison, Part, Plan};
 use crate::revision::Generation;
 
@@ -24,14 +24,29 @@ pub(super) enum Verdict {
 }
 
 /// Decides `txn`, which arrived after request number `arrived_at` was sent, for the commit planned so far.
-pub(super) fn decide(txn: &Txn, arrived_at: u64, facts: &Facts, plan: &Plan, generation: Generation) -> Verdict {
-    let mut evaluator = Evaluator { txn, facts, plan, generation, part: Part::default(), obstacle: Obstacle::Nothing };
-    evaluator.evaluate();
-    match evaluator.obstacle {
-        Obstacle::Nothing => Verdict::Join(evaluator.part),
-        Obstacle::Later => Verdict::Later,
-        Obstacle::Against(error) if facts.read_together(deciding(txn), arrived_at) => Verdict::Refuse(error),
-        Obstacle::Against(_) | Obstacle::Unknown => Verdict::Ask(keys_to_read(txn)),
+pub(super) fn decide(
+    txn: &Txn,
+    arrived_at: u64,
+    (facts, view): (&Facts, Option<ViewState<'_>>),
+    plan: &Plan,
+    generation: Generation,
+) -> Verdict {
+    let evaluate = |view| {
+        let (part, obstacle) = (Part::default(), Obstacle::Nothing);
+        let mut evaluator = Evaluator { txn, facts, view, plan, generation, part, obstacle };
+        evaluator.evaluate();
+        (evaluator.obstacle, evaluator.part)
+    };
+    // Only a read can refuse a transaction: the view may be older than its arrival.
+    if facts.read_together(deciding(txn), arrived_at)
+        && let (Obstacle::Against(error), _) = evaluate(None)
+    {
+        return Verdict::Refuse(error);
+    }
+    match evaluate(view) {
+        (Obstacle::Nothing, part) => Verdict::Join(part),
+        (Obstacle::Later, _) => Verdict::Later,
+        (Obstacle::Against(_) | Obstacle::Unknown, _) => Verdict::Ask(keys_to_read(txn)),
     }
 }
 
@@ -67,6 +82,7 @@ enum Obstacle {
 struct Evaluator<'a> {
     txn: &'a Txn,
     facts: &'a Facts,
+    view: Option<ViewState<'a>>,
     plan: &'a Plan,
     generation: Generation,
     part: Part,
@@ -107,7 +123,7 @@ impl Evaluator<'_> {
 
     /// Whether it can hold.
     fn require(&mut self, precondition: &Precondition) -> bool {
-        let seen = self.facts.of(precondition.key());
+        let seen = self.facts.of(precondition.key(), self.view);
         let comparison = match precondition {
             Precondition::Absent(_) => (!matches!(seen, Some(KeyState::Present { .. }))).then_some(Comparison::Absent),
             Precondition::Exists(_) => (seen != Some(KeyState::Absent)).then_some(Comparison::Exist),
@@ -163,8 +179,11 @@ impl Evaluator<'_> {
         let there = |precondition: &Precondition| {
             matches!(precondition, Precondition::Exists(_) | Precondition::RevisionIs(..))
         };
-        match self.facts.of(key) {
+        let unchanged = |precondition: &Precondition| matches!(precondition, Precondition::RevisionIs(..));
+        match self.facts.of(key, self.view) {
             Some(KeyState::Absent) => self.compare(key, Comparison::Absent),
+            // etcd compares the revision, at which the value was a record.
+            Some(KeyState::Present { kind: ValueKind::Record, .. }) if self.requires(unchanged, key) => {}
             Some(KeyState::Present { kind: ValueKind::Record, .. }) => self.compare(key, Comparison::Record),
             Some(KeyState::Present { kind: ValueKind::Counter(_), .. }) => return Err(Self::wrong_kind(key)),
             None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) if self.requires(there, key) => {
@@ -183,7 +202,7 @@ impl Evaluator<'_> {
             return bounded_add(key, *sum, delta, limit).map_err(|_| Obstacle::Later);
         }
         let absent = self.requires(|precondition| matches!(precondition, Precondition::Absent(_)), key);
-        let (current, comparison) = match self.facts.of(key) {
+        let (current, comparison) = match self.facts.of(key, self.view) {
             None if absent => (0, Comparison::Absent),
             None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) => return Err(Obstacle::Unknown),
             Some(KeyState::Absent) => (0, Comparison::Absent),

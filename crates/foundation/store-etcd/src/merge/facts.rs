@@ -3,6 +3,9 @@
 //! Any of it may be stale, because others commit too. Building a commit on it is safe, because etcd compares again.
 //! Refusing a transaction needs more: the state must have been requested after the transaction arrived, and all of it
 //! in one response, so that the refusal was correct at some moment.
+//!
+//! The process's view knows every key, also as other committers have changed it. With it, a commit needs no read before
+//! it, and fails only in a real race.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +38,16 @@ pub(crate) enum ValueKind {
 struct Fact {
     state: KeyState,
     asked: u64,
+    /// The etcd revision at which it was true.
+    as_of: u64,
+}
+
+/// The state of all keys in the process's view.
+#[derive(Clone, Copy)]
+pub(crate) struct ViewState<'a> {
+    /// The etcd revision that the view has applied.
+    pub(crate) as_of: u64,
+    pub(crate) state_of: &'a dyn Fn(&Key) -> Option<KeyState>,
 }
 
 /// The cached key states.
@@ -44,13 +57,16 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn of(&self, key: &Key) -> Option<KeyState> {
-        self.known.get(key).map(|fact| fact.state)
+    /// The state of `key` in the cache or in `view`, whichever is newer.
+    pub(super) fn of(&self, key: &Key, view: Option<ViewState<'_>>) -> Option<KeyState> {
+        let fact = self.known.get(key);
+        let newer = view.filter(|view| fact.is_none_or(|fact| fact.as_of < view.as_of));
+        newer.and_then(|view| (view.state_of)(key)).or(fact.map(|fact| fact.state))
     }
 
-    /// Caches a state from the response to request number `asked`.
-    pub(super) fn learn(&mut self, key: Key, state: KeyState, asked: u64) {
-        self.known.insert(key, Fact { state, asked });
+    /// Caches a state of the etcd revision `as_of`, from the response to request number `asked`.
+    pub(super) fn learn(&mut self, key: Key, state: KeyState, asked: u64, as_of: u64) {
+        self.known.insert(key, Fact { state, asked, as_of });
     }
 
     pub(super) fn forget(&mut self, key: &Key) {

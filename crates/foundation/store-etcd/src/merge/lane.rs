@@ -3,7 +3,8 @@
 //!
 //! Only one etcd transaction is in flight at a time. It contains as many of ours as fit; the others wait, and are
 //! decided with the state from its response. If its comparisons fail, the response contains the current values. That
-//! identifies the conflicting transactions, and the others are resent with fresh values.
+//! identifies the conflicting transactions, and the others are resent with fresh values. A first attempt that is
+//! planned with the view returns only counters.
 //!
 //! Every commit compares and rewrites the committer's own key, the *fence*, which holds the number of the commit that
 //! wrote it last. The outcome of a commit whose response was lost is resolved by another commit, which compares the old
@@ -16,7 +17,7 @@ use store::{CommitError, Revision, Txn};
 use world::Mono;
 
 use super::decide::{Verdict, decide};
-use super::facts::{Facts, KeyState, ValueKind};
+use super::facts::{Facts, KeyState, ValueKind, ViewState};
 use super::plan::{Change, Plan};
 use crate::revision::Generation;
 
@@ -99,6 +100,8 @@ struct Flight {
     members: Vec<PendingTxn>,
     plan: Plan,
     number: u64,
+    /// Whether it was planned with the view.
+    has_view: bool,
 }
 
 /// The state of a committer.
@@ -183,14 +186,14 @@ impl Lane {
     }
 
     /// The next request, and the callers that can be answered without it.
-    pub(crate) fn next(&mut self) -> (NextRequest, Vec<Answer>) {
+    pub(crate) fn next(&mut self, view: Option<ViewState<'_>>) -> (NextRequest, Vec<Answer>) {
         if self.is_idle() {
             return (NextRequest::Idle, Vec::new());
         }
         match self.fence {
             Fence::Missing => (NextRequest::Register(self.number()), Vec::new()),
             Fence::Doubtful(expect) => (NextRequest::Settle { expect, write: self.number() }, Vec::new()),
-            Fence::At(expect) => self.plan_next(expect),
+            Fence::At(expect) => self.plan_next(expect, view),
         }
     }
 
@@ -199,19 +202,20 @@ impl Lane {
         self.numbers
     }
 
-    fn plan_next(&mut self, expect: u64) -> (NextRequest, Vec<Answer>) {
-        let (mut plan, mut members, mut answers) = (Plan::default(), Vec::new(), Vec::new());
+    fn plan_next(&mut self, expect: u64, view: Option<ViewState<'_>>) -> (NextRequest, Vec<Answer>) {
+        let (mut members, mut answers) = (Vec::new(), Vec::new());
         let mut rest = VecDeque::with_capacity(self.waiting.len());
         let mut full = false;
         // The cause of the failure is known for the delayed transactions. Newcomers might cause another one.
         let careful = self.waiting.iter().take(EXAMINED_MAX).any(|one| one.delayed);
+        let mut plan = Plan::new(view.is_some() && !careful);
         for _ in 0..EXAMINED_MAX {
             let Some(one) = self.waiting.pop_front() else { break };
             if careful && !one.delayed {
                 rest.push_back(one);
                 continue;
             }
-            match decide(&one.txn, one.arrived_at, &self.facts, &plan, self.generation) {
+            match decide(&one.txn, one.arrived_at, (&self.facts, view), &plan, self.generation) {
                 Verdict::Join(mut part) => {
                     part.bytes = one.bytes;
                     full = !plan.join(part);
@@ -237,7 +241,7 @@ impl Lane {
         } else {
             NextRequest::Idle
         };
-        self.flight = Flight { members, plan, number: self.numbers };
+        self.flight = Flight { members, plan, number: self.numbers, has_view: view.is_some() };
         self.asked += 1;
         (next, answers)
     }
@@ -254,7 +258,7 @@ impl Lane {
             }
             (NextRequest::Settle { write, .. }, Outcome::Reply(reply)) => self.settled(*write, &reply),
             (NextRequest::Ask, Outcome::Reply(reply)) => {
-                self.learn(reply.seen);
+                self.learn(reply.seen, reply.revision);
                 Vec::new()
             }
             (NextRequest::Commit { expect, write }, Outcome::Reply(reply)) => self.committed(*expect, *write, reply),
@@ -278,9 +282,9 @@ impl Lane {
         }
     }
 
-    fn learn(&mut self, seen: Vec<(store::Key, KeyState)>) {
+    fn learn(&mut self, seen: Vec<(store::Key, KeyState)>, as_of: u64) {
         for (key, seen) in seen {
-            self.facts.learn(key, seen, self.asked);
+            self.facts.learn(key, seen, self.asked, as_of);
         }
         self.facts.trim(self.asked);
     }
@@ -296,10 +300,10 @@ impl Lane {
         if reply.succeeded {
             self.fence = Fence::At(write);
             self.lost_races = 0;
-            self.learn(reply.seen);
+            self.learn(reply.seen, reply.revision);
             return self.done(reply.revision);
         }
-        self.learn(reply.seen);
+        self.learn(reply.seen, reply.revision);
         self.flight.members.iter_mut().for_each(|one| one.delayed = true);
         self.requeue();
         if reply.fence.is_some_and(|(number, _)| number == expect) {
@@ -313,13 +317,17 @@ impl Lane {
     /// The flight's commit was applied at `number`.
     fn done(&mut self, number: u64) -> Vec<Answer> {
         for (key, change) in self.flight.plan.changes() {
-            match change {
-                Change::Sum(sum) => {
-                    let seen = KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) };
-                    self.facts.learn(key.clone(), seen, self.asked);
+            let state = match change {
+                Change::Sum(sum) => KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) },
+                // Without a view, nothing would correct it when another committer changes the record.
+                Change::Put(_) | Change::Delete if !self.flight.has_view => {
+                    self.facts.forget(key);
+                    continue;
                 }
-                Change::Put(_) | Change::Delete => self.facts.forget(key),
-            }
+                Change::Put(_) => KeyState::Present { modified: number, kind: ValueKind::Record },
+                Change::Delete => KeyState::Absent,
+            };
+            self.facts.learn(key.clone(), state, self.asked, number);
         }
         let revision = self.generation.revision(number);
         self.flight.members.drain(..).map(|one| (one.ticket, Ok(revision))).collect()

@@ -69,9 +69,17 @@ pub(crate) struct Plan {
     /// Keys that callers ask for, and whether with their values.
     asks: BTreeMap<Key, bool>,
     bytes: usize,
+    /// Whether a failure returns only counters and requested keys.
+    is_optimistic: bool,
 }
 
 impl Plan {
+    /// An empty plan. An optimistic one is expected to fail only in a race for a counter. etcd logs and authorizes the
+    /// reads of a failure also when the commit succeeds, so it omits the other compared keys.
+    pub(super) fn new(is_optimistic: bool) -> Plan {
+        Plan { is_optimistic, ..Plan::default() }
+    }
+
     pub(super) fn change(&self, key: &Key) -> Option<&Change> {
         self.changes.get(key)
     }
@@ -150,10 +158,13 @@ impl Plan {
         self.asks.iter().map(|(key, value)| (key, *value))
     }
 
-    /// The keys to read on failure: all compared and all requested ones.
+    /// The keys to read on failure: the requested and the compared ones.
     pub(crate) fn reads(&self) -> BTreeMap<&Key, bool> {
         let mut reads: BTreeMap<&Key, bool> = self.asks().collect();
         for (key, comparisons) in &self.comparisons {
+            if self.is_optimistic && !matches!(self.changes.get(key), Some(Change::Sum(_))) {
+                continue;
+            }
             let of_value = |comparison: &Comparison| matches!(comparison, Comparison::Record | Comparison::Counter(_));
             *reads.entry(key).or_default() |= self.changes.contains_key(key) || comparisons.iter().any(of_value);
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use store::{CommitError, Key, Revision, Txn, TxnError};
 use world::Mono;
 
-use super::{Answer, Lane, NextRequest, Outcome};
+use super::{Answer, Lane, NextRequest, Outcome, ViewState};
 use crate::revision::Generation;
 use model::Model;
 
@@ -42,11 +42,13 @@ struct TestCommitter {
     name: &'static str,
     tickets: u64,
     answers: Vec<Answer>,
+    /// The state of etcd that its view shows.
+    view: Option<Model>,
 }
 
 impl TestCommitter {
     fn new(name: &'static str) -> TestCommitter {
-        TestCommitter { lane: Lane::new(Generation(0)), name, tickets: 0, answers: Vec::new() }
+        TestCommitter { lane: Lane::new(Generation(0)), name, tickets: 0, answers: Vec::new(), view: None }
     }
 
     /// A committer whose fence exists.
@@ -66,7 +68,9 @@ impl TestCommitter {
     }
 
     fn next(&mut self) -> NextRequest {
-        let (next, answers) = self.lane.next();
+        let state_of = |key: &Key| self.view.as_ref().map(|view| view.key_state(key));
+        let view = self.view.as_ref().map(|view| ViewState { as_of: view.revision, state_of: &state_of });
+        let (next, answers) = self.lane.next(view);
         self.answers.extend(answers);
         next
     }
@@ -154,6 +158,56 @@ fn refusal_needs_a_read_after_arrival() {
     one.settle(&mut etcd);
     let expected = CommitError::OverLimit { key: key("counter"), current: 10, delta: 1, limit: 10 };
     assert_eq!(*one.answer(over), Err(expected));
+}
+
+#[test]
+fn committers_with_views_need_one_request_per_commit() {
+    for (has_view, expected) in [(true, 30), (false, 60)] {
+        let mut etcd = Model::default();
+        let mut committers = ["one", "two", "three"].map(|name| TestCommitter::ready(name, &mut etcd));
+        let mut requests = 0;
+        for number in 0..30 {
+            let committer = &mut committers[number % 3];
+            committer.view = has_view.then(|| etcd.clone());
+            let mut txn = add(&number.to_string(), 1, 100);
+            txn.put(key(&format!("unconditional/{number}")), "");
+            let ticket = committer.submit(txn);
+            requests += committer.settle(&mut etcd);
+            assert!(committer.answer(ticket).is_ok());
+        }
+        assert_eq!((requests, etcd.counter("counter")), (expected, 30));
+    }
+}
+
+#[test]
+fn own_commits_override_a_view_that_lags() {
+    let mut etcd = Model::default();
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    one.view = Some(etcd.clone());
+    one.submit(add("a", 1, 10));
+    one.settle(&mut etcd);
+    let mut txn = Txn::new();
+    txn.replace(key("a"), Revision::from_u64(etcd.revision), "new").add(key("counter"), 1, Some(10));
+    let ticket = one.submit(txn);
+    assert_eq!(one.settle(&mut etcd), 1);
+    assert!(one.answer(ticket).is_ok());
+    assert_eq!(etcd.counter("counter"), 2);
+}
+
+#[test]
+fn stale_view_neither_refuses_nor_admits_wrongly() {
+    let mut etcd = Model::default();
+    let (mut one, mut two) = (TestCommitter::ready("one", &mut etcd), TestCommitter::ready("two", &mut etcd));
+    two.submit(add("full", 10, 10));
+    two.settle(&mut etcd);
+    one.view = Some(etcd.clone());
+    two.submit(add("taken", -5, 0));
+    two.settle(&mut etcd);
+    let (fits, late) = (one.submit(add("fits", 5, 10)), one.submit(create("taken")));
+    one.settle(&mut etcd);
+    assert!(one.answer(fits).is_ok());
+    assert_eq!(*one.answer(late), conflict(0, "taken"));
+    assert_eq!(etcd.counter("counter"), 10);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use store::Store;
 use store::conformance::{self, Subject};
+use store::{Store, View};
 use test_servers::etcd::Etcd;
 use world::World;
 
@@ -15,6 +15,8 @@ use crate::cluster::CallError;
 struct OnEtcd {
     etcd: Etcd,
     cells: AtomicUsize,
+    /// The views of the cells, if they have some.
+    views: Option<parking_lot::Mutex<Vec<Arc<View>>>>,
 }
 
 impl OnEtcd {
@@ -30,7 +32,13 @@ impl Subject for OnEtcd {
     }
 
     async fn open_empty(&self) -> Arc<dyn Store> {
-        Arc::new(self.cell())
+        let cell = Arc::new(self.cell());
+        if let Some(views) = &self.views {
+            let view = View::open(&world(), Arc::clone(&cell) as Arc<dyn Store>, Vec::new()).await.unwrap();
+            cell.attach(&view);
+            views.lock().push(view);
+        }
+        cell
     }
 
     async fn forget_history(&self, store: &Arc<dyn Store>) {
@@ -42,5 +50,11 @@ impl Subject for OnEtcd {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conforms_over_mutual_tls() {
-    conformance::run(&OnEtcd { etcd: start(1), cells: AtomicUsize::new(0) }).await;
+    conformance::run(&OnEtcd { etcd: start(1), cells: AtomicUsize::new(0), views: None }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conforms_with_a_view_attached() {
+    let views = Some(parking_lot::Mutex::default());
+    conformance::run(&OnEtcd { etcd: start(1), cells: AtomicUsize::new(0), views }).await;
 }

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::keys::{self, Keys};
-use crate::merge::{NextRequest, Plan, Reply};
+use crate::merge::{KeyState, NextRequest, Plan, Reply};
 use crate::wire::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::wire::pb::request_op::Request;
 use crate::wire::pb::response_op::Response;
 use crate::wire::{self, EtcdTxn, mvccpb, pb};
 
 /// The state of an etcd.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Model {
     state: BTreeMap<Bytes, mvccpb::KeyValue>,
     pub(super) revision: u64,
@@ -49,6 +49,10 @@ impl Model {
         let (start, end) = cell().fences();
         self.state.retain(|key, _| *key < start || *key >= end);
         *self.incarnations.entry("one").or_default() += 1;
+    }
+
+    pub(super) fn key_state(&self, key: &store::Key) -> KeyState {
+        self.state.get(&cell().data(key)).map_or(KeyState::Absent, |kv| wire::key_state(kv, true).unwrap())
     }
 
     pub(super) fn counter(&self, name: &str) -> u64 {
