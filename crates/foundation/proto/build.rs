@@ -36,6 +36,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".")
         .bytes(".")
         .build_transport(false)
+        .codec_path("crate::codec::SizedCodec")
         .include_file("all.rs")
         .out_dir(&out)
         .compile_fds_with_config(descriptors, config)?;

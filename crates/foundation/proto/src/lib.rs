@@ -4,6 +4,7 @@
 //! their own (`proto::compute::state::v1`), so that the wire and the disk change independently. Each edge converts
 //! to and from its own domain types in one module. [`mod@format`] knows the fields that the previous release lacks.
 
+mod codec;
 pub mod format;
 pub mod release;
 

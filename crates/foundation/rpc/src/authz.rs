@@ -1,5 +1,8 @@
 //! Which roles may call which methods: one table for all services. A method that is not in it cannot be called.
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use pki::Role;
 
 /// A method and the roles that may call it. [`Role::Control`] includes every control role and need not be named.
@@ -162,22 +165,34 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.TopService/GetTop", &[Role::Operator]),
 ];
 
+/// The rule for `method`, if it is in the table.
+pub(crate) fn rule_of(method: &str) -> Option<&'static Rule> {
+    static RULES: LazyLock<HashMap<&'static str, &'static Rule>> =
+        LazyLock::new(|| TABLE.iter().map(|rule| (rule.method, rule)).collect());
+    RULES.get(method).copied()
+}
+
+impl Rule {
+    /// Whether `role` may call its method.
+    pub(crate) fn allows(&self, role: Role) -> bool {
+        self.callers.contains(&role)
+            || (role == Role::Control && self.callers.iter().any(|caller| !matches!(caller, Role::Agent)))
+    }
+}
+
 /// Whether `role` may call `method`.
 pub fn may(role: Role, method: &str) -> bool {
-    TABLE.iter().find(|rule| rule.method == method).is_some_and(|rule| {
-        rule.callers.contains(&role)
-            || (role == Role::Control && rule.callers.iter().any(|caller| !matches!(caller, Role::Agent)))
-    })
+    rule_of(method).is_some_and(|rule| rule.allows(role))
 }
 
 /// Whether callers without a certificate may call `method`.
 pub(crate) fn allows_unauthenticated(method: &str) -> bool {
-    TABLE.iter().any(|rule| rule.method == method && rule.unauthenticated)
+    rule_of(method).is_some_and(|rule| rule.unauthenticated)
 }
 
 /// Whether the response to `method` streams until one of the processes exits.
 pub(crate) fn is_endless(method: &str) -> bool {
-    TABLE.iter().any(|rule| rule.method == method && rule.endless)
+    rule_of(method).is_some_and(|rule| rule.endless)
 }
 
 #[cfg(test)]

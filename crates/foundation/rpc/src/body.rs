@@ -1,4 +1,4 @@
-//! Response bodies with an action at their end.
+//! Wrappers of bodies: responses with an action at their end, and requests that announce their end early.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -21,6 +21,42 @@ pub fn hold_until_end(body: Body, guard: impl Send + Unpin + 'static) -> Body {
 /// Wraps `body` to end with the status that `end` resolves to, unless it has ended before.
 pub(crate) fn end_with(body: Body, end: BoxFuture<'static, Status>) -> Body {
     Body::new(InterruptibleBody { body: Some(body), end })
+}
+
+/// A request body that reads one frame ahead, so that its last data frame also ends the HTTP/2 stream. A separate frame
+/// for the end would cost a second TLS record and system call.
+pub(crate) struct LookaheadBody {
+    body: Body,
+    /// The result of the next poll, if it is not pending.
+    next: Poll<Option<Result<Frame<bytes::Bytes>, Status>>>,
+}
+
+impl LookaheadBody {
+    pub(crate) fn new(body: Body) -> LookaheadBody {
+        LookaheadBody { body, next: Poll::Pending }
+    }
+}
+
+impl http_body::Body for LookaheadBody {
+    type Data = bytes::Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Self::Data>, Status>>> {
+        let mut polled = std::mem::replace(&mut self.next, Poll::Pending);
+        if polled.is_pending() {
+            polled = Pin::new(&mut self.body).poll_frame(cx);
+        }
+        self.next = match &polled {
+            Poll::Ready(Some(Ok(_))) => Pin::new(&mut self.body).poll_frame(cx),
+            Poll::Ready(None) => Poll::Ready(None),
+            Poll::Ready(Some(Err(_))) | Poll::Pending => Poll::Pending,
+        };
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.next, Poll::Ready(None)) || (self.next.is_pending() && self.body.is_end_stream())
+    }
 }
 
 struct GuardedBody<G> {
@@ -77,5 +113,36 @@ impl http_body::Body for InterruptibleBody {
 
     fn is_end_stream(&self) -> bool {
         self.body.as_ref().is_none_or(http_body::Body::is_end_stream)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use http_body::Body as _;
+    use http_body_util::{BodyExt, StreamBody};
+
+    use super::*;
+
+    fn lookahead(frames: Vec<Result<&'static str, Status>>) -> LookaheadBody {
+        let frames = frames.into_iter().map(|frame| frame.map(|text| Frame::data(Bytes::from(text))));
+        LookaheadBody::new(Body::new(StreamBody::new(futures_util::stream::iter(frames))))
+    }
+
+    fn next(body: &mut LookaheadBody) -> Option<Result<Bytes, Status>> {
+        body.frame().now_or_never().unwrap().map(|frame| frame.map(|frame| frame.into_data().unwrap()))
+    }
+
+    #[test]
+    fn last_frame_ends_the_request_unless_an_error_follows() {
+        let mut body = lookahead(vec![Ok("one"), Ok("two")]);
+        assert_eq!((next(&mut body).unwrap().unwrap(), body.is_end_stream()), ("one".into(), false));
+        assert_eq!((next(&mut body).unwrap().unwrap(), body.is_end_stream()), ("two".into(), true));
+        assert!(next(&mut body).is_none());
+
+        let mut body = lookahead(vec![Ok("one"), Err(Status::aborted("the source failed"))]);
+        assert_eq!((next(&mut body).unwrap().unwrap(), body.is_end_stream()), ("one".into(), false));
+        assert!(next(&mut body).unwrap().is_err());
     }
 }

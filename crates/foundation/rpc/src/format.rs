@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use pki::Role;
 use proto::release::Format;
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ use crate::authz;
 use crate::error::Error;
 
 /// The header of a request with the newest format level that the caller supports.
-const FORMAT: &str = "mainstay-format";
+static FORMAT: HeaderName = HeaderName::from_static("mainstay-format");
 /// The header of a denial with the version of the server.
 const RELEASE: &str = "mainstay-release";
 /// Between the identity and the method in the text of a denial, in every release.
@@ -23,12 +23,12 @@ const MAY_NOT_CALL: &str = " may not call ";
 
 /// States this release's level in the headers of a call.
 pub(crate) fn write(headers: &mut HeaderMap) {
-    headers.insert(FORMAT, HeaderValue::from(Format::CURRENT.number()));
+    headers.insert(&FORMAT, HeaderValue::from(Format::CURRENT.number()));
 }
 
 /// The level that the caller states.
 pub(crate) fn read(headers: &HeaderMap) -> Format {
-    Format::from_text(headers.get(FORMAT).and_then(|value| value.to_str().ok()))
+    Format::from_text(headers.get(&FORMAT).and_then(|value| value.to_str().ok()))
 }
 
 /// The newest format level that the sender of `request` supports.
@@ -112,7 +112,7 @@ mod tests {
 
     impl Wire for OldCaller {
         fn send(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
-            request.headers_mut().remove(FORMAT);
+            request.headers_mut().remove(&FORMAT);
             self.0.send(request)
         }
     }

@@ -3,62 +3,88 @@
 //! `grpc-timeout` as gRPC defines it, `traceparent` as W3C Trace Context does, `x-openstack-request-id`,
 //! `mainstay-subject` and `mainstay-work`.
 
+use std::io::Write;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use telemetry::{Cx, SpanId, TraceId};
 
-const TIMEOUT: &str = "grpc-timeout";
-const TRACE: &str = "traceparent";
-const REQUEST: &str = "x-openstack-request-id";
-const SUBJECT: &str = "mainstay-subject";
-const OPERATION: &str = "mainstay-work";
+static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+static TRACE: HeaderName = HeaderName::from_static("traceparent");
+static REQUEST: HeaderName = HeaderName::from_static("x-openstack-request-id");
+static SUBJECT: HeaderName = HeaderName::from_static("mainstay-subject");
+static OPERATION: HeaderName = HeaderName::from_static("mainstay-work");
+/// Those above, and the format level.
+const HEADERS_ADDED: usize = 6;
+/// The usual size of all values.
+const VALUES_BYTES: usize = 192;
 /// The longest id that is accepted.
 const ID_BYTES_MAX: usize = 64;
 
 /// Writes `cx` into the headers of a call.
 pub(crate) fn write(headers: &mut HeaderMap, cx: &Cx) {
-    let micros = cx.left().as_micros().max(1);
+    // All values share one allocation.
+    let mut values = Vec::with_capacity(VALUES_BYTES);
+    let micros = u64::try_from(cx.left().as_micros()).unwrap_or(u64::MAX).max(1);
     // gRPC allows eight digits; larger values need a coarser unit.
-    let timeout =
-        if micros < 100_000_000 { format!("{micros}u") } else { format!("{}m", (micros / 1000).min(99_999_999)) };
-    let trace = format!("00-{}-{:016x}-01", cx.trace(), cx.span_id().0);
-    insert(headers, TIMEOUT, &timeout);
-    insert(headers, TRACE, &trace);
-    let known = [(REQUEST, cx.request().map(|id| &**id)), (SUBJECT, cx.subject()), (OPERATION, cx.operation())];
-    for (name, id) in known {
-        if let Some(id) = id {
-            insert(headers, name, id);
+    let (number, unit) = if micros < 100_000_000 { (micros, 'u') } else { ((micros / 1000).min(99_999_999), 'm') };
+    let _infallible = write!(values, "{number}{unit}");
+    let timeout = 0..values.len();
+    values.extend_from_slice(b"00-");
+    push_hex(&mut values, &cx.trace().0.to_be_bytes());
+    values.push(b'-');
+    push_hex(&mut values, &cx.span_id().0.to_be_bytes());
+    values.extend_from_slice(b"-01");
+    let trace = timeout.end..values.len();
+    let [request, subject, operation] = [cx.request().map(|id| &**id), cx.subject(), cx.operation()].map(|id| {
+        let start = values.len();
+        values.extend_from_slice(id?.as_bytes());
+        Some(start..values.len())
+    });
+    let values = Bytes::from(values);
+    headers.reserve(HEADERS_ADDED);
+    let ranges = [
+        (&TIMEOUT, Some(timeout)),
+        (&TRACE, Some(trace)),
+        (&REQUEST, request),
+        (&SUBJECT, subject),
+        (&OPERATION, operation),
+    ];
+    for (name, range) in ranges {
+        if let Some(Ok(mut value)) = range.map(|range| HeaderValue::from_maybe_shared(values.slice(range))) {
+            // HPACK then leaves it out of its table, where values that never repeat would only displace the others.
+            value.set_sensitive(true);
+            headers.insert(name, value);
         }
     }
 }
 
-fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
-        headers.insert(name, value);
-    }
+fn push_hex(text: &mut Vec<u8>, bytes: &[u8]) {
+    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    bytes.iter().for_each(|byte| text.extend_from_slice(&[digit(byte >> 4), digit(byte & 0xf)]));
 }
 
 /// The context that came with a call.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct CallContext {
+pub(crate) struct CallContext<'a> {
     pub(crate) timeout: Option<Duration>,
     pub(crate) trace: Option<(TraceId, SpanId)>,
-    pub(crate) request: Option<String>,
-    pub(crate) subject: Option<String>,
-    pub(crate) operation: Option<String>,
+    pub(crate) request: Option<&'a str>,
+    pub(crate) subject: Option<&'a str>,
+    pub(crate) operation: Option<&'a str>,
 }
 
 /// Reads the context of a call; values that cannot be parsed count as absent.
-pub(crate) fn read(headers: &HeaderMap) -> CallContext {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let id = |name: &str| text(name).filter(|id| id.len() <= ID_BYTES_MAX).map(str::to_owned);
+pub(crate) fn read(headers: &HeaderMap) -> CallContext<'_> {
+    let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    let id = |name: &HeaderName| text(name).filter(|id| id.len() <= ID_BYTES_MAX);
     CallContext {
-        timeout: text(TIMEOUT).and_then(parse_timeout),
-        trace: text(TRACE).and_then(parse_trace),
-        request: id(REQUEST),
-        subject: id(SUBJECT),
-        operation: id(OPERATION),
+        timeout: text(&TIMEOUT).and_then(parse_timeout),
+        trace: text(&TRACE).and_then(parse_trace),
+        request: id(&REQUEST),
+        subject: id(&SUBJECT),
+        operation: id(&OPERATION),
     }
 }
 
@@ -99,6 +125,23 @@ mod tests {
         for bad in ["", "u", "123456789u", "-1S", "1x", "1é"] {
             assert_eq!(parse_timeout(bad), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn context_survives_the_headers() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let (ring, timeout) = (telemetry::Ring::new(&world, "api/one"), Duration::from_secs(200));
+            let (trace, span) = (TraceId((0xab << 120) + 0x1f), SpanId(0x0c0d));
+            let cx = Cx::continued(&ring, trace, span, Some("req-1".into()), world.now() + timeout);
+            let mut headers = HeaderMap::new();
+            write(&mut headers, &cx.about(&"no\nheader").within(&"boot"));
+            assert_eq!(headers[&TRACE], format!("00-{trace}-0000000000000c0d-01").as_str());
+            let (timeout, trace) = (Some(timeout), Some((trace, span)));
+            let expected =
+                CallContext { timeout, trace, request: Some("req-1"), subject: None, operation: Some("boot") };
+            assert_eq!(read(&headers), expected);
+        });
     }
 
     #[test]

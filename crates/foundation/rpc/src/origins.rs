@@ -58,12 +58,13 @@ fn actor(role: Role, name: &str) -> Actor {
     }
 }
 
-/// The peer that makes a call.
+/// The peer that makes a call. All requests of a connection share one, as an `Arc` in their extensions.
 pub(crate) struct Caller {
     /// The identity in its certificate, if it has one.
     pub(crate) identity: Option<Identity>,
     /// Its source address; `None` within a process.
     pub(crate) address: Option<IpAddr>,
+    pub(crate) is_in_process: bool,
 }
 
 impl Caller {

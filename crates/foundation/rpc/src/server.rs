@@ -1,6 +1,7 @@
 //! The server side: the guard (middleware) in front of every service.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,25 +23,22 @@ use crate::admission::{Admission, Rejection};
 use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::{Error, Verdict, elsewhere};
+use crate::origins::Caller;
 use crate::shutdown::{Shutdown, Stage};
-use crate::{authz, format, headers, origins};
+use crate::{authz, format, headers};
 
 /// How long connections may take to close after everything on them has been answered.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The deadline of a call that has none.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 
-/// The verified identity of the peer that sent a request; in the request's extensions.
+/// The verified identity of the peer that sent a request; in the extensions of a request from another crate's transport.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer(pub Identity);
 
 /// Marks a request from an unauthenticated peer, with its source address; in the request's extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnauthenticatedPeer(pub std::net::SocketAddr);
-
-/// The source address of an authenticated peer; in the request's extensions.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PeerAddress(pub(crate) std::net::IpAddr);
 
 /// Limits of a server.
 #[derive(Clone, Copy, Debug)]
@@ -57,17 +55,19 @@ impl Default for Limits {
 
 /// Services behind one guard. Cloning shares the guard.
 #[derive(Clone)]
-pub struct Server {
+pub struct Server(Arc<Guard>);
+
+struct Guard {
     /// The services that are available while the process is starting.
     first: Routes,
     /// All services, once it has started.
-    routes: Arc<OnceLock<Routes>>,
+    routes: OnceLock<Routes>,
     ring: Arc<Ring>,
     admission: Admission,
-    metrics: Arc<ServerMetrics>,
+    metrics: ServerMetrics,
     shutdown: Shutdown,
-    stamp: Arc<OnceLock<Stamp>>,
-    audit_observer: Arc<OnceLock<AuditObserver>>,
+    stamp: OnceLock<Stamp>,
+    audit_observer: OnceLock<AuditObserver>,
     minimum_format: format::Minimum,
 }
 
@@ -112,34 +112,33 @@ impl Server {
 
     /// The server of a process that is starting: it serves `first`, and refuses everything else for now.
     pub fn starting(ring: &Arc<Ring>, metrics: &Metrics, limits: Limits, first: Routes) -> Server {
-        let metrics = Arc::new(ServerMetrics::new(metrics));
-        Server {
+        Server(Arc::new(Guard {
             first,
-            routes: Arc::default(),
+            routes: OnceLock::new(),
             ring: Arc::clone(ring),
             admission: Admission::new(ring.world(), limits.calls),
-            metrics,
+            metrics: ServerMetrics::new(metrics),
             shutdown: Shutdown::new(),
-            stamp: Arc::default(),
-            audit_observer: Arc::default(),
+            stamp: OnceLock::new(),
+            audit_observer: OnceLock::new(),
             minimum_format: format::Minimum::default(),
-        }
+        }))
     }
 
     /// Sets `stamp` to add headers that every caller should see to every response, errors included. Only the first call
     /// has an effect.
     pub fn stamp(&self, stamp: impl Fn(&mut HeaderMap) + Send + Sync + 'static) {
-        let _first_wins = self.stamp.set(Box::new(stamp));
+        let _first_wins = self.0.stamp.set(Box::new(stamp));
     }
 
     /// Passes the origin of every [`AuditedCall`] to `observer`, which must not block. Only the first call has an effect.
     pub fn audit_with(&self, observer: impl Fn(&Origin, AuditedCall) + Send + Sync + 'static) {
-        let _first_wins = self.audit_observer.set(Box::new(observer));
+        let _first_wins = self.0.audit_observer.set(Box::new(observer));
     }
 
     /// Refuses peers below this format level from now on. A lower level than before changes nothing.
     pub fn require_format(&self, format: Format) {
-        self.minimum_format.raise(format);
+        self.0.minimum_format.raise(format);
     }
 
     /// Begins a graceful shutdown. New calls, except this process's own, are answered *not now*, so that callers fail
@@ -147,102 +146,98 @@ impl Server {
     ///
     /// First announce that this process accepts no more calls, and wait until the others know.
     pub fn begin_shutdown(&self) {
-        self.shutdown.advance_to(Stage::Draining);
+        self.0.shutdown.advance_to(Stage::Draining);
     }
 
     /// Completes when a draining process may exit: every response in progress has been sent in full. No connection is
     /// accepted then, and endless streams, such as watches, have been terminated.
     pub async fn drained(&self) {
-        self.shutdown.calls().none().await;
-        self.shutdown.advance_to(Stage::Closed);
+        self.0.shutdown.calls().none().await;
+        self.0.shutdown.advance_to(Stage::Closed);
         // A response is known to be sent once its connection has closed. Peers that do not close are not waited for.
-        let _all_or_most = self.ring.world().timeout(CLOSE_WAIT_MAX, self.shutdown.connections().none()).await;
+        let _all_or_most = self.0.ring.world().timeout(CLOSE_WAIT_MAX, self.0.shutdown.connections().none()).await;
     }
 
     /// The shutdown state, for listeners.
     pub(crate) fn shutdown(&self) -> &Shutdown {
-        &self.shutdown
+        &self.0.shutdown
     }
 
     /// The calls in progress and their ceiling, which may be changed at any time.
     pub fn calls(&self) -> &Admission {
-        &self.admission
+        &self.0.admission
     }
 
     /// Marks the process as started: it serves `routes`, which include the services that were available before.
     pub fn started(&self, routes: Routes) {
         // Called once, at process startup.
-        let _first_wins = self.routes.set(routes);
+        let _first_wins = self.0.routes.set(routes);
     }
 
     /// A wire that calls these services as `caller` without leaving the process.
     pub fn local(&self, caller: Identity) -> Arc<dyn Wire> {
+        let caller = Arc::new(Caller { identity: Some(caller), address: None, is_in_process: true });
         Arc::new(LocalWire { server: self.clone(), caller })
     }
 
     /// Answers one request; the peer's identity is in its extensions.
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let mut response = self.dispatch(request).await;
-        if let Some(stamp) = self.stamp.get() {
+        if let Some(stamp) = self.0.stamp.get() {
             stamp(response.headers_mut());
         }
         response
     }
 
     async fn dispatch(&self, mut request: Request<Body>) -> Response<Body> {
-        let method = request.uri().path().to_owned();
-        let name = authz_name(&method);
+        let rule = authz::rule_of(request.uri().path());
+        // The name from the table is static, and one of a limited number.
+        let name = rule.map_or("unknown method", |rule| rule.method);
         let context = headers::read(request.headers());
-        let world = self.ring.world();
+        let world = self.0.ring.world();
         let deadline = world.now() + context.timeout.unwrap_or(DEFAULT_DEADLINE);
         let request_id = context.request.map(Into::into);
-        let mut cx = match context.trace {
-            Some((trace, parent)) => Cx::continued(&self.ring, trace, parent, request_id, deadline),
-            None => Cx::root(&self.ring, request_id, deadline),
+        let cx = match context.trace {
+            Some((trace, parent)) => Cx::continued(&self.0.ring, trace, parent, request_id, deadline),
+            None => Cx::root(&self.0.ring, request_id, deadline),
         };
-        if let Some(subject) = context.subject {
-            cx = cx.about(&subject);
-        }
-        if let Some(operation) = context.operation {
-            cx = cx.within(&operation);
-        }
+        let cx = cx.labelled(context.subject, context.operation);
         let caller = caller_of(&request);
-        if let Err(refusal) = permitted(&request, &method) {
-            self.metrics.refused.count(&["not allowed"]);
+        if let Err(refusal) = permitted(&request, &caller, rule) {
+            self.0.metrics.refused.count(&["not allowed"]);
             self.audit(&caller.origin(name, &cx), AuditedCall::Denied);
             return refusal.into_http();
         }
-        let (role, peer_format) =
-            (request.extensions().get::<Peer>().map(|peer| peer.0.role), format::read(request.headers()));
-        if let Some(refusal) = self.minimum_format.refusal(peer_format).filter(|_| role != Some(Role::Operator)) {
-            self.metrics.refused.count(&["old format"]);
+        let (role, peer_format) = (caller.identity.as_ref().map(|peer| peer.role), format::read(request.headers()));
+        if let Some(refusal) = self.0.minimum_format.refusal(peer_format).filter(|_| role != Some(Role::Operator)) {
+            self.0.metrics.refused.count(&["old format"]);
             return refusal.into_http();
         }
-        let in_flight = (!authz::is_endless(&method)).then(|| self.shutdown.calls().begin());
-        if self.shutdown.is_draining() && request.extensions().get::<InProcess>().is_none() && !is_early(&method) {
-            self.metrics.refused.count(&["leaving"]);
+        let in_flight = rule.is_none_or(|rule| !rule.endless).then(|| self.0.shutdown.calls().begin());
+        if self.0.shutdown.is_draining() && !caller.is_in_process && !is_early(name) {
+            self.0.metrics.refused.count(&["leaving"]);
             return elsewhere("leaving", "this process is shutting down").into_http();
         }
-        let Some(mut routes) = self.routes_for(&method) else {
-            self.metrics.refused.count(&["starting"]);
+        let Some(mut routes) = self.routes_for(name) else {
+            self.0.metrics.refused.count(&["starting"]);
             return elsewhere("starting", "this process is starting").into_http();
         };
-        let permit = match self.admission.admit(caller.identity.as_ref(), name, deadline, request.body_mut()).await {
+        let permit = match self.0.admission.admit(caller.identity.as_ref(), name, deadline, request.body_mut()).await {
             Ok(permit) => permit,
             Err(Rejection { reason, status }) => {
-                self.metrics.refused.count(&[reason]);
+                self.0.metrics.refused.count(&[reason]);
                 return status.into_http();
             }
         };
-        let open = self.metrics.open.hold();
+        let open = self.0.metrics.open.hold();
         let (inside, mut span) = cx.span(name);
         request.extensions_mut().insert(inside);
         let start = world.now();
         let origin = caller.scope_of(&request, name, &cx).map(Arc::new);
-        let call = match &origin {
+        let call = pin!(match &origin {
             Some(origin) => Either::Left(origin::scope(Arc::clone(origin), routes.call(request))),
             None => Either::Right(routes.call(request)),
-        };
+        });
         let response = match world.timeout_at(deadline, call).await {
             Ok(Ok(response)) => response,
             Ok(Err(never)) => match never {},
@@ -259,13 +254,13 @@ impl Server {
         }
         let verdict = failed.as_ref().map_or("ok", |status| Verdict::from(status).as_str());
         let end = world.now();
-        self.metrics.calls.record(&[name, verdict], end.since(start));
+        self.0.metrics.calls.record(&[name, verdict], end.since(start));
         permit.complete(start, end);
         drop(open);
         match in_flight {
             Some(in_flight) => response.map(|body| hold_until_end(body, in_flight)),
             None => {
-                let closed = self.shutdown.clone().reached(Stage::Closed);
+                let closed = self.0.shutdown.clone().reached(Stage::Closed);
                 let end = Box::pin(async move {
                     closed.await;
                     elsewhere("leaving", "this process has shut down")
@@ -273,7 +268,7 @@ impl Server {
                 let response = response.map(|body| end_with(body, end));
                 // Older control processes keep their streams: they exit when their watch of the store shows the new level.
                 if role == Some(Role::Agent) && peer_format < Format::CURRENT {
-                    let outdated = Box::pin(self.minimum_format.clone().exceeds(peer_format));
+                    let outdated = Box::pin(self.0.minimum_format.clone().exceeds(peer_format));
                     return response.map(|body| end_with(body, outdated));
                 }
                 response
@@ -282,16 +277,16 @@ impl Server {
     }
 
     fn audit(&self, origin: &Origin, call: AuditedCall) {
-        if let Some(observer) = self.audit_observer.get() {
+        if let Some(observer) = self.0.audit_observer.get() {
             observer(origin, call);
         }
     }
 
     /// The services that answer `method`: while the process is starting, only those that report its health.
     fn routes_for(&self, method: &str) -> Option<Routes> {
-        match self.routes.get() {
+        match self.0.routes.get() {
             Some(routes) => Some(routes.clone()),
-            None => is_early(method).then(|| self.first.clone()),
+            None => is_early(method).then(|| self.0.first.clone()),
         }
     }
 }
@@ -308,28 +303,26 @@ fn is_early(method: &str) -> bool {
     EARLY.iter().any(|service| method.starts_with(service))
 }
 
-fn caller_of(request: &Request<Body>) -> origins::Caller {
+fn caller_of(request: &Request<Body>) -> Arc<Caller> {
     let extensions = request.extensions();
-    let unauthenticated = extensions.get::<UnauthenticatedPeer>().map(|peer| peer.0.ip());
-    origins::Caller {
-        identity: extensions.get::<Peer>().map(|peer| peer.0.clone()),
-        address: extensions.get::<PeerAddress>().map(|peer| peer.0).or(unauthenticated),
-    }
+    extensions.get::<Arc<Caller>>().cloned().unwrap_or_else(|| {
+        Arc::new(Caller {
+            identity: extensions.get::<Peer>().map(|peer| peer.0.clone()),
+            address: extensions.get::<UnauthenticatedPeer>().map(|peer| peer.0.ip()),
+            is_in_process: false,
+        })
+    })
 }
 
-fn permitted(request: &Request<Body>, method: &str) -> Result<(), Status> {
-    let Some(Peer(identity)) = request.extensions().get::<Peer>() else {
+fn permitted(request: &Request<Body>, caller: &Caller, rule: Option<&authz::Rule>) -> Result<(), Status> {
+    let method = request.uri().path();
+    let Some(identity) = &caller.identity else {
         if request.extensions().get::<UnauthenticatedPeer>().is_some() && authz::allows_unauthenticated(method) {
             return Ok(());
         }
         return Err(Status::unauthenticated("the peer has no identity"));
     };
-    if authz::may(identity.role, method) { Ok(()) } else { Err(format::denial(identity, method)) }
-}
-
-/// The method's name from the table, which is static and one of a limited number.
-fn authz_name(method: &str) -> &'static str {
-    authz::TABLE.iter().find(|rule| rule.method == method).map_or("unknown method", |rule| rule.method)
+    if rule.is_some_and(|rule| rule.allows(identity.role)) { Ok(()) } else { Err(format::denial(identity, method)) }
 }
 
 impl Service<Request<Body>> for Server {
@@ -347,20 +340,15 @@ impl Service<Request<Body>> for Server {
     }
 }
 
-/// Marks a call from within this process.
-#[derive(Clone, Copy)]
-struct InProcess;
-
 struct LocalWire {
     server: Server,
-    caller: Identity,
+    caller: Arc<Caller>,
 }
 
 impl Wire for LocalWire {
     fn send(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
         let server = self.server.clone();
-        request.extensions_mut().insert(Peer(self.caller.clone()));
-        request.extensions_mut().insert(InProcess);
+        request.extensions_mut().insert(Arc::clone(&self.caller));
         Box::pin(async move { Ok(server.answer(request).await) })
     }
 }
@@ -378,6 +366,10 @@ pub fn cx_of<T>(request: &tonic::Request<T>) -> Result<Cx, Status> {
 /// # Errors
 /// As [`cx_of`].
 pub fn peer_of<T>(request: &tonic::Request<T>) -> Result<Identity, Status> {
-    let peer = request.extensions().get::<Peer>().cloned();
-    peer.map(|peer| peer.0).ok_or_else(|| Status::internal("a service was mounted without its guard"))
+    let extensions = request.extensions();
+    let peer = match extensions.get::<Arc<Caller>>() {
+        Some(caller) => caller.identity.clone(),
+        None => extensions.get::<Peer>().map(|peer| peer.0.clone()),
+    };
+    peer.ok_or_else(|| Status::internal("a service was mounted without its guard"))
 }

@@ -24,6 +24,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::RwLock;
 use pki::{IssuedCertificate, KeyHash, TrustBundle};
 use rustls::client::{ResolvesClientCert, Resumption};
@@ -144,6 +146,11 @@ pub fn anonymous_client_config(authority_pem: &str) -> Result<ClientConfig, TlsE
         .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
+}
+
+/// `future`, polled only after its own wake-ups. It shares a task with a connection, which wakes for every frame.
+async fn polled_when_woken<T>(future: impl Future<Output = T>) -> T {
+    FuturesUnordered::from_iter([future]).next().await.expect("the set has one future")
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {

@@ -14,6 +14,7 @@ pub mod metrics;
 mod otlp;
 mod ring;
 pub mod service;
+mod short_text;
 
 pub use cx::{Cx, RequestId, Span, SpanId, TraceId};
 pub use ring::{Query, Record, Ring, SpanArchive};

@@ -7,14 +7,16 @@
 
 pub mod table;
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use world::BoxFuture;
+
+use crate::short_text::ShortText;
 
 /// Upper bounds of the buckets of a duration, in microseconds: powers of four from 64 µs to about 67 s.
 const BUCKETS_US: [u64; BUCKETS] =
@@ -83,8 +85,15 @@ type RefreshFn = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 struct Family {
     metric: &'static Metric,
-    series: RwLock<BTreeMap<String, Arc<Series>>>,
+    series: RwLock<AllSeries>,
     read: Option<ReadFn>,
+}
+
+/// The series of a family by key: in order for rendering, and hashed for counting.
+#[derive(Default)]
+struct AllSeries {
+    sorted: BTreeMap<String, Arc<Series>>,
+    hashed: HashMap<String, Arc<Series>>,
 }
 
 /// All families of a process. Cloning shares them.
@@ -117,7 +126,7 @@ impl Metrics {
 
     /// A gauge without labels, created on the first call.
     pub fn gauge(&self, metric: &'static Metric) -> Gauge {
-        Gauge(self.family(metric, &[MetricKind::Gauge], None).series(&[]))
+        Gauge(self.family(metric, &[MetricKind::Gauge], None).with_series(&[], Arc::clone))
     }
 
     /// A histogram of durations or sizes, created on the first call.
@@ -160,7 +169,7 @@ impl Metrics {
                 let labels = label_text(names, values.iter().map(String::as_str));
                 let _infallible = writeln!(out, "{name}{} {number}", braces(&labels, None));
             }
-            for (values, series) in family.series.read().iter() {
+            for (values, series) in &family.series.read().sorted {
                 let labels = label_text(names, values.split(SEPARATOR));
                 render_series(&mut out, name, *kind, &labels, series);
             }
@@ -214,19 +223,34 @@ fn render_series(out: &mut String, name: &str, kind: MetricKind, labels: &str, s
     let _infallible = writeln!(out, "{name}_bucket{all} {count}\n{name}_sum{plain} {sum}\n{name}_count{plain} {count}");
 }
 
+/// Writes the key of the series with these label values.
+fn write_key(key: &mut impl Write, values: &[&str]) -> fmt::Result {
+    for (at, value) in values.iter().enumerate() {
+        if at > 0 {
+            key.write_char(SEPARATOR)?;
+        }
+        key.write_str(value)?;
+    }
+    Ok(())
+}
+
 impl Family {
-    fn series(&self, values: &[&str]) -> Arc<Series> {
-        let mut key = String::with_capacity(values.iter().map(|value| value.len() + 1).sum());
-        for (at, value) in values.iter().enumerate() {
-            if at > 0 {
-                key.push(SEPARATOR);
-            }
-            key.push_str(value);
+    /// Passes the series with these label values to `update`, and creates it first if necessary.
+    fn with_series<T>(&self, values: &[&str], update: impl FnOnce(&Arc<Series>) -> T) -> T {
+        let (mut short, mut long) = (ShortText::default(), String::new());
+        let key = if write_key(&mut short, values).is_ok() {
+            short.as_str()
+        } else {
+            let _infallible = write_key(&mut long, values);
+            long.as_str()
+        };
+        if let Some(series) = self.series.read().hashed.get(key) {
+            return update(series);
         }
-        if let Some(series) = self.series.read().get(&key) {
-            return Arc::clone(series);
-        }
-        Arc::clone(self.series.write().entry(key).or_default())
+        let mut all = self.series.write();
+        let series = Arc::clone(all.sorted.entry(key.to_owned()).or_default());
+        all.hashed.insert(key.to_owned(), Arc::clone(&series));
+        update(&series)
     }
 }
 
@@ -238,7 +262,7 @@ impl Counter {
 
     /// Adds `more` events.
     pub fn add(&self, values: &[&str], more: u64) {
-        self.0.series(values).count.fetch_add(more, Ordering::Relaxed);
+        self.0.with_series(values, |series| series.count.fetch_add(more, Ordering::Relaxed));
     }
 }
 
@@ -268,12 +292,13 @@ impl Histogram {
     }
 
     fn observe(&self, values: &[&str], number: u64, bounds: &[u64; BUCKETS]) {
-        let series = self.0.series(values);
-        series.count.fetch_add(1, Ordering::Relaxed);
-        series.sum.fetch_add(number, Ordering::Relaxed);
-        if let Some(at) = bounds.iter().position(|bound| number <= *bound) {
-            series.buckets[at].fetch_add(1, Ordering::Relaxed);
-        }
+        self.0.with_series(values, |series| {
+            series.count.fetch_add(1, Ordering::Relaxed);
+            series.sum.fetch_add(number, Ordering::Relaxed);
+            if let Some(at) = bounds.iter().position(|bound| number <= *bound) {
+                series.buckets[at].fetch_add(1, Ordering::Relaxed);
+            }
+        });
     }
 }
 
@@ -298,6 +323,16 @@ mod tests {
         assert!(text.contains(&format!("calls_seconds_bucket{{{labels},le=\"67.108864\"}} 1\n")), "{text}");
         assert!(text.contains(&format!("calls_seconds_bucket{{{labels},le=\"+Inf\"}} 2\n")), "{text}");
         assert!(text.contains(&format!("calls_seconds_sum{{{labels}}} 1000.0001\n")), "{text}");
+    }
+
+    #[test]
+    fn long_label_values_have_their_own_series() {
+        static CALLS: Metric = metric("calls_total", MetricKind::Counter, &["method", "verdict"]);
+        let (metrics, long) = (Metrics::default(), "m".repeat(300));
+        ["ok", "no", "ok"].into_iter().for_each(|verdict| metrics.counter(&CALLS).count(&[&long, verdict]));
+        let series =
+            |verdict: &str, count: u32| format!("calls_total{{method=\"{long}\",verdict=\"{verdict}\"}} {count}\n");
+        assert!(metrics.render().ends_with(&[series("no", 1), series("ok", 2)].concat()), "{}", metrics.render());
     }
 
     #[test]

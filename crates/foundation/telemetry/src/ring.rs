@@ -1,6 +1,7 @@
 //! The ring that keeps the most recent spans of a process.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use crate::metrics::{Histogram, Metrics, table};
 
 /// Spans that a process remembers. 32,768 × about 230 B = 7.5 MiB.
 const SPANS_MAX: usize = 32_768;
+/// The step between span ids. Twice an odd number: ids stay odd, and repeat only after 2⁶³ spans.
+const SPAN_ID_STEP: u64 = 0x3c6e_f372_fe94_f82a;
 
 /// A span that has ended.
 #[derive(Clone, Debug)]
@@ -95,6 +98,8 @@ pub trait SpanArchive: Send + Sync {
 #[derive(Default)]
 struct Spans {
     records: Mutex<VecDeque<Record>>,
+    /// The next span id. It starts at a random odd number.
+    next_id: OnceLock<AtomicU64>,
     /// Receives copies, once export is enabled.
     outbox: OnceLock<Outbox>,
     /// Span durations, once metrics are enabled.
@@ -152,6 +157,12 @@ impl Ring {
         &self.process
     }
 
+    /// An id that is not 0, and needs no system call. Span ids are not secret.
+    pub(crate) fn next_span_id(&self) -> SpanId {
+        let next = self.spans.next_id.get_or_init(|| AtomicU64::new(u64::from_le_bytes(self.world.random()) | 1));
+        SpanId(next.fetch_add(SPAN_ID_STEP, Ordering::Relaxed))
+    }
+
     pub(crate) fn push(&self, record: Record) {
         // Calls (`/package.Service/Method`) are counted where they are served, by their verdict.
         if let Some(seconds) = self.spans.seconds.get().filter(|_| !record.name.starts_with('/')) {
@@ -165,10 +176,11 @@ impl Ring {
         if let Some(archive) = self.spans.archive.get() {
             archive.offer(&record);
         }
-        if records.len() == SPANS_MAX {
-            records.pop_front();
-        }
+        let oldest = if records.len() == SPANS_MAX { records.pop_front() } else { None };
         records.push_back(record);
+        // Its memory is cold, so it is freed outside the lock.
+        drop(records);
+        drop(oldest);
     }
 
     /// The spans that match, oldest first. A match by request or subject brings all spans of its traces.

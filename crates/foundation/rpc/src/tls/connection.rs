@@ -22,8 +22,8 @@ use world::{BoxFuture, Wall, World};
 
 use super::socket::tune_outgoing;
 use super::trust::{Direction, TrustedCas, VerifiedPeer};
-use super::{EXPIRY_GRACE, STREAMS_MAX, clock};
-use crate::body::{end_with, hold_until_end};
+use super::{EXPIRY_GRACE, STREAMS_MAX, clock, polled_when_woken};
+use crate::body::{LookaheadBody, end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::elsewhere;
 use crate::revoked::RevokedKeys;
@@ -73,7 +73,7 @@ enum State {
 /// An established connection.
 #[derive(Clone)]
 struct OpenConnection {
-    sender: SendRequest<Body>,
+    sender: SendRequest<LookaheadBody>,
     /// Each call holds one slot until it ends. HTTP/2 would also queue excess calls, but if the connection closed
     /// meanwhile, it would be unknown whether they were sent.
     slots: Slots,
@@ -145,6 +145,7 @@ impl Wire for Connection {
             inner.address(&mut request)?;
             let is_endless = authz::is_endless(request.uri().path());
             let is_critical = admission::is_critical(request.uri().path());
+            let mut request = request.map(LookaheadBody::new);
             for _ in 0..CONNECTIONS_MAX {
                 let OpenConnection { mut sender, slots, peer } = inner.connection().await?;
                 // The semaphore is closed as soon as the connection is found to be closed.
@@ -235,7 +236,7 @@ impl Inner {
         self.world.spawn("rpc client", async move {
             let mut connection = pin!(connection);
             let (ended, refused) = (pin!(clock::reached(&world, end)), pin!(revoked.wait_until_revoked(key)));
-            let over = select(ended, refused);
+            let over = pin!(polled_when_woken(select(ended, refused)));
             // The calls on the connection receive its error.
             match select(connection.as_mut(), over).await {
                 Either::Left(_) => {}

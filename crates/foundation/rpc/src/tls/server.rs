@@ -13,17 +13,19 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::body::Body;
+use tower_service::Service;
 use world::{Wall, World};
 
 use super::handshakes::{Handshakes, SLOTS};
 use super::socket::AcceptedSocket;
 use super::trust::{Direction, VerifiedPeer};
-use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock};
+use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock, polled_when_woken};
 use crate::authz;
 use crate::body::end_with;
 use crate::error::elsewhere;
 use crate::link::Link;
-use crate::server::{Peer, PeerAddress, Server};
+use crate::origins::Caller;
+use crate::server::Server;
 use crate::shutdown::Stage;
 
 /// The handshake timeout, so that a slow peer cannot hold a slot for longer.
@@ -131,7 +133,8 @@ async fn accept(
                     let chain = opened.stream.get_ref().1.peer_certificates().unwrap_or_default();
                     let verified = trusted.register(chain, Direction::Incoming, task.wall());
                     let serving = pin!(serve(&task, server, opened, from, verified));
-                    if let Either::Right(((), _)) = select(serving, pin!(revoked.wait_until_revoked(key))).await {
+                    let removed = pin!(polled_when_woken(revoked.wait_until_revoked(key)));
+                    if let Either::Right(((), _)) = select(serving, removed).await {
                         tracing::warn!(%from, %key, "a connection was ended: its peer was removed from the cell");
                         link.refuse();
                     }
@@ -151,7 +154,7 @@ async fn accept(
 /// A connection whose peer was verified.
 struct VerifiedConnection {
     stream: TlsStream<AcceptedSocket>,
-    peer: Peer,
+    peer: Identity,
     key: KeyHash,
     /// When the peer's certificate expires.
     end: Wall,
@@ -180,7 +183,7 @@ async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Resul
         // TLS counts in whole seconds.
         return Err(format!("the certificate of {identity} has just expired"));
     }
-    Ok(Some(VerifiedConnection { stream, peer: Peer(identity), key, end, link }))
+    Ok(Some(VerifiedConnection { stream, peer: identity, key, end, link }))
 }
 
 /// Serves until the connection ends, at the latest when the peer's certificate expires: a peer with a newer one connects again.
@@ -196,14 +199,15 @@ async fn serve(
     let stage = if server.shutdown().is_draining() { Stage::Closed } else { Stage::Draining };
     let shutdown = pin!(server.shutdown().clone().reached(stage));
     let (own, streaming) = (world.clone(), Arc::clone(&verified));
+    let caller = Arc::new(Caller { identity: Some(peer), address: Some(from.ip()), is_in_process: false });
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(Arc::clone(&caller));
         request.extensions_mut().insert(link.clone());
-        request.extensions_mut().insert(PeerAddress(from.ip()));
         let endless = authz::is_endless(request.uri().path()).then(|| (own.clone(), Arc::clone(&streaming)));
-        let server = server.clone();
+        // `call` boxes the large future: the task is moved several times before it runs.
+        let response = Service::call(&mut server.clone(), request.map(Body::new));
         async move {
-            let response = server.answer(request.map(Body::new)).await;
+            let response = response.await?;
             let Some((world, peer)) = endless else { return Ok::<_, std::convert::Infallible>(response) };
             let end = Box::pin(async move {
                 peer.distrusted().await;
@@ -222,18 +226,21 @@ async fn serve(
     let mut ended = pin!(clock::reached(world, end));
     // How a connection ends does not matter here: every call on it has had its own outcome.
     let distrusted = pin!(Arc::clone(&verified).distrusted());
-    match select(connection.as_mut(), select(ended.as_mut(), select(shutdown, distrusted))).await {
-        Either::Left(_) => return,
-        Either::Right((Either::Left(_), _)) => connection.as_mut().graceful_shutdown(),
-        Either::Right((Either::Right(_), _)) => {
-            connection.as_mut().graceful_shutdown();
-            let overdue = pin!(async {
-                Arc::clone(&verified).distrusted().await;
-                world.sleep(DRAIN_WAIT_MAX).await;
-            });
-            if let Either::Left(_) = select(connection.as_mut(), select(ended, overdue)).await {
-                return;
-            }
+    let has_expired = {
+        let interrupted = pin!(polled_when_woken(select(ended.as_mut(), select(shutdown, distrusted))));
+        match select(connection.as_mut(), interrupted).await {
+            Either::Left(_) => return,
+            Either::Right((cause, _)) => matches!(cause, Either::Left(_)),
+        }
+    };
+    connection.as_mut().graceful_shutdown();
+    if !has_expired {
+        let overdue = pin!(async {
+            Arc::clone(&verified).distrusted().await;
+            world.sleep(DRAIN_WAIT_MAX).await;
+        });
+        if let Either::Left(_) = select(connection.as_mut(), select(ended, overdue)).await {
+            return;
         }
     }
     let _ended_or_cut = world.timeout(EXPIRY_GRACE, connection).await;

@@ -20,6 +20,8 @@ use crate::{DiskError, Log, Tally};
 
 /// The queue length of the log's thread. When the queue is full an append waits, which bounds memory.
 const WAITING_APPENDS_MAX: usize = 1024;
+/// A rewrite is written in chunks of this size, so that it needs no second copy of the log in memory.
+const REWRITE_CHUNK_BYTES: usize = 256 * 1024;
 /// The logs may contain secrets: commands carry the data that users pass to their guests.
 pub(super) const OWNERS_ONLY: u32 = 0o600;
 
@@ -140,12 +142,11 @@ impl Writer {
                 Request::Rewrite(records, done) => {
                     let begun = Instant::now();
                     let result = self.guarded(|writer| writer.rewrite(&records));
-                    let bytes = records.iter().map(|record| record.len() + FRAME_HEADER_BYTES).sum();
-                    self.counts.wrote(1, bytes, begun);
+                    self.counts.wrote(1, framed_bytes(&records), begun);
                     let _caller_left = done.send(result);
                 }
                 Request::Append(records, done) => {
-                    let mut frames = Vec::new();
+                    let mut frames = Vec::with_capacity(framed_bytes(&records));
                     records.iter().for_each(|record| frame(record, &mut frames));
                     let mut waiting = vec![done];
                     while next.is_none() {
@@ -205,18 +206,28 @@ impl Writer {
     }
 
     fn rewrite(&mut self, records: &[Bytes]) -> std::io::Result<()> {
-        let mut frames = Vec::new();
-        records.iter().for_each(|record| frame(record, &mut frames));
         let fresh = self.path.with_extension("new");
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNERS_ONLY).open(&fresh)?;
+        let mut frames = Vec::new();
+        for record in records {
+            frame(record, &mut frames);
+            if frames.len() >= REWRITE_CHUNK_BYTES {
+                file.write_all(&frames)?;
+                frames.clear();
+            }
+        }
         file.write_all(&frames)?;
         file.sync_all()?;
         std::fs::rename(&fresh, &self.path)?;
         sync_dir(&self.dir)?;
         self.file = file;
-        self.bytes.store(frames.len() as u64, Ordering::Relaxed);
+        self.bytes.store(framed_bytes(records) as u64, Ordering::Relaxed);
         Ok(())
     }
+}
+
+fn framed_bytes(records: &[Bytes]) -> usize {
+    records.iter().map(|record| record.len() + FRAME_HEADER_BYTES).sum()
 }
 
 pub(super) fn classify(name: &str, error: &std::io::Error) -> DiskError {
