@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use pki::{Identity, KeyHash};
 use proto::signing::v1::CertifiedKey;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -18,17 +17,6 @@ use crate::scheme::{KeyCheck, KeySource, PrivateKey, SignError, SignerInfo, Veri
 
 /// Distinguishes an endorsement from the TLS key's other signatures.
 const ENDORSEMENT_LABEL: &[u8] = b"mainstay signing key v1\0";
-const KNOWN_VALID_SLOTS: usize = 4096;
-
-/// Hashes of signatures that this process has recently made or verified, which need no further verification. It affects
-/// only speed, so all signers and verifiers of a process share it.
-static KNOWN_VALID: Mutex<[[u8; 32]; KNOWN_VALID_SLOTS]> = Mutex::new([[0; 32]; KNOWN_VALID_SLOTS]);
-
-/// The slot and the hash of a signature in [`KNOWN_VALID`]. The first two parts have a fixed length.
-fn slot_of(public_key: &[u8], value: &[u8], payload: &[u8]) -> (usize, [u8; 32]) {
-    let hash = sha256(&[public_key, &sha256(value), payload].concat());
-    (usize::from(u16::from_le_bytes([hash[0], hash[1]])) % KNOWN_VALID_SLOTS, hash)
-}
 
 /// The bytes that the TLS key signs to certify `key`.
 fn endorsed(key: &CertifiedKey) -> Vec<u8> {
@@ -50,17 +38,11 @@ impl KeySource for TlsKey {
             endorsement: Bytes::new(),
         };
         key.endorsement = tls.sign(&endorsed(&key)).ok_or_else(unusable)?.into();
-        let sign = move |payload: &[u8]| {
-            let value = pair.sign(payload).as_ref().to_vec();
-            let (slot, hash) = slot_of(pair.public_key().as_ref(), &value, payload);
-            KNOWN_VALID.lock()[slot] = hash;
-            value
-        };
-        Ok((key, Box::new(sign)))
+        Ok((key, Box::new(move |payload: &[u8]| pair.sign(payload).as_ref().to_vec())))
     }
 
     fn is_current(&self, certificate: &[u8]) -> bool {
-        self.0.signing().is_none_or(|tls| tls.certificate == certificate)
+        self.0.certified_key().cert.first().is_none_or(|current| current[..] == *certificate)
     }
 }
 
@@ -68,16 +50,21 @@ impl KeySource for TlsKey {
 pub(crate) struct Authorities(pub(crate) Box<dyn Fn() -> String + Send + Sync>);
 
 impl KeyCheck for Authorities {
-    fn owner(&self, key: &CertifiedKey) -> Result<SignerInfo, VerifyError> {
+    fn owner(&self, key: &CertifiedKey, earlier: Option<&SignerInfo>) -> Result<SignerInfo, VerifyError> {
         let public_key = public_key(key)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&key.certificate)
             .map_err(|_| VerifyError::Malformed("the certificate cannot be decoded"))?;
         let validity = certificate.validity();
         let [start, end] =
             [validity.not_before, validity.not_after].map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
+        // The certificate's signature needs no second verification, but its CA must still be listed.
+        let is_issuer = |authority: &CertificateDer<'_>| {
+            earlier.is_some_and(|earlier| earlier.authority == sha256(authority))
+                || has_issued(authority, &key.certificate, start)
+        };
         let authority = CertificateDer::pem_slice_iter((self.0)().as_bytes())
             .filter_map(Result::ok)
-            .find(|authority| has_issued(authority, &key.certificate, start))
+            .find(is_issuer)
             .ok_or(VerifyError::UnknownAuthority)?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, certificate.public_key().subject_public_key.data.as_ref())
             .verify(&endorsed(key), &key.endorsement)
@@ -94,15 +81,7 @@ impl KeyCheck for Authorities {
     }
 
     fn matches(&self, public_key: &[u8; 32], payload: &[u8], value: &[u8]) -> bool {
-        let (slot, hash) = slot_of(public_key, value, payload);
-        if KNOWN_VALID.lock()[slot] == hash {
-            return true;
-        }
-        let is_valid = UnparsedPublicKey::new(&ED25519, public_key).verify(payload, value).is_ok();
-        if is_valid {
-            KNOWN_VALID.lock()[slot] = hash;
-        }
-        is_valid
+        UnparsedPublicKey::new(&ED25519, public_key).verify(payload, value).is_ok()
     }
 }
 
@@ -126,10 +105,8 @@ mod tests {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
         let public_key = pair.public_key().as_ref().try_into().unwrap();
         let (check, value) = (Authorities(Box::new(String::new)), pair.sign(b"payload"));
-        for _cached in [false, true] {
-            assert!(check.matches(&public_key, b"payload", value.as_ref()));
-            assert!(!check.matches(&public_key, b"another", value.as_ref()));
-            assert!(!check.matches(&[9; 32], b"payload", value.as_ref()));
-        }
+        assert!(check.matches(&public_key, b"payload", value.as_ref()));
+        assert!(!check.matches(&public_key, b"another", value.as_ref()));
+        assert!(!check.matches(&[9; 32], b"payload", value.as_ref()));
     }
 }

@@ -5,15 +5,18 @@
 //! reads no clock: the caller decides whether the signer was entitled at the time, from the [`SignerInfo`].
 //!
 //! - [`operation`] and [`command`]: the signed statements, and the roles that may make them.
+//! - [`command::sign_batched`]: one signature for the commands that are sent at the same time.
 //! - [`Refusals`]: the log line, the metric and the status problem for each refusal.
 //! - [`simulated`]: the same interface without public-key operations, for tests.
 //!
 //! Out of scope: replay detection and key revocation, which need the state of the store (`coordinator`) or of a node
 //! (`agent`).
 
+mod batch;
 pub mod command;
 mod ed25519;
 pub mod operation;
+mod recent;
 mod refusal;
 mod scheme;
 mod signer;

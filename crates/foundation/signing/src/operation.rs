@@ -22,6 +22,11 @@ pub fn sign(signer: &Signer, claims: &OperationClaims) -> SignedOperation {
 pub fn verify(verifier: &Verifier, signed: &SignedOperation) -> Result<(OperationClaims, Arc<SignerInfo>), Refusal> {
     let signature = signed.signature.as_ref().ok_or(Refusal::Unsigned)?;
     let signer = verifier.verify(Domain::Operation, &signed.claims, signature)?;
+    Ok((claims_by(&signer, signed)?, signer))
+}
+
+/// The claims that `signer` has made in `signed`, if its role may make them.
+pub(crate) fn claims_by(signer: &SignerInfo, signed: &SignedOperation) -> Result<OperationClaims, Refusal> {
     let claims = OperationClaims::decode(signed.claims.clone())
         .map_err(|_| VerifyError::Malformed("the claims cannot be decoded"))?;
     let is_entitled = match signer.identity.role {
@@ -29,5 +34,5 @@ pub fn verify(verifier: &Verifier, signed: &SignedOperation) -> Result<(Operatio
         Role::Coordinator => !claims.is_user,
         Role::Store | Role::Scheduler | Role::Liveness | Role::Names | Role::Agent | Role::Operator => false,
     };
-    if is_entitled { Ok((claims, signer)) } else { Err(Refusal::WrongSigner(signer.identity.clone())) }
+    if is_entitled { Ok(claims) } else { Err(Refusal::WrongSigner(signer.identity.clone())) }
 }

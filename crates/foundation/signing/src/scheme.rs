@@ -2,7 +2,7 @@
 
 use pki::{Identity, KeyHash};
 use proto::signing::v1::CertifiedKey;
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256};
 use world::Wall;
 
 /// The purpose of a signature. A signature for one purpose is invalid for all others.
@@ -17,21 +17,28 @@ pub enum Domain {
 }
 
 impl Domain {
-    /// The bytes that a key signs for `message`.
-    pub(crate) fn payload(self, message: &[u8]) -> Vec<u8> {
+    /// The bytes that a key signs for the message with this SHA-256.
+    pub(crate) fn payload(self, digest: &[u8; 32]) -> Vec<u8> {
         let label: &[u8] = match self {
             Domain::Operation => b"mainstay operation v1\0",
             Domain::Command => b"mainstay command v1\0",
             Domain::AuditSegment => b"mainstay audit segment v1\0",
         };
-        [label, &sha256(message)].concat()
+        [label, digest].concat()
     }
 }
 
 /// The SHA-256 of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+    sha256_of(&[bytes])
+}
+
+/// The SHA-256 of the concatenation of `parts`.
+pub(crate) fn sha256_of(parts: &[&[u8]]) -> [u8; 32] {
+    let mut context = Context::new(&SHA256);
+    parts.iter().for_each(|part| context.update(part));
     let mut hash = [0; 32];
-    hash.copy_from_slice(digest(&SHA256, bytes).as_ref());
+    hash.copy_from_slice(context.finish().as_ref());
     hash
 }
 
@@ -87,8 +94,8 @@ pub(crate) trait KeySource: Send + Sync {
 
 /// The verifying half of a scheme.
 pub(crate) trait KeyCheck: Send + Sync {
-    /// The owner of `key`, if its certification is valid.
-    fn owner(&self, key: &CertifiedKey) -> Result<SignerInfo, VerifyError>;
+    /// The owner of `key`, if its certification is valid. `earlier` is the owner of another key with the same certificate.
+    fn owner(&self, key: &CertifiedKey, earlier: Option<&SignerInfo>) -> Result<SignerInfo, VerifyError>;
     /// Whether `value` is the signature of `payload` under `public_key`.
     fn matches(&self, public_key: &[u8; 32], payload: &[u8], value: &[u8]) -> bool;
 }

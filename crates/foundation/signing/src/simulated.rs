@@ -24,7 +24,7 @@ pub fn signer(world: &World, identity: Identity) -> Arc<Signer> {
 
 /// A verifier for the signatures of [`signer`].
 pub fn verifier() -> Arc<Verifier> {
-    Verifier::with_check(Box::new(KeyedHash))
+    Verifier::with_check(Box::new(KeyedHash), None)
 }
 
 /// Both, for a control process.
@@ -54,7 +54,7 @@ impl KeySource for NamedKey {
 struct KeyedHash;
 
 impl KeyCheck for KeyedHash {
-    fn owner(&self, key: &CertifiedKey) -> Result<SignerInfo, VerifyError> {
+    fn owner(&self, key: &CertifiedKey, _earlier: Option<&SignerInfo>) -> Result<SignerInfo, VerifyError> {
         let identity = str::from_utf8(&key.certificate).ok().and_then(|uri| uri.parse().ok());
         Ok(SignerInfo {
             identity: identity.ok_or(VerifyError::UnknownAuthority)?,

@@ -1,6 +1,10 @@
 //! The real scheme, with real certificates.
 
+use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use pki::{Authority, Identity, Role};
@@ -10,8 +14,11 @@ use proto::signing::v1::CertifiedKey;
 use rpc::tls::Credentials;
 use telemetry::metrics::Metrics;
 
-use crate::command::{self, Basis};
-use crate::operation::{self, OperationClaims};
+use crate::batch::COMMANDS_MAX;
+use crate::command::{self, Basis, SignedCommand};
+use crate::ed25519::Authorities;
+use crate::operation::{self, OperationClaims, SignedOperation};
+use crate::scheme::{KeyCheck, SignerInfo};
 use crate::{Domain, Refusal, Refusals, Signature, Signer, Verifier, VerifyError, simulated};
 
 const CELL: &str = "c.mainstay";
@@ -36,6 +43,141 @@ fn signer(authority: &Authority, role: Role) -> Arc<Signer> {
 fn verifier(authorities: &[&Authority]) -> Arc<Verifier> {
     let pem: String = authorities.iter().map(|authority| authority.certificate_pem.as_str()).collect();
     Verifier::new(move || pem.clone())
+}
+
+/// Counts the signatures that reach Ed25519.
+struct CountingCheck(Authorities, Arc<AtomicUsize>);
+
+impl KeyCheck for CountingCheck {
+    fn owner(&self, key: &CertifiedKey, earlier: Option<&SignerInfo>) -> Result<SignerInfo, VerifyError> {
+        self.0.owner(key, earlier)
+    }
+
+    fn matches(&self, public_key: &[u8; 32], payload: &[u8], value: &[u8]) -> bool {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.matches(public_key, payload, value)
+    }
+}
+
+/// A verifier, and a function that returns its number of verifications since the last call.
+fn counting_verifier(authority: &Authority, own: Option<&Signer>) -> (Arc<Verifier>, impl Fn() -> usize + use<>) {
+    let (pem, count) = (authority.certificate_pem.clone(), Arc::new(AtomicUsize::new(0)));
+    let check = CountingCheck(Authorities(Box::new(move || pem.clone())), Arc::clone(&count));
+    let verifier = Verifier::with_check(Box::new(check), own.map(|signer| Arc::clone(signer.operations())));
+    (verifier, move || count.swap(0, Ordering::Relaxed))
+}
+
+fn user_operation(signer: &Signer, subject: &str) -> SignedOperation {
+    operation::sign(signer, &OperationClaims { subject: subject.into(), is_user: true, ..<_>::default() })
+}
+
+/// Signs an empty request for each of `nodes`, as tasks do that are ready at the same time.
+fn sign_together(signer: &Signer, nodes: &[String]) -> Vec<SignedCommand> {
+    let request = TakeGuestRequest::default();
+    let mut tasks: Vec<Pin<Box<_>>> = nodes
+        .iter()
+        .map(|node| Box::pin(command::sign_batched(signer, node, 1, &request, Basis::Reason("test"))))
+        .collect();
+    let mut context = Context::from_waker(Waker::noop());
+    assert!(tasks.iter_mut().all(|task| task.as_mut().poll(&mut context).is_pending()));
+    let mut signed = Vec::new();
+    for task in &mut tasks {
+        let Poll::Ready(command) = task.as_mut().poll(&mut context) else { panic!("a batch waits for one turn only") };
+        signed.push(command);
+    }
+    signed
+}
+
+#[test]
+fn batch_shares_a_signature_but_binds_each_command() {
+    world_sim::run(async {
+        let authority = new_authority();
+        let (signer, request) = (signer(&authority, Role::Coordinator), TakeGuestRequest::default());
+        let (verifier, verifications) = counting_verifier(&authority, None);
+        let nodes: Vec<String> = (0..=COMMANDS_MAX).map(|number| format!("n{number}")).collect();
+        let signed = sign_together(&signer, &nodes);
+        let values: BTreeSet<_> = signed.iter().map(|it| it.signature.clone().unwrap().value).collect();
+        assert_eq!(values.len(), 2);
+        for (node, signed) in nodes.iter().zip(&signed) {
+            assert_eq!(command::verify(&verifier, node, &request, signed).unwrap().claims.node, *node);
+        }
+        assert_eq!(verifications(), 2);
+
+        let outsider = command::sign(&signer, "n0", 1, &request, Basis::Reason("outside of the batch"));
+        for claims in [signed[1].claims.clone(), outsider.claims] {
+            let swapped = SignedCommand { claims, ..signed[0].clone() };
+            let refusal = command::verify(&verifier, "n0", &request, &swapped).unwrap_err();
+            assert_eq!(refusal, Refusal::Forged(VerifyError::Mismatch));
+        }
+        let as_operation = verifier.verify(Domain::Operation, &signed[0].claims, signed[0].signature.as_ref().unwrap());
+        assert!(matches!(as_operation, Err(VerifyError::Malformed(_))));
+    });
+}
+
+#[test]
+fn one_key_for_operation_and_command_is_verified_once() {
+    world_sim::run(async {
+        let authority = new_authority();
+        let (control, api) = (signer(&authority, Role::Control), signer(&authority, Role::Api));
+        let (verifier, verifications) = counting_verifier(&authority, None);
+        let request = TakeGuestRequest::default();
+        let signed = |by: &Signer, of: &SignedOperation| command::sign(by, "n1", 1, &request, Basis::Operation(of));
+        let verify = |signed: &SignedCommand| command::verify(&verifier, "n1", &request, signed);
+
+        let own = user_operation(&control, "web");
+        assert_eq!(verify(&signed(&control, &own)).unwrap().operation.unwrap().subject, "web");
+        assert_eq!(verifications(), 1);
+        verify(&signed(&control, &user_operation(&api, "web"))).unwrap();
+        assert_eq!(verifications(), 2);
+
+        let mismatch = Refusal::Forged(VerifyError::Mismatch);
+        let altered = SignedOperation { claims: user_operation(&control, "db").claims, ..own.clone() };
+        assert_eq!(verify(&signed(&control, &altered)).unwrap_err(), mismatch);
+        let mut damaged = signed(&control, &own);
+        damaged.operation.as_mut().unwrap().signature.as_mut().unwrap().value = vec![0; 64].into();
+        assert_eq!(verify(&damaged).unwrap_err(), mismatch);
+        let coordinator = signer(&authority, Role::Coordinator);
+        let refusal = verify(&signed(&coordinator, &user_operation(&coordinator, "web"))).unwrap_err();
+        assert_eq!(refusal, Refusal::WrongSigner(identity(Role::Coordinator)));
+
+        control.enter_period(2);
+        let _earlier = verifications();
+        verify(&signed(&control, &own)).expect("an operation outlives its key");
+        assert_eq!(verifications(), 2);
+    });
+}
+
+#[test]
+fn verifiers_share_nothing_but_know_their_own_signer() {
+    world_sim::run(async {
+        let authority = new_authority();
+        let signer = signer(&authority, Role::Control);
+        let signed = user_operation(&signer, "web");
+        let counts = [None, None, Some(&*signer)].map(|own| {
+            let (verifier, verifications) = counting_verifier(&authority, own);
+            (0..2).for_each(|_| drop(operation::verify(&verifier, &signed).unwrap()));
+            verifications()
+        });
+        assert_eq!(counts, [1, 1, 0]);
+    });
+}
+
+#[test]
+fn next_key_of_a_certificate_needs_its_authority() {
+    world_sim::run(async {
+        let authority = new_authority();
+        let signer = signer(&authority, Role::Control);
+        let pem = Arc::new(parking_lot::Mutex::new(authority.certificate_pem.clone()));
+        let listed = Arc::clone(&pem);
+        let verifier = Verifier::new(move || listed.lock().clone());
+        let verify_in = |period| {
+            signer.enter_period(period);
+            verifier.verify(Domain::Command, b"text", &signer.sign(Domain::Command, b"text")).map(|it| it.period)
+        };
+        (1..10).for_each(|period| assert_eq!(verify_in(period), Ok(period)));
+        *pem.lock() = new_authority().certificate_pem.clone();
+        assert_eq!(verify_in(10), Err(VerifyError::UnknownAuthority));
+    });
 }
 
 #[test]

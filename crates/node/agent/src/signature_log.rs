@@ -16,29 +16,35 @@ const RETAINED: usize = 256;
 const UNWRITTEN_MAX: usize = 64;
 const KEY_ID_BYTES: usize = 16;
 
+type KeyId = [u8; KEY_ID_BYTES];
+
 /// The newest signed commands of a process, with their keys.
 #[derive(Default)]
 pub(crate) struct SignatureLog {
     commands: VecDeque<LoggedCommand>,
     /// How many of the newest commands are not in the log yet.
     unwritten: usize,
-    keys: BTreeMap<Vec<u8>, Bytes>,
+    keys: BTreeMap<KeyId, Bytes>,
+    /// The id of the key that was used last.
+    latest_key: KeyId,
     /// The ids of the keys that are in the log.
-    written_keys: BTreeSet<Vec<u8>>,
+    written_keys: BTreeSet<KeyId>,
 }
 
 struct LoggedCommand {
     record: Bytes,
-    key_ids: Vec<Vec<u8>>,
+    key_ids: [Option<KeyId>; 2],
 }
 
-fn key_id(key: &[u8]) -> Vec<u8> {
-    signing::sha256(key)[..KEY_ID_BYTES].to_vec()
+fn key_id(key: &[u8]) -> KeyId {
+    let hash = signing::sha256(key);
+    std::array::from_fn(|index| hash[index])
 }
 
+/// The signatures that have a key of their own.
 fn signatures_in(signed: &mut SignedCommand) -> impl Iterator<Item = &mut Signature> {
     let of_operation = signed.operation.as_mut().and_then(|operation| operation.signature.as_mut());
-    signed.signature.as_mut().into_iter().chain(of_operation)
+    signed.signature.as_mut().into_iter().chain(of_operation).filter(|signature| !signature.key.is_empty())
 }
 
 impl SignatureLog {
@@ -57,17 +63,22 @@ impl SignatureLog {
     /// Adds a command that is to be written.
     pub(crate) fn add(&mut self, node: &str, mut signed: SignedCommand) {
         for signature in signatures_in(&mut signed) {
-            let id = key_id(&signature.key);
-            // A copy, since the key is a slice of the whole request.
-            self.keys.entry(id.clone()).or_insert_with(|| Bytes::copy_from_slice(&signature.key));
-            signature.key = id.into();
+            if self.keys.get(&self.latest_key) != Some(&signature.key) {
+                self.latest_key = key_id(&signature.key);
+                // A copy, since the key is a slice of the whole request.
+                self.keys.entry(self.latest_key).or_insert_with(|| Bytes::copy_from_slice(&signature.key));
+            }
+            signature.key = Bytes::copy_from_slice(&self.latest_key);
         }
         self.unwritten += 1;
         self.push(node, &mut signed);
     }
 
     fn push(&mut self, node: &str, signed: &mut SignedCommand) {
-        let key_ids = signatures_in(signed).map(|signature| signature.key.to_vec()).collect();
+        let mut key_ids = [None; 2];
+        for (id, signature) in key_ids.iter_mut().zip(signatures_in(signed)) {
+            *id = KeyId::try_from(&signature.key[..]).ok();
+        }
         let record = agent_core::encode(node, &Entry::SignedCommand(signed.encode_to_vec().into()));
         self.commands.push_back(LoggedCommand { record, key_ids });
         self.commands.drain(..self.commands.len().saturating_sub(RETAINED.max(self.unwritten)));
@@ -83,7 +94,7 @@ impl SignatureLog {
         let mut records = Vec::new();
         let first = self.commands.len() - std::mem::take(&mut self.unwritten);
         for command in self.commands.range(first..) {
-            let new = command.key_ids.iter().filter(|id| self.written_keys.insert((*id).clone()));
+            let new = command.key_ids.iter().flatten().filter(|id| self.written_keys.insert(**id));
             let keys = new.filter_map(|id| self.keys.get(id));
             records.extend(keys.map(|key| agent_core::encode("", &Entry::SigningKey(key.clone()))));
             records.push(command.record.clone());
@@ -113,7 +124,7 @@ mod tests {
     #[test]
     fn each_key_is_written_once_and_retained_while_used() {
         let signed = |key: &'static [u8]| {
-            let signature = Some(Signature { key: Bytes::from_static(key), value: Bytes::new() });
+            let signature = Some(Signature { key: Bytes::from_static(key), ..Signature::default() });
             SignedCommand { signature, ..SignedCommand::default() }
         };
         let count = |records: Vec<Bytes>| {

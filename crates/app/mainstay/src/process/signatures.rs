@@ -20,7 +20,8 @@ pub fn start(
     health: &Health,
 ) -> anyhow::Result<Signatures> {
     let refusals = reported_refusals(world, metrics, health);
-    Ok(Signatures { signer: Signer::new(world, credentials)?, verifier: verifier(credentials), refusals })
+    let signer = Signer::new(world, credentials)?;
+    Ok(Signatures { verifier: Verifier::for_signer(&signer, authorities(credentials)), signer, refusals })
 }
 
 /// The refusals of a process. The latest one is a problem in `health`, and so in `mainstay status`.
@@ -31,10 +32,15 @@ pub fn reported_refusals(world: &World, metrics: &Metrics, health: &Health) -> A
     refusals
 }
 
-/// A verifier for every CA that the cell has had: an operation may be older than the current one.
+/// The verifier of one node.
 pub fn verifier(credentials: &Credentials) -> Arc<Verifier> {
+    Verifier::new(authorities(credentials))
+}
+
+/// Returns every CA that the cell has had: an operation may be older than the current one.
+fn authorities(credentials: &Credentials) -> impl Fn() -> String + Send + Sync + use<> {
     let credentials = credentials.clone();
-    Verifier::new(move || credentials.trust().trusted_at(Wall::default()))
+    move || credentials.trust().trusted_at(Wall::default())
 }
 
 /// Passes the retired CAs to `coordinator`, now and after each change.

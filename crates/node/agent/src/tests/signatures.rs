@@ -105,6 +105,35 @@ fn enforcement_and_logging_begin_at_format_3_for_good() {
 }
 
 #[test]
+fn batched_commands_are_executed_and_logged_with_proofs() {
+    let cell = Cell::new();
+    let process = start_enforcing(&cell);
+    let coordinator = signer(&process, Role::Coordinator, "c1");
+    let requests = [1, 2, 3].map(|number: u64| {
+        let coordinator = &coordinator;
+        async move {
+            let (kind, subject) = ("server.boot".to_owned(), guest(number.into()).to_string());
+            let claims = OperationClaims { id: id(number.into()), kind, subject, ..<_>::default() };
+            let (own, request) =
+                (operation::sign(coordinator, &claims), step(number, number.into(), build(number.into())));
+            let signed = command::sign_batched(coordinator, "n1", 0, &request, Basis::Operation(&own)).await;
+            PerformRequest { signature: Some(signed), ..request }
+        }
+    });
+    for request in process.run(futures_util::future::join_all(requests)) {
+        let SignedCommand { signature, operation, .. } = request.signature.clone().unwrap();
+        let (signature, operation) = (signature.unwrap(), operation.unwrap());
+        perform(&process, request.clone()).unwrap();
+        assert!(!signature.path.is_empty());
+        for part in [&signature.key, &signature.value, &signature.path, &operation.claims] {
+            assert!(log_contains(&cell, part));
+        }
+        assert!(perform(&process, request).unwrap_err().reason.contains("replay"));
+    }
+    assert_eq!(cell.machine.guests("n1").len(), 3);
+}
+
+#[test]
 fn other_mutating_calls_need_a_signature() {
     let cell = Cell::new();
     let process = start_enforcing(&cell);
