@@ -5,6 +5,7 @@
 mod folder;
 mod log;
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,6 +15,14 @@ use bytes::Bytes;
 use ring::rand::SecureRandom;
 
 use crate::{BoxFuture, Disk, DiskError, Folder, Host, Log, Mono, Tally, Wall, World};
+
+/// The random bytes that a thread fetches at once.
+const RANDOM_RESERVE_BYTES: usize = 512;
+
+thread_local! {
+    /// Unused random bytes, so that an id does not cost a system call.
+    static RANDOM_RESERVE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The operating system, with the logs of this process under one directory.
 pub struct OsHost {
@@ -60,7 +69,23 @@ impl Host for OsHost {
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
-        self.random.fill(bytes).expect("the kernel's random source does not fail once the system has booted");
+        let fetch = |bytes: &mut [u8]| {
+            self.random.fill(bytes).expect("the kernel's random source does not fail once the system has booted");
+        };
+        // Only numbers and ids. Keys and nonces must not repeat even after a snapshot of this process's memory is restored.
+        if !matches!(bytes.len(), 1..=8 | 16) {
+            return fetch(bytes);
+        }
+        RANDOM_RESERVE.with_borrow_mut(|reserve| {
+            if reserve.len() < bytes.len() {
+                reserve.resize(RANDOM_RESERVE_BYTES, 0);
+                fetch(reserve);
+            }
+            let left = reserve.len() - bytes.len();
+            bytes.copy_from_slice(&reserve[left..]);
+            reserve[left..].fill(0);
+            reserve.truncate(left);
+        });
     }
 
     fn disk(&self) -> Arc<dyn Disk> {
@@ -88,5 +113,22 @@ impl Disk for OsDisk {
         let opened = folder::OsFolder::open(path.to_path_buf());
         let opened = opened.map_err(|error| log::classify(&path.display().to_string(), &error))?;
         Ok(opened.map(|folder| Arc::new(folder) as Arc<dyn Folder>))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn ids_do_not_repeat_across_refills() {
+        let world = OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"));
+        let halves = (0..1000).flat_map(|_| {
+            let (_odd, id) = (world.random::<3>(), u128::from_le_bytes(world.random()));
+            [id as u64, (id >> 64) as u64]
+        });
+        assert_eq!(halves.collect::<BTreeSet<_>>().len(), 2000);
     }
 }
