@@ -11,6 +11,17 @@ use crate::name::Mac;
 const DRAWS: usize = 20;
 /// Maximum addresses to scan. Larger than any pool that can fill up, since a cell has fewer ports.
 const WALK_MAX: u128 = 1 << 20;
+/// The same for a brief search.
+const BRIEF_WALK_MAX: u128 = 256;
+
+/// How far the search for a free address goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// It has a constant cost, and may miss the last addresses of pools larger than a /24.
+    Brief,
+    /// It finds the last free address.
+    Complete,
+}
 
 /// An inclusive range of addresses of one family, with `first` <= `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,9 +77,10 @@ pub fn parse_range(text: &str) -> Option<IpNet> {
 }
 
 /// Chooses an address of `pools` that satisfies `free`. It is drawn at random, so that concurrent creates rarely
-/// collide. If draws keep failing, returns the next free address after a random start. `None` if all are taken.
+/// collide. If draws keep failing, returns the next free address after a random start. `None` if the search finds none.
 pub fn choose(
     pools: &[Pool],
+    search: Search,
     mut below: impl FnMut(u64) -> u64,
     mut free: impl FnMut(IpAddr) -> bool,
 ) -> Option<IpAddr> {
@@ -84,7 +96,11 @@ pub fn choose(
         }
     }
     let start = u128::from(below(drawable));
-    (0..total.min(WALK_MAX)).filter_map(|step| nth(pools, (start + step) % total)).find(|address| free(*address))
+    let steps = match search {
+        Search::Brief => BRIEF_WALK_MAX,
+        Search::Complete => WALK_MAX,
+    };
+    (0..total.min(steps)).filter_map(|step| nth(pools, (start + step) % total)).find(|address| free(*address))
 }
 
 fn nth(pools: &[Pool], mut index: u128) -> Option<IpAddr> {
@@ -233,12 +249,13 @@ mod tests {
             (seed >> 33) % limit
         };
         for _ in 0..12 {
-            let address = choose(&pools, &mut below, |address| !taken.contains(&address)).expect("one is free");
+            let address =
+                choose(&pools, Search::Complete, &mut below, |address| !taken.contains(&address)).expect("one is free");
             assert!(pools.iter().any(|pool| pool.contains(address)));
             assert!(taken.insert(address));
         }
-        assert_eq!(choose(&pools, &mut below, |address| !taken.contains(&address)), None);
-        assert_eq!(choose(&[], &mut below, |_| true), None);
+        assert_eq!(choose(&pools, Search::Complete, &mut below, |address| !taken.contains(&address)), None);
+        assert_eq!(choose(&[], Search::Complete, &mut below, |_| true), None);
     }
 
     #[test]
@@ -247,6 +264,7 @@ mod tests {
         let mut probes = 0;
         let found = choose(
             &pools,
+            Search::Complete,
             |limit| limit / 3,
             |_| {
                 probes += 1;
@@ -254,6 +272,20 @@ mod tests {
             },
         );
         assert!(found.is_some() && probes == 1);
+    }
+
+    #[test]
+    fn brief_search_of_a_full_pool_has_a_constant_cost() {
+        let probes = |cidr: &str| {
+            let mut probes = 0;
+            let is_free = |_| {
+                probes += 1;
+                false
+            };
+            assert_eq!(choose(&default_pools(&net(cidr), &[]), Search::Brief, |limit| limit / 3, is_free), None);
+            probes
+        };
+        assert_eq!(["10.0.0.0/24", "10.0.0.0/16", "10.0.0.0/8"].map(probes), [274, 276, 276]);
     }
 
     #[test]

@@ -100,7 +100,7 @@ pub(crate) fn for_gateway_node(
     let mut mappings = Vec::new();
     for (ip, _) in by_term(reader, FloatingTerm::Router(router))? {
         let Some(target) = &ip.target else { continue };
-        let port = reader.get::<Port>(&target.port)?;
+        let port = reader.shared::<Port>(&target.port)?;
         if !port.is_some_and(|(port, _)| port.node().is_some_and(&has_uplink)) {
             mappings.extend(mapping(&ip));
         }

@@ -16,7 +16,8 @@
 //! | `fip-use/<router>` | counter: floating IPs | a gateway stays while floating IPs use it |
 //! | `net-default/external` | the network | there is one default external network |
 
-use std::fmt::Display;
+use std::fmt::{Arguments, Display};
+use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
 use store::{Key, Record};
@@ -34,9 +35,19 @@ pub const MACS: &str = "mac/";
 /// Prefix of all per-network port counters.
 pub const NETWORK_USES: &str = "net-use/";
 
+/// A key in one allocation of its exact size, which a view retains.
+fn key(text: Arguments<'_>) -> Key {
+    const BYTES_MAX: usize = 96;
+    let mut buffer = [0; BYTES_MAX];
+    let mut rest = buffer.as_mut_slice();
+    let length = rest.write_fmt(text).ok().map(|()| BYTES_MAX - rest.len());
+    let written = length.and_then(|length| std::str::from_utf8(buffer.get(..length)?).ok());
+    Key::from(written.map_or_else(|| text.to_string(), str::to_owned))
+}
+
 /// The claim of an address.
 pub fn address(subnet: SubnetId, address: IpAddr) -> Key {
-    Key::from(format!("{}{address}", addresses_of(subnet)))
+    key(format_args!("{ADDRESSES}{subnet}/{address}"))
 }
 
 /// Prefix of a subnet's address claims.
@@ -46,12 +57,12 @@ pub fn addresses_of(subnet: SubnetId) -> String {
 
 /// The claim of a MAC address.
 pub fn mac(network: NetworkId, mac: Mac) -> Key {
-    Key::from(format!("{MACS}{network}/{mac}"))
+    key(format_args!("{MACS}{network}/{mac}"))
 }
 
 /// The number of ports on a network. Its revision changes with every change of its ports' addresses.
 pub fn network_use(network: NetworkId) -> Key {
-    Key::from(format!("{NETWORK_USES}{network}"))
+    key(format_args!("{NETWORK_USES}{network}"))
 }
 
 /// The number of subnets allocated from a pool. Its revision changes with every change of the pool's free space.
@@ -71,7 +82,7 @@ pub fn scope_use(scope: AddressScopeId) -> Key {
 
 /// A project's default group.
 pub fn default_group(project: &ProjectId) -> Key {
-    Key::from(format!("sg-default/{project}"))
+    key(format_args!("sg-default/{project}"))
 }
 
 /// The shared network that the cell created under this name.
@@ -132,7 +143,7 @@ pub fn named_in(project: impl Display, name: &str) -> String {
 
 /// The term of the subnets of a network.
 pub fn on(network: NetworkId) -> String {
-    Network::key_of(&network).to_text().into_owned()
+    [Network::TABLE, network.as_uuid().hyphenated().encode_lower(&mut [0; 36])].concat()
 }
 
 /// The term of the subnets allocated from a pool.

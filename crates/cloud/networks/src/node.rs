@@ -4,6 +4,7 @@
 //! Rules keep their references to remote groups; a group's cell-wide membership is sent once for all ports of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use node_spec::network::RouterInterface;
@@ -15,7 +16,7 @@ use crate::error::NetError;
 use crate::floating;
 use crate::group;
 use crate::group::{Remote, SecurityGroup, SecurityRule};
-use crate::keys::PortTerm;
+use crate::keys::{PORTS, PortTerm};
 use crate::name::{GroupId, NetworkId, RouterId};
 use crate::network::Network;
 use crate::plan;
@@ -35,8 +36,8 @@ pub struct Describer<'a> {
 }
 
 struct CachedNetwork {
-    network: Network,
-    subnets: Vec<(Subnet, Revision)>,
+    network: Arc<Network>,
+    subnets: Vec<(Arc<Subnet>, Revision)>,
 }
 
 impl<'a> Describer<'a> {
@@ -71,10 +72,11 @@ impl<'a> Describer<'a> {
         bridge: impl Fn(&str, &str) -> Option<String>,
     ) -> Result<Option<RouterState>, NetError> {
         let reader = self.reader;
-        let Some((router, _)) = reader.get::<Router>(&id)? else { return Ok(None) };
+        let Some((router, _)) = reader.shared::<Router>(&id)? else { return Ok(None) };
+        let router_nodes = reader.shared::<RouterNodes>(&id)?;
         let router_nodes =
-            reader.get::<RouterNodes>(&id)?.map_or_else(|| RouterNodes::none(id), |(router_nodes, _)| router_nodes);
-        let interfaces = plan::ports(reader, PortTerm::Router(id))?;
+            router_nodes.map_or_else(|| Arc::new(RouterNodes::none(id)), |(router_nodes, _)| router_nodes);
+        let interfaces = cached_ports(reader, PortTerm::Router(id))?;
         let networks: BTreeSet<NetworkId> = interfaces.iter().map(|(port, _)| port.network).collect();
         Ok(Some(RouterState {
             id: id.to_string(),
@@ -84,19 +86,19 @@ impl<'a> Describer<'a> {
             peers: router_nodes
                 .nodes
                 .iter()
+                .filter(|(_, name)| *name != node)
                 .map(|(node_index, name)| (*node_index, name.clone()))
-                .filter(|(_, name)| name != node)
                 .collect(),
             gateway: self.gateway(&router, node, router_nodes.gateway_node, bridge)?,
             finders: self.finders(&interfaces, &router_nodes)?,
-            routes: router.routes,
+            routes: router.routes.clone(),
         }))
     }
 
     /// For each subnet that the router joins through `interfaces`, the node that resolves unbound addresses.
     fn finders(
         &mut self,
-        interfaces: &[(Port, Revision)],
+        interfaces: &[(Arc<Port>, Revision)],
         router_nodes: &RouterNodes,
     ) -> Result<BTreeMap<IpNet, u16>, NetError> {
         let mut finders = BTreeMap::new();
@@ -161,9 +163,9 @@ impl<'a> Describer<'a> {
 
     fn cached(&mut self, id: NetworkId) -> Result<Option<&CachedNetwork>, NetError> {
         if !self.networks.contains_key(&id) {
-            let found = self.reader.get::<Network>(&id)?;
+            let found = self.reader.shared::<Network>(&id)?;
             let known = match found {
-                Some((network, _)) => Some(CachedNetwork { network, subnets: plan::subnets(self.reader, id)? }),
+                Some((network, _)) => Some(CachedNetwork { network, subnets: plan::cached_subnets(self.reader, id)? }),
                 None => None,
             };
             self.networks.insert(id, known);
@@ -174,12 +176,16 @@ impl<'a> Describer<'a> {
     /// The group's rules. A deleted group allows nothing.
     fn rules(&mut self, id: GroupId) -> Result<&[Rule], NetError> {
         if !self.rules.contains_key(&id) {
-            let group = self.reader.get::<SecurityGroup>(&id)?;
+            let group = self.reader.shared::<SecurityGroup>(&id)?;
             let rules = group.iter().flat_map(|(group, _)| &group.rules).filter_map(rule_of).collect();
             self.rules.insert(id, rules);
         }
         Ok(self.rules.get(&id).map_or(&[], Vec::as_slice))
     }
+}
+
+fn cached_ports(reader: &Reader<'_>, term: PortTerm<'_>) -> Result<Vec<(Arc<Port>, Revision)>, NetError> {
+    Ok(reader.shared_by::<Port>(PORTS, &term.text()).collect::<Result<Vec<_>, _>>()?)
 }
 
 fn floating_address((address, fixed, router): floating::FloatingMapping) -> FloatingAddress {
@@ -208,12 +214,12 @@ fn subnet_state(subnet: &Subnet) -> node_spec::Subnet {
 fn interfaces(
     reader: &Reader<'_>,
     network: NetworkId,
-    subnets: &[(Subnet, Revision)],
+    subnets: &[(Arc<Subnet>, Revision)],
 ) -> Result<Vec<RouterInterface>, NetError> {
     let mut interfaces = Vec::new();
-    for (port, _) in plan::ports(reader, PortTerm::Interfaces(network))? {
+    for (port, _) in cached_ports(reader, PortTerm::Interfaces(network))? {
         let Holder::Router(id) = port.holder else { continue };
-        let up = reader.get::<Router>(&id)?.is_some_and(|(router, _)| router.admin_state_up);
+        let up = reader.shared::<Router>(&id)?.is_some_and(|(router, _)| router.admin_state_up);
         if !up || !port.admin_state_up {
             continue;
         }

@@ -4,6 +4,7 @@
 //! choices. Dropping it releases its picks; see [`crate::picks`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use store::port::LIMITS;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
@@ -117,14 +118,22 @@ pub fn visible<R: OwnedResource>(
     requester: &Requester,
     id: &impl std::fmt::Display,
 ) -> Result<(R, Revision), NetError> {
-    match reader.get::<R>(id)? {
-        Some((record, revision))
-            if requester.owns(record.owner()) || record.is_shared_with(reader, &requester.project) =>
-        {
-            Ok((record, revision))
-        }
-        Some(_) | None => Err(NetError::missing(R::KIND, &id.to_string())),
-    }
+    let found = reader.get::<R>(id)?.filter(|(record, _)| is_visible(reader, requester, record));
+    found.ok_or_else(|| NetError::missing(R::KIND, &id.to_string()))
+}
+
+/// [`visible`] from the view's cache of decoded records.
+pub(crate) fn visible_cached<R: OwnedResource + Send + Sync>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &impl std::fmt::Display,
+) -> Result<(Arc<R>, Revision), NetError> {
+    let found = reader.shared::<R>(id)?.filter(|(record, _)| is_visible::<R>(reader, requester, record));
+    found.ok_or_else(|| NetError::missing(R::KIND, &id.to_string()))
+}
+
+fn is_visible<R: OwnedResource>(reader: &Reader<'_>, requester: &Requester, record: &R) -> bool {
+    requester.owns(record.owner()) || record.is_shared_with(reader, &requester.project)
 }
 
 /// The record with `id`, if `requester` may change it. A visible record of another project yields `Forbidden`.
@@ -236,9 +245,9 @@ impl<'a> Plan<'a> {
 
     /// A network on which the caller may create ports, required to stay unchanged until the commit. That includes its
     /// subnets, since ports get an address from each SLAAC subnet.
-    pub(crate) fn usable_network(&mut self, id: NetworkId) -> Result<Network, NetError> {
+    pub(crate) fn usable_network(&mut self, id: NetworkId) -> Result<Arc<Network>, NetError> {
         let (network, revision) = usable(self.reader, self.requester, id)?;
-        self.txn.unchanged(network.key(), revision);
+        self.txn.unchanged(Network::key_of(&id), revision);
         Ok(network)
     }
 
@@ -255,10 +264,17 @@ pub fn subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Subnet, R
     Ok(subnets)
 }
 
+/// [`subnets`] from the view's cache of decoded records.
+pub fn cached_subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Arc<Subnet>, Revision)>, NetError> {
+    let mut subnets = reader.shared_by::<Subnet>(keys::SUBNETS, &keys::on(network)).collect::<Result<Vec<_>, _>>()?;
+    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created, subnet.id));
+    Ok(subnets)
+}
+
 /// The network with `id`, if `requester` may create ports on it. External networks are visible to all projects, but
 /// usable only through routers.
-pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Network, Revision), NetError> {
-    let (network, revision) = visible::<Network>(reader, requester, &id)?;
+pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Arc<Network>, Revision), NetError> {
+    let (network, revision) = visible_cached::<Network>(reader, requester, &id)?;
     if !requester.owns(&network.standard.project) && !sharing::is_network_shared(reader, &network, &requester.project) {
         let text =
             format!("the network {id} is external: connect to it through a router, with a floating IP for each server");

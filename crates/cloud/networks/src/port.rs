@@ -5,6 +5,7 @@ mod binding;
 mod dhcp;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -179,7 +180,7 @@ pub(crate) fn build(
     let port_security = new.port_security.unwrap_or(network.port_security && !router);
     // A port intended as a router interface may already take the gateway address.
     let router = router || is_for_router(&new.device_owner);
-    let subnets = plan.subnets(network.id)?;
+    let subnets = plan::cached_subnets(plan.reader, network.id)?;
     let id = PortId::random(plan.world);
     let mac = pick_mac(plan, network.id, new.mac)?;
     let device_owner = holder.device_owner();
@@ -219,7 +220,7 @@ pub(crate) fn build(
         plan.txn.exists(network.key());
     }
     plan.txn.create(keys::mac(network.id, mac), owner_mark(id));
-    plan.txn.create(port.key(), port.encode());
+    plan.txn.create(Port::key_of(&id), port.encode());
     plan.txn.add(keys::network_use(network.id), 1, None);
     Ok(port)
 }
@@ -229,10 +230,10 @@ fn owner_mark(id: PortId) -> Bytes {
     Bytes::copy_from_slice(id.as_uuid().as_bytes())
 }
 
-fn claim_addresses(plan: &mut Plan<'_>, port: &Port, subnets: &[(Subnet, Revision)], claimed: &[FixedIp]) {
+fn claim_addresses(plan: &mut Plan<'_>, port: &Port, subnets: &[(Arc<Subnet>, Revision)], claimed: &[FixedIp]) {
     for fixed in claimed {
         let Some((subnet, revision)) = subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet) else { continue };
-        plan.txn.unchanged(subnet.key(), *revision);
+        plan.txn.unchanged(Subnet::key_of(&subnet.id), *revision);
         if !subnet.is_derived(port.mac, fixed.address) {
             plan.txn.create(keys::address(fixed.subnet, fixed.address), owner_mark(port.id));
         }
@@ -278,22 +279,22 @@ fn check_groups(
         return Err(NetError::Invalid(format!("A port has at most {GROUPS_MAX} security groups.")));
     }
     for id in &groups {
+        let key = SecurityGroup::key_of(id);
         // The default group may be created by this same plan.
-        let fresh = plan.txn.ops.iter().any(|op| *op.key() == SecurityGroup::key_of(id));
-        if fresh {
+        if plan.txn.ops.iter().any(|op| *op.key() == key) {
             continue;
         }
         let usable = |group: &SecurityGroup| {
             let owner = &group.standard.project;
             owner == project || plan.requester.owns(owner) || group.is_shared_with(plan.reader, project)
         };
-        let found = plan.reader.get::<SecurityGroup>(id)?.filter(|(group, _)| usable(group));
+        let found = plan.reader.shared::<SecurityGroup>(id)?.filter(|(group, _)| usable(group));
         let (group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::SecurityGroup, id))?;
         if group.standard.project == *project {
-            plan.txn.exists(group.key());
+            plan.txn.exists(key);
         } else {
             // It must still be shared, and a concurrent deletion or unsharing must notice the new port.
-            plan.txn.unchanged(group.key(), revision);
+            plan.txn.unchanged(key, revision);
             plan.txn.add(Resource::Port.use_key(&group.standard.project), 0, None);
         }
     }
@@ -403,7 +404,7 @@ fn permit_change(plan: &Plan<'_>, network: &Network, port: &Port, change: &Chang
 }
 
 fn change_mac(plan: &mut Plan<'_>, port: &mut Port, mac: Mac) -> Result<(), NetError> {
-    let subnets = plan.subnets(port.network)?;
+    let subnets = plan::cached_subnets(plan.reader, port.network)?;
     let derived = |fixed: &FixedIp| {
         subnets.iter().any(|(subnet, _)| subnet.id == fixed.subnet && subnet.is_derived(port.mac, fixed.address))
     };
@@ -424,7 +425,7 @@ pub(crate) fn change_addresses(
     port: &mut Port,
     list: &[IpRequest],
 ) -> Result<(), NetError> {
-    let subnets = plan.subnets(port.network)?;
+    let subnets = plan::cached_subnets(plan.reader, port.network)?;
     let device_owner = port.device_owner();
     let router = is_for_router(&device_owner);
     let before = std::mem::take(&mut port.fixed_ips);
@@ -513,7 +514,7 @@ pub(crate) fn remove(txn: &mut store::Txn, port: &Port, revision: Revision) {
 }
 
 /// A port's address with its subnet's prefix length, as nodes expect it.
-pub(crate) fn with_prefix(subnets: &[(Subnet, Revision)], fixed: &FixedIp) -> Option<IpNet> {
+pub(crate) fn with_prefix(subnets: &[(Arc<Subnet>, Revision)], fixed: &FixedIp) -> Option<IpNet> {
     let (subnet, _) = subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet)?;
     IpNet::new(fixed.address, subnet.cidr.prefix_len()).ok()
 }

@@ -95,7 +95,7 @@ pub(crate) fn claim(
     count: u64,
 ) -> Result<(), NetError> {
     let key = Quota::key_of(project);
-    let own = match reader.get::<Quota>(project)? {
+    let own = match reader.shared::<Quota>(project)? {
         Some((quota, revision)) => {
             txn.unchanged(key, revision);
             quota.limits.get(&resource).copied()

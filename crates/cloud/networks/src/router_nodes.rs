@@ -49,9 +49,10 @@ impl RouterNodes {
             .filter(|(_, name)| stays(name))
             .map(|(node_index, name)| (*node_index, name.clone()))
             .collect();
-        let assigned: BTreeSet<String> = by_index.values().cloned().collect();
+        let assigned: BTreeSet<&str> = self.nodes.values().map(String::as_str).collect();
+        let mut indexes = 1..=u16::MAX;
         for new in nodes.iter().filter(|name| !assigned.contains(**name)) {
-            if let Some(free) = (1..=u16::MAX).find(|node_index| !by_index.contains_key(node_index)) {
+            if let Some(free) = indexes.find(|node_index| !by_index.contains_key(node_index)) {
                 by_index.insert(free, (*new).to_owned());
             }
         }

@@ -3,7 +3,7 @@
 //! Each gets one when it is created. A coordinator assigns them to those created by an earlier release.
 
 use proto::network::state::v1 as pb;
-use store::{About, Key, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::World;
 use world::ids::uuid::Uuid;
 
@@ -57,7 +57,7 @@ fn claim(number: u32) -> Key {
 
 /// The VNI of the network or router with this id.
 pub fn of(reader: &Reader<'_>, owner: &Uuid) -> Result<Option<u32>, NetError> {
-    Ok(reader.get::<Segment>(owner)?.map(|(segment, _)| segment.number))
+    Ok(reader.shared::<Segment>(owner)?.map(|(segment, _)| segment.number))
 }
 
 /// Allocates a VNI for a new network or router.
@@ -92,16 +92,16 @@ pub(crate) fn release(plan: &mut Plan<'_>, owner: &Uuid) -> Result<(), NetError>
 pub fn allocate_missing(reader: &Reader<'_>, world: &World, most: usize) -> Result<Option<Txn>, NetError> {
     let mut txn = Txn::new();
     let mut allocated = 0;
-    let networks =
-        reader.all::<Network>().map(|found| found.map(|(it, revision)| (*it.id.as_uuid(), it.key(), revision)));
-    let routers =
-        reader.all::<Router>().map(|found| found.map(|(it, revision)| (*it.id.as_uuid(), it.key(), revision)));
-    for found in networks.chain(routers) {
-        let (owner, key, revision) = found?;
-        if allocated < most && reader.get::<Segment>(&owner)?.is_none() {
-            txn.unchanged(key, revision);
-            allocate_in(reader, world, &mut txn, owner)?;
-            allocated += 1;
+    for table in [Network::TABLE, Router::TABLE] {
+        for (key, entry) in reader.range(KeyRange::prefix(table.as_bytes())) {
+            let Some(owner) = key.as_bytes().get(table.len()..).and_then(|id| Uuid::try_parse_ascii(id).ok()) else {
+                continue;
+            };
+            if allocated < most && reader.entry_of::<Segment>(&owner).is_none() {
+                txn.unchanged(key.clone(), entry.modified);
+                allocate_in(reader, world, &mut txn, owner)?;
+                allocated += 1;
+            }
         }
     }
     Ok((allocated > 0).then_some(txn))

@@ -149,7 +149,7 @@ pub fn check_requests(
             PortRequest::Network { network, fixed_ip } => {
                 let (network, _) = plan::usable(reader, requester, *network)?;
                 permit_address(requester, &network, *fixed_ip)?;
-                let subnets = plan::subnets(reader, network.id)?;
+                let subnets = plan::cached_subnets(reader, network.id)?;
                 if subnets.is_empty() {
                     return Err(NetError::Invalid(format!("the network {} has no subnet", network.id)));
                 }
@@ -172,7 +172,7 @@ pub fn check_requests(
         }
     }
     for group in groups {
-        plan::visible::<SecurityGroup>(reader, requester, group)?;
+        plan::visible_cached::<SecurityGroup>(reader, requester, group)?;
     }
     Ok(())
 }
@@ -183,7 +183,7 @@ pub fn default_network(reader: &Reader<'_>, requester: &Requester) -> Result<Opt
     let mut only = None;
     let usable = plan::usable_networks(reader, &requester.project)?;
     for network in usable.iter().filter(|network| network.shared || !network.external) {
-        if !plan::subnets(reader, network.id)?.is_empty() && only.replace(network.id).is_some() {
+        if !plan::cached_subnets(reader, network.id)?.is_empty() && only.replace(network.id).is_some() {
             return Err(NetError::AmbiguousNetwork);
         }
     }

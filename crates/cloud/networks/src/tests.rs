@@ -1,6 +1,7 @@
 //! End-to-end planning tests on a memory store: the rules that tenants see, and the descriptions that nodes get.
 
 mod clients;
+mod differences;
 mod external;
 mod names;
 mod policies;
@@ -18,7 +19,7 @@ use store::{CommitError, KeyRange, Record, Revision, Store, Txn};
 use world::ids::uuid::Uuid;
 
 use super::*;
-use crate::affected::{ChangeSet, NodeChanges, Tracker};
+use crate::affected::{ChangeMark, ChangeSet, NodeChanges, Topic, Tracker, Urgency};
 use crate::network::NewNetwork;
 use crate::port::{IpRequest, NewPort};
 use crate::quota::{Quota, Resource};
@@ -28,6 +29,32 @@ use crate::subnet::{Gateway, NewSubnet};
 struct Cell {
     world: world::World,
     cloud: Networks,
+}
+
+struct Follower {
+    tracker: Tracker,
+    revision: Revision,
+    store: Arc<dyn Store>,
+}
+
+impl Follower {
+    /// Applies the new commits.
+    async fn next(&mut self) -> ChangeSet {
+        let (mut changes, head) = (ChangeSet::default(), self.store.head().await.unwrap());
+        let mut watch = self.store.watch(&KeyRange::all(), self.revision).await.unwrap();
+        while self.revision < head {
+            for batch in watch.next().await.unwrap() {
+                self.revision = batch.revision;
+                self.tracker.apply(&batch, &mut changes);
+            }
+        }
+        changes
+    }
+
+    /// No changes yet, marked with the last commit.
+    fn parts(&self, urgency: Urgency) -> NodeChanges {
+        NodeChanges { mark: ChangeMark { revision: self.revision.as_u64(), urgency }, ..NodeChanges::default() }
+    }
 }
 
 const NODE: &str = "node-1";
@@ -98,6 +125,15 @@ impl Cell {
         (server, ports.await.unwrap().remove(0))
     }
 
+    async fn migrate(&self, server: GuestId, node: &str) {
+        let limits = (usize::MAX, self.world.wall());
+        let bound = self.cloud.view().decide(|reader, txn| {
+            *txn = bind_ports(reader, server, (Some(node), "nova"), limits)?;
+            Ok::<_, NetError>(())
+        });
+        bound.await.unwrap();
+    }
+
     /// The descriptions of `port` and its network for its node.
     async fn described(&self, port: PortId) -> (NetworkSpec, PortState) {
         let described = self.cloud.read(|reader| {
@@ -114,6 +150,13 @@ impl Cell {
     /// A tracker of the current state.
     async fn tracker(&self) -> Tracker {
         self.cloud.read(Tracker::open).await.unwrap()
+    }
+
+    /// A tracker that can catch up with later commits.
+    async fn follower(&self) -> Follower {
+        let opened = self.cloud.read(|reader| Ok((Tracker::open(reader)?, reader.revision())));
+        let (tracker, revision) = opened.await.unwrap();
+        Follower { tracker, revision, store: Arc::clone(self.cloud.view().store()) }
     }
 
     /// All remaining keys, except counters at zero.
@@ -359,7 +402,7 @@ async fn default_group_members_reach_each_other_across_nodes() {
     let mut expected: Vec<ipnet::IpNet> = both.map(|fixed| fixed.address.into()).collect();
     expected.sort();
     assert_eq!(tracker.members(group), expected);
-    assert_eq!(tracker.nodes_referencing(group).map(|node| &**node).collect::<Vec<_>>(), [NODE, "node-2"]);
+    assert_eq!(tracker.subscribers(Topic::Group(group)).map(|node| &**node).collect::<Vec<_>>(), [NODE, "node-2"]);
 }
 
 #[tokio::test]
@@ -371,62 +414,55 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     let (_, first) = cell.server(&me, network.id, "node-1").await;
     let (gone, second) = cell.server(&me, network.id, "node-2").await;
     let [group] = first.groups[..] else { panic!("{first:?}") };
-    let (mut tracker, mut revision) =
-        cell.cloud.read(|reader| Ok((Tracker::open(reader)?, reader.revision()))).await.unwrap();
-    let all = tracker.all_on("node-1");
-    assert_eq!((all.networks, all.ports, all.groups), ([network.id].into(), [first.id].into(), [group].into()));
-    let mut watch = cell.cloud.view().store().watch(&KeyRange::all(), revision).await.unwrap();
-    let mut next = async |tracker: &mut Tracker| {
-        let mut affected = ChangeSet::default();
-        let head = cell.cloud.view().store().head().await.unwrap();
-        while revision < head {
-            for batch in watch.next().await.unwrap() {
-                revision = batch.revision;
-                affected.merge(tracker.apply(&batch));
-            }
-        }
-        affected
-    };
-    let on = |node: &str, parts: NodeChanges| (Arc::from(node), parts);
+    let (mut follower, on) = (cell.follower().await, |node: &str, parts: NodeChanges| (Arc::from(node), parts));
+    let (ports, members) = (Topic::Network(network.id), Topic::Group(group));
+    let topics = |changes: &ChangeSet| changes.topics.iter().map(|(it, mark)| (*it, mark.urgency)).collect::<Vec<_>>();
+    let all = follower.tracker.all_on("node-1");
+    assert_eq!((all.networks, all.ports), ([network.id].into(), [first.id].into()));
+    assert_eq!(all.complete, [ports, members].into());
 
     // The command that creates the guest describes its port, but not its group.
-    let (_, third) = cell.server(&me, network.id, "node-3").await;
-    let affected = next(&mut tracker).await;
-    let named = NodeChanges { groups: [group].into(), remote_networks: [network.id].into(), ..NodeChanges::default() };
-    let located = |port: PortId| NodeChanges { locations: [(network.id, port)].into(), ..NodeChanges::default() };
-    let nodes = [on("node-1", located(third.id)), on("node-2", located(third.id)), on("node-3", named)].into();
-    assert_eq!(affected, ChangeSet { nodes, members: [group].into(), ..ChangeSet::default() });
+    let (migrant, third) = cell.server(&me, network.id, "node-3").await;
+    let changes = follower.next().await;
+    let joined = NodeChanges { complete: [ports, members].into(), ..follower.parts(Urgency::Batched) };
+    assert_eq!(changes.nodes, [on("node-3", joined)].into());
+    assert_eq!(topics(&changes), [(ports, Urgency::Batched), (members, Urgency::Batched)]);
 
     // An unbound port is still a member of its group, and changes nothing else.
     let port = cell.port(&me, network.id).await.unwrap();
-    let affected = next(&mut tracker).await;
-    assert_eq!(affected, ChangeSet { members: [group].into(), ..ChangeSet::default() });
-    assert_eq!(tracker.nodes_referencing(group).count(), 3);
-    assert_eq!(tracker.members(group).len(), 4);
+    let changes = follower.next().await;
+    assert_eq!((changes.nodes.len(), topics(&changes)), (0, vec![(members, Urgency::Batched)]));
+    assert_eq!(follower.tracker.subscribers(members).count(), 3);
+    assert_eq!(follower.tracker.members(group).len(), 4);
     let rename = |id| {
         let rename = port::Change { name: Some("x".into()), ..port::Change::default() };
         cell.cloud.decide(&me, move |plan| port::update(plan, id, rename.clone()))
     };
     rename(port.id).await.unwrap();
-    assert!(next(&mut tracker).await.is_empty());
+    assert!(follower.next().await.is_empty());
     rename(second.id).await.unwrap();
-    let renamed = NodeChanges { ports: [second.id].into(), ..NodeChanges::default() };
-    assert_eq!(next(&mut tracker).await, ChangeSet { nodes: [on("node-2", renamed)].into(), ..ChangeSet::default() });
+    let changes = follower.next().await;
+    let renamed = NodeChanges { ports: [second.id].into(), ..follower.parts(Urgency::Prompt) };
+    assert_eq!((topics(&changes), changes.nodes), (vec![], [on("node-2", renamed)].into()));
 
     // The command that removes the guest also removes its port.
     let released = cell.cloud.read(|reader| release_ports(reader, gone, usize::MAX)).await.unwrap();
     cell.cloud.view().store().commit(released.txn).await.unwrap();
-    let affected = next(&mut tracker).await;
-    let unnamed = NodeChanges { unreferenced: [group].into(), ..NodeChanges::default() };
-    let nodes = [on("node-1", located(second.id)), on("node-2", unnamed), on("node-3", located(second.id))].into();
-    assert_eq!(affected, ChangeSet { nodes, members: [group].into(), ..ChangeSet::default() });
-    assert_eq!(tracker.all_on("node-2"), NodeChanges::default());
+    let changes = follower.next().await;
+    let left = NodeChanges { unreferenced: [group].into(), ..follower.parts(Urgency::Batched) };
+    assert_eq!(changes.nodes, [on("node-2", left)].into());
+    assert_eq!(topics(&changes), [(ports, Urgency::Batched), (members, Urgency::Batched)]);
+    assert_eq!(follower.tracker.all_on("node-2"), NodeChanges::default());
 
     let change = subnet::Change { dhcp: Some(false), ..subnet::Change::default() };
     cell.cloud.decide(&me, |plan| subnet::update(plan, subnet.id, change.clone())).await.unwrap();
-    let both = |port| NodeChanges { networks: [network.id].into(), ports: [port].into(), ..NodeChanges::default() };
-    let nodes = [on("node-1", both(first.id)), on("node-3", both(third.id))];
-    assert_eq!(next(&mut tracker).await, ChangeSet { nodes: nodes.into(), ..ChangeSet::default() });
+    let changes = follower.next().await;
+    let both =
+        |port| NodeChanges { networks: [network.id].into(), ports: [port].into(), ..follower.parts(Urgency::Prompt) };
+    assert_eq!(changes.nodes, [on("node-1", both(first.id)), on("node-3", both(third.id))].into());
+
+    cell.migrate(migrant, "node-1").await;
+    assert_eq!(topics(&follower.next().await), [(ports, Urgency::Prompt)]);
 }
 
 #[tokio::test]
@@ -438,9 +474,7 @@ async fn rule_with_a_remote_group_reaches_its_ports_nodes() {
     let (_, port) = cell.server(&me, network.id, "node-1").await;
     let [default] = port.groups[..] else { panic!("{port:?}") };
     let other = cell.cloud.decide(&me, |plan| group::create(plan, "one".into(), String::new(), None)).await.unwrap();
-    let (mut tracker, revision) =
-        cell.cloud.read(|reader| Ok((Tracker::open(reader)?, reader.revision()))).await.unwrap();
-    let mut watch = cell.cloud.view().store().watch(&KeyRange::all(), revision).await.unwrap();
+    let mut follower = cell.follower().await;
     let rule = group::NewRule {
         group: default,
         direction: RuleDirection::Ingress,
@@ -452,22 +486,14 @@ async fn rule_with_a_remote_group_reaches_its_ports_nodes() {
         description: String::new(),
     };
     let added = cell.cloud.decide(&me, |plan| group::add_rules(plan, std::slice::from_ref(&rule))).await.unwrap();
-    let mut next = async |tracker: &mut Tracker| {
-        let mut affected = ChangeSet::default();
-        for batch in watch.next().await.unwrap() {
-            affected.merge(tracker.apply(&batch));
-        }
-        affected.nodes.remove("node-1").unwrap()
-    };
-    let parts = next(&mut tracker).await;
-    assert_eq!(parts, NodeChanges { ports: [port.id].into(), groups: [other.id].into(), ..NodeChanges::default() });
-    assert_eq!(tracker.all_on("node-1").groups, [default, other.id].into());
+    let parts = follower.next().await.nodes.remove("node-1").unwrap();
+    let described = |follower: &Follower| NodeChanges { ports: [port.id].into(), ..follower.parts(Urgency::Prompt) };
+    assert_eq!(parts, NodeChanges { complete: [Topic::Group(other.id)].into(), ..described(&follower) });
+    let topics = [Topic::Network(network.id), Topic::Group(default), Topic::Group(other.id)];
+    assert_eq!(follower.tracker.all_on("node-1").complete, topics.into());
     cell.cloud.decide(&me, |plan| group::delete_rule(plan, added[0].1.id, None)).await.unwrap();
-    let parts = next(&mut tracker).await;
-    assert_eq!(
-        parts,
-        NodeChanges { ports: [port.id].into(), unreferenced: [other.id].into(), ..NodeChanges::default() }
-    );
+    let parts = follower.next().await.nodes.remove("node-1").unwrap();
+    assert_eq!(parts, NodeChanges { unreferenced: [other.id].into(), ..described(&follower) });
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use config::Settings;
 use coordinator::{OperationId, rendezvous};
+use futures_util::future::join_all;
 use names::{Directory, Status};
 use networks::affected::Tracker;
 use networks::{NetError, Network, NetworkId, Router, RouterId, RouterNodes, segment};
@@ -28,6 +29,10 @@ use crate::underlay;
 const STAGGER: Duration = Duration::from_secs(1);
 /// Maximum VNIs assigned per commit.
 const VNIS_PER_COMMIT: usize = 32;
+/// Maximum routers checked at once. Pushes to nodes wait meanwhile.
+const CHECKS_AT_ONCE: usize = 2048;
+/// Maximum concurrent commits.
+const WRITES_AT_ONCE: usize = 256;
 
 /// Returns the names of all live coordinators.
 pub type Coordinators = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
@@ -45,7 +50,7 @@ pub struct CellMembers {
 impl CellMembers {
     /// The unreachable nodes.
     pub(crate) fn unreachable(&self) -> BTreeSet<String> {
-        let agents = self.directory.of(Role::Agent).into_iter();
+        let agents = self.directory.unavailable(Role::Agent).into_iter();
         let lost = agents.filter(|agent| matches!(agent.status, Status::Unreachable { .. }));
         lost.map(|agent| agent.identity.name.clone()).collect()
     }
@@ -71,7 +76,36 @@ pub(crate) enum RouterNodesError {
 }
 
 /// Routers to check, and when.
-pub(crate) type RouterSchedule = BTreeMap<RouterId, Mono>;
+#[derive(Default)]
+pub(crate) struct RouterSchedule {
+    by_time: BTreeSet<(Mono, RouterId)>,
+    routers: BTreeSet<RouterId>,
+}
+
+impl RouterSchedule {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.routers.is_empty()
+    }
+
+    /// Schedules a router, unless it is scheduled already.
+    fn add(&mut self, router: RouterId, when: Mono) {
+        if self.routers.insert(router) {
+            self.by_time.insert((when, router));
+        }
+    }
+
+    /// Removes the router that has been due for longest.
+    fn take(&mut self, now: Mono) -> Option<RouterId> {
+        self.by_time.first().filter(|(when, _)| *when <= now)?;
+        let (_, router) = self.by_time.pop_first()?;
+        self.routers.take(&router)
+    }
+}
+
+/// The nodes of each network of a router.
+type NetworkNodes<'n> = BTreeMap<NetworkId, BTreeSet<&'n str>>;
+/// Whether a node is connected and reachable.
+type IsConnected<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 impl RouterReconciler {
     /// Schedules routers whose nodes may have changed.
@@ -83,49 +117,76 @@ impl RouterReconciler {
         for router in routers {
             let key = OperationId::from_uuid(*router.as_uuid());
             let rank = rendezvous::rank(key, &self.others.own, all.iter().map(String::as_str));
-            due.entry(router).or_insert(now + STAGGER.saturating_mul(rank));
+            due.add(router, now + STAGGER.saturating_mul(rank));
         }
     }
 
     /// Gives nodes to the routers that have none yet, such as those of an earlier release. They are down until then, and
     /// have no gateway node that waiting for the nodes to connect would preserve.
     pub(crate) async fn assign_missing(&self, tracker: &Tracker) {
-        let is_missing =
-            |router: &RouterId| self.view.peek(|reader| reader.entry(&RouterNodes::key_of(router)).is_none());
-        let now = self.world.now();
-        let mut missing = tracker.routers().into_iter().filter(is_missing).map(|router| (router, now)).collect();
-        self.write(&mut missing, tracker, |_| true).await;
-    }
-
-    /// Stores the updates that are due. Failed ones stay scheduled.
-    pub(crate) async fn write(&self, due: &mut RouterSchedule, tracker: &Tracker, is_connected: impl Fn(&str) -> bool) {
-        let now = self.world.now();
-        let ready: Vec<RouterId> = due.iter().filter(|(_, when)| **when <= now).map(|(router, _)| *router).collect();
-        for router in ready {
-            match self.assign(router, &tracker.nodes_of(router), &is_connected).await {
-                Ok(()) => drop(due.remove(&router)),
-                Err(error) => {
-                    tracing::info!(%router, %error, "failed to store the nodes of a router, will retry");
-                    due.insert(router, now + STAGGER);
-                    // The others would likely fail for the same reason, and pushes to nodes are waiting.
-                    return;
-                }
+        let (mut missing, now) = (RouterSchedule::default(), self.world.now());
+        for router in tracker.routers() {
+            if self.view.peek(|reader| reader.entry_of::<RouterNodes>(&router).is_none()) {
+                missing.add(router, now);
             }
         }
+        while !missing.is_empty() && self.write(&mut missing, tracker, &|_: &str| true).await {}
+    }
+
+    /// Stores some of the updates that are due. Returns whether all succeeded; failed ones stay scheduled.
+    pub(crate) async fn write(
+        &self,
+        due: &mut RouterSchedule,
+        tracker: &Tracker,
+        is_connected: IsConnected<'_>,
+    ) -> bool {
+        let now = self.world.now();
+        let (mut routers, mut writes) = (Vec::new(), Vec::new());
+        for _ in 0..CHECKS_AT_ONCE {
+            let Some(router) = due.take(now) else { break };
+            let nodes = tracker.nodes_of(router);
+            let is_needed =
+                self.view.peek(|reader| self.plan_assignment(reader, &mut Txn::new(), router, &nodes, is_connected));
+            // The write reports an error.
+            if is_needed.unwrap_or(true) {
+                routers.push(router);
+                writes.push(self.assign(router, nodes, is_connected));
+            }
+            if writes.len() == WRITES_AT_ONCE {
+                break;
+            }
+        }
+        let results = join_all(writes).await;
+        let mut is_stored = true;
+        for (router, result) in routers.into_iter().zip(results) {
+            let Err(error) = result else { continue };
+            // The others have likely failed for the same reason.
+            if std::mem::take(&mut is_stored) {
+                tracing::info!(%router, %error, "failed to store the nodes of a router, will retry");
+            }
+            due.add(router, self.world.now() + STAGGER);
+        }
+        is_stored
     }
 
     async fn assign(
         &self,
         router: RouterId,
-        nodes: &BTreeMap<NetworkId, BTreeSet<&str>>,
-        is_connected: &impl Fn(&str) -> bool,
+        nodes: NetworkNodes<'_>,
+        is_connected: IsConnected<'_>,
     ) -> Result<(), RouterNodesError> {
         let change =
-            |reader: &Reader<'_>, txn: &mut Txn| self.plan_assignment(reader, txn, router, nodes, is_connected);
-        if !self.view.peek(|reader| change(reader, &mut Txn::new()))? {
-            return Ok(());
-        }
+            |reader: &Reader<'_>, txn: &mut Txn| self.plan_assignment(reader, txn, router, &nodes, is_connected);
         self.view.decide_until(self.world.now() + STAGGER, change).await.map(drop)
+    }
+
+    /// Whether `node` reaches the external network of `router`, and so translates the floating IPs of its own ports.
+    pub(crate) fn has_uplink(&self, router: RouterId, node: &str) -> bool {
+        self.view.peek(|reader| {
+            let router = reader.shared::<Router>(&router).ok().flatten();
+            let physical = router.and_then(|(router, _)| physical_network(reader, &router).ok().flatten());
+            physical.is_some_and(|physical| underlay::bridge(reader, &self.settings, node, &physical).is_some())
+        })
     }
 
     /// Whether the node assignment of `router` must change for `joined`, the nodes of its networks. If so, adds the
@@ -135,13 +196,13 @@ impl RouterReconciler {
         reader: &Reader<'_>,
         txn: &mut Txn,
         router: RouterId,
-        joined: &BTreeMap<NetworkId, BTreeSet<&str>>,
-        is_connected: &impl Fn(&str) -> bool,
+        joined: &NetworkNodes<'_>,
+        is_connected: IsConnected<'_>,
     ) -> Result<bool, RouterNodesError> {
-        let found = reader.get::<RouterNodes>(&router)?;
-        let Some((router, _)) = reader.get::<Router>(&router)? else { return Ok(false) };
+        let found = reader.shared::<RouterNodes>(&router)?;
+        let Some((router, _)) = reader.shared::<Router>(&router)? else { return Ok(false) };
         let router_nodes =
-            found.as_ref().map_or_else(|| RouterNodes::none(router.id), |(router_nodes, _)| router_nodes.clone());
+            found.as_ref().map_or_else(|| Arc::new(RouterNodes::none(router.id)), |(stored, _)| Arc::clone(stored));
         let nodes: BTreeSet<&str> = joined.values().flatten().copied().collect();
         let gateway_node = self.gateway_node(reader, &router, &router_nodes, &nodes, is_connected)?;
         let mut finders = BTreeMap::new();
@@ -151,7 +212,7 @@ impl RouterReconciler {
             );
         }
         let next = router_nodes.with_nodes(&nodes, gateway_node, &finders);
-        if next == router_nodes {
+        if next == *router_nodes {
             return Ok(false);
         }
         // Deleting the router also deletes this record.
@@ -171,20 +232,13 @@ impl RouterReconciler {
         router: &Router,
         router_nodes: &RouterNodes,
         nodes: &BTreeSet<&'n str>,
-        is_connected: &impl Fn(&str) -> bool,
+        is_connected: IsConnected<'_>,
     ) -> Result<Option<&'n str>, RouterNodesError> {
-        let Some(gateway) = router.gateway else { return Ok(None) };
-        let Some((network, _)) = reader.get::<Network>(&gateway.network)? else { return Ok(None) };
-        let Some(provider) = network.provider else { return Ok(None) };
-        let eligible = |node: &&&str| {
-            is_connected(node) && underlay::bridge(reader, &self.settings, node, &provider.physical).is_some()
-        };
-        let eligible: Vec<&str> = nodes.iter().filter(eligible).copied().collect();
-        Ok(choose(
-            router.id.as_uuid(),
-            router_nodes.gateway_node.and_then(|node_index| router_nodes.nodes.get(&node_index)),
-            &eligible,
-        ))
+        let Some(physical) = physical_network(reader, router)? else { return Ok(None) };
+        let present = router_nodes.gateway_node.and_then(|node_index| router_nodes.nodes.get(&node_index));
+        let is_eligible =
+            |node: &&str| is_connected(node) && underlay::bridge(reader, &self.settings, node, &physical).is_some();
+        Ok(candidates(router.id.as_uuid(), present, nodes).find(is_eligible))
     }
 
     /// Chooses the node that resolves the virtual IPs of `network`, among its `nodes`.
@@ -194,20 +248,16 @@ impl RouterReconciler {
         router_nodes: &RouterNodes,
         network: NetworkId,
         nodes: &BTreeSet<&'n str>,
-        is_connected: &impl Fn(&str) -> bool,
+        is_connected: IsConnected<'_>,
     ) -> Result<Option<&'n str>, RouterNodesError> {
-        let mut eligible = Vec::new();
-        for node in nodes {
+        let present = router_nodes.finders.get(&network).and_then(|node_index| router_nodes.nodes.get(node_index));
+        for node in candidates(network.as_uuid(), present, nodes) {
             if is_connected(node) && underlay::isolation_reason(reader, &self.settings, node)?.is_none() {
-                eligible.push(*node);
+                return Ok(Some(node));
             }
         }
-        if eligible.is_empty() {
-            // Hosts may be up even if all their agents are disconnected.
-            eligible.extend(nodes);
-        }
-        let present = router_nodes.finders.get(&network).and_then(|node_index| router_nodes.nodes.get(node_index));
-        Ok(choose(network.as_uuid(), present, &eligible))
+        // Hosts may be up even if all their agents are disconnected.
+        Ok(candidates(network.as_uuid(), present, nodes).next())
     }
 
     /// Assigns VNIs to networks and routers without one.
@@ -224,11 +274,23 @@ impl RouterReconciler {
     }
 }
 
-/// Chooses a node from `eligible`: the current one if possible, else the first in the rendezvous order of `id`.
-fn choose<'n>(id: &Uuid, present: Option<&String>, eligible: &[&'n str]) -> Option<&'n str> {
-    let stays = eligible.iter().find(|node| present.is_some_and(|present| present == **node));
+/// The physical network behind the gateway of a router.
+fn physical_network(reader: &Reader<'_>, router: &Router) -> Result<Option<String>, store::DecodeError> {
+    let Some(gateway) = router.gateway else { return Ok(None) };
+    let network = reader.shared::<Network>(&gateway.network)?;
+    Ok(network.and_then(|(network, _)| Some(network.provider.as_ref()?.physical.clone())))
+}
+
+/// The candidates for a role: the node that has it, then all in the rendezvous order of `id`, which is computed only if
+/// they are needed.
+fn candidates<'n>(id: &Uuid, present: Option<&String>, nodes: &BTreeSet<&'n str>) -> impl Iterator<Item = &'n str> {
     let key = OperationId::from_uuid(*id);
-    stays.or_else(|| eligible.iter().max_by_key(|node| (rendezvous::weight(key, node), **node))).copied()
+    let ordered = std::iter::once_with(move || {
+        let mut weighted: Vec<_> = nodes.iter().map(|node| (rendezvous::weight(key, node), *node)).collect();
+        weighted.sort_unstable();
+        weighted.into_iter().rev().map(|(_, node)| node)
+    });
+    present.and_then(|present| nodes.get(present.as_str())).copied().into_iter().chain(ordered.flatten())
 }
 
 #[cfg(test)]
@@ -257,10 +319,10 @@ mod tests {
                 },
             };
             let network = NetworkId::from_uuid(Uuid::from_u128(7));
-            let joined = [(network, ["a", "b", "c"].into())].into();
+            let joined: NetworkNodes<'_> = [(network, ["a", "b", "c"].into())].into();
             let finder = async |gone: &[String]| {
                 reconciler
-                    .assign(created.id, &joined, &|node: &str| !gone.iter().any(|gone| gone == node))
+                    .assign(created.id, joined.clone(), &|node: &str| !gone.iter().any(|gone| gone == node))
                     .await
                     .unwrap();
                 let router_nodes =

@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use world::ids::uuid::Uuid;
 
-use super::{ChangeSet, NodeName, TrackedPort, Tracker, remove};
+use super::Tracker;
+use super::changes::{ChangeSet, NodeName, Urgency};
+use super::maps::remove;
+use super::tracked::TrackedPort;
 use crate::name::{FloatingIpId, NetworkId, PortId, RouterId};
 use crate::router_nodes::RouterNodes;
 
@@ -19,8 +22,10 @@ pub type ResourcesByNode = BTreeMap<NodeName, BTreeSet<Uuid>>;
 /// The nodes of a router.
 #[derive(Debug, Default)]
 struct Assignment {
-    nodes: BTreeSet<NodeName>,
+    /// Sorted.
+    nodes: Vec<NodeName>,
     gateway_node: Option<NodeName>,
+    finders: Vec<(NetworkId, NodeName)>,
 }
 
 #[derive(Debug, Default)]
@@ -36,7 +41,7 @@ impl Activations {
     fn add(&mut self, node: &NodeName, id: &Uuid, out: &mut ChangeSet) {
         self.new.entry(Arc::clone(node)).or_default().insert(*id);
         // Only a push confirms it.
-        out.on(node);
+        out.on(node, Urgency::Batched);
     }
 
     fn gateway_node(&self, router: RouterId) -> Option<NodeName> {
@@ -45,7 +50,7 @@ impl Activations {
 
     /// Records whether a port is disabled, and on which node.
     pub(super) fn note_port(&mut self, id: PortId, before: Option<&TrackedPort>, now: Option<&TrackedPort>) {
-        let disabled_on = |port: Option<&TrackedPort>| port.filter(|port| !port.is_enabled)?.node.clone();
+        let disabled_on = |port: Option<&TrackedPort>| port.filter(|port| !port.profile.is_enabled)?.node.clone();
         let (was, is) = (disabled_on(before), disabled_on(now));
         if was == is {
             return;
@@ -61,15 +66,16 @@ impl Activations {
     }
 
     /// Records the nodes of a router, and activates it on new ones and on a new gateway node.
-    pub(super) fn note_router_nodes(&mut self, id: RouterId, stored: Option<&RouterNodes>, out: &mut ChangeSet) {
+    fn note_assignment(&mut self, id: RouterId, now: Assignment, out: &mut ChangeSet) {
         let before = self.assignments.remove(&id).unwrap_or_default();
-        let name = |name: &String| NodeName::from(name.as_str());
-        let now = stored.map_or_else(Assignment::default, |stored| Assignment {
-            nodes: stored.nodes.values().map(name).collect(),
-            gateway_node: stored.gateway_node.and_then(|index| stored.nodes.get(&index)).map(name),
-        });
-        for node in now.nodes.difference(&before.nodes) {
+        for node in now.nodes.iter().filter(|node| before.nodes.binary_search(node).is_err()) {
             self.add(node, id.as_uuid(), out);
+        }
+        // Running guests depend on the nodes with a role.
+        let has_new_role = before.gateway_node != now.gateway_node
+            || before.finders.iter().any(|finder| !now.finders.contains(finder));
+        if has_new_role && !before.nodes.is_empty() {
+            out.router(id, Urgency::Prompt);
         }
         if before.gateway_node != now.gateway_node {
             if let Some(node) = before.gateway_node {
@@ -81,7 +87,7 @@ impl Activations {
                 self.add(node, id.as_uuid(), out);
             }
         }
-        if stored.is_some() {
+        if !now.nodes.is_empty() {
             self.assignments.insert(id, now);
         }
     }
@@ -110,9 +116,18 @@ impl Tracker {
         self.floating.of_port(port).map(|(id, _)| id)
     }
 
-    /// Whether a guest of `node` has a port on `network`.
-    pub fn has_network(&self, node: &str, network: NetworkId) -> bool {
-        self.locations.get(&network).is_some_and(|nodes| nodes.contains_key(node))
+    /// Records the stored nodes of a router.
+    pub(super) fn assign(&mut self, id: RouterId, stored: Option<&RouterNodes>, out: &mut ChangeSet) {
+        let mut now = stored.map_or_else(Assignment::default, |stored| {
+            let name = |index: &u16| stored.nodes.get(index).map(|node| self.node_name(node));
+            Assignment {
+                nodes: stored.nodes.values().map(|node| self.node_name(node)).collect(),
+                gateway_node: stored.gateway_node.as_ref().and_then(name),
+                finders: stored.finders.iter().filter_map(|(network, index)| Some((*network, name(index)?))).collect(),
+            }
+        });
+        now.nodes.sort_unstable();
+        self.activations.note_assignment(id, now, out);
     }
 
     /// Activates the resources that a change of a port concerns.
@@ -123,18 +138,18 @@ impl Tracker {
         now: &TrackedPort,
         out: &mut ChangeSet,
     ) {
-        let was_enabled = before.is_none_or(|before| before.is_enabled);
+        let was_enabled = before.is_none_or(|before| before.profile.is_enabled);
         let is_same_node = before.is_some_and(|before| before.node == now.node);
-        if let Some(node) = now.node.as_ref().filter(|_| now.is_enabled && !was_enabled && is_same_node) {
+        if let Some(node) = now.node.as_ref().filter(|_| now.profile.is_enabled && !was_enabled && is_same_node) {
             self.activations.add(node, id.as_uuid(), out);
         }
-        let is_same_interface = before.is_some_and(|before| before.router == now.router);
-        if now.router.is_some() && now.is_enabled && !(is_same_interface && was_enabled) {
-            for node in self.locations.get(&now.network).into_iter().flat_map(BTreeMap::keys) {
+        let is_same_interface = before.is_some_and(|before| before.profile.router == now.profile.router);
+        if now.profile.router.is_some() && now.profile.is_enabled && !(is_same_interface && was_enabled) {
+            for node in self.topics.nodes(now.profile.network) {
                 self.activations.add(node, id.as_uuid(), out);
             }
         }
-        if let Some(node) = now.gateway_of.and_then(|router| self.activations.gateway_node(router)) {
+        if let Some(node) = now.profile.gateway_of.and_then(|router| self.activations.gateway_node(router)) {
             self.activations.add(&node, id.as_uuid(), out);
         }
         if !is_same_node {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::maps::remove;
 use crate::name::{FloatingIpId, PortId, RouterId};
 
 #[derive(Debug, Default)]
@@ -15,7 +16,7 @@ impl Associations {
     pub(super) fn note(&mut self, id: FloatingIpId, now: Option<(PortId, RouterId)>) -> Option<(PortId, RouterId)> {
         let before = self.targets.remove(&id);
         if let Some((port, _)) = before {
-            super::remove(&mut self.to, &port, &id);
+            remove(&mut self.to, &port, &id);
         }
         if let Some((port, router)) = now {
             self.targets.insert(id, (port, router));

@@ -1,10 +1,11 @@
 //! Allocation of a port's addresses: as requested, or one of each IP version that the network has.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use store::Revision;
 
-use crate::address;
+use crate::address::{self, Search};
 use crate::error::NetError;
 use crate::keys;
 use crate::name::{Mac, SubnetId};
@@ -28,7 +29,7 @@ pub struct IpRequest {
 /// The context for allocating a port's addresses.
 pub(super) struct AddressAllocator<'a> {
     pub(super) network: &'a Network,
-    pub(super) subnets: &'a [(Subnet, Revision)],
+    pub(super) subnets: &'a [(Arc<Subnet>, Revision)],
     pub(super) mac: Mac,
     pub(super) router: bool,
     /// The port's device owner.
@@ -47,9 +48,10 @@ impl<'a> AddressAllocator<'a> {
 
     /// The subnets for addresses that the port does not specify. Those with a matching service type come first.
     fn candidates(&self) -> Vec<&'a Subnet> {
-        let usable = self.subnets.iter().map(|(subnet, _)| subnet).filter(|subnet| self.may_use(subnet));
-        let (special, general): (Vec<_>, Vec<_>) = usable.partition(|subnet| !subnet.service_types.is_empty());
-        [special, general].concat()
+        let usable = self.subnets.iter().map(|(subnet, _)| &**subnet).filter(|subnet| self.may_use(subnet));
+        let mut candidates: Vec<&Subnet> = usable.collect();
+        candidates.sort_by_key(|subnet| subnet.service_types.is_empty());
+        candidates
     }
 
     /// One IPv4 address, one allocated IPv6 address, and one address in each SLAAC subnet.
@@ -65,9 +67,9 @@ impl<'a> AddressAllocator<'a> {
             if of_version.is_empty() {
                 continue;
             }
-            let chosen = of_version.iter().find_map(|subnet| {
-                choose(plan, self.network, subnet).map(|address| FixedIp { subnet: subnet.id, address })
-            });
+            let mut by_priority =
+                of_version.chunk_by(|one, other| one.service_types.is_empty() == other.service_types.is_empty());
+            let chosen = by_priority.find_map(|subnets| choose_among(plan, self.network, subnets));
             found.push(chosen.ok_or_else(|| NetError::NoAddress(format!("network {}", self.network.id)))?);
         }
         self.add_derived(&mut found)?;
@@ -100,7 +102,7 @@ impl<'a> AddressAllocator<'a> {
             let address = match existing {
                 Some(existing) => Some(existing.address),
                 None if subnet.derives_addresses() => address::derived(&subnet.cidr, self.mac),
-                None => choose(plan, self.network, subnet),
+                None => choose(plan, self.network, subnet, Search::Complete),
             };
             let address = address.ok_or_else(|| NetError::NoAddress(format!("subnet {id}")))?;
             add(&mut found, FixedIp { subnet: id, address })?;
@@ -116,7 +118,7 @@ impl<'a> AddressAllocator<'a> {
         let subnet = match &wanted.subnet {
             Some(id) => self.subnet(id)?,
             None => {
-                let containing = self.subnets.iter().map(|(subnet, _)| subnet).find(|s| s.cidr.contains(&address));
+                let containing = self.subnets.iter().map(|(subnet, _)| &**subnet).find(|s| s.cidr.contains(&address));
                 let containing = containing.ok_or_else(|| {
                     NetError::Invalid(format!(
                         "IP address {address} is not a valid IP for any of the subnets on the network {}.",
@@ -158,7 +160,7 @@ impl<'a> AddressAllocator<'a> {
     }
 
     fn subnet(&self, id: &SubnetId) -> Result<&Subnet, NetError> {
-        let found = self.subnets.iter().map(|(subnet, _)| subnet).find(|subnet| subnet.id == *id);
+        let found = self.subnets.iter().map(|(subnet, _)| &**subnet).find(|subnet| subnet.id == *id);
         let found = found.ok_or_else(|| {
             NetError::Invalid(format!("the subnet {id} is not on the network {} of the port", self.network.id))
         })?;
@@ -205,12 +207,24 @@ fn check_count(count: usize) -> Result<(), NetError> {
     }
 }
 
+/// Chooses and reserves an address of the first subnet that has one. The last addresses of a large subnet are used only
+/// when the others are nearly full too, so that a full subnet is not scanned for every port.
+fn choose_among(plan: &mut Plan<'_>, network: &Network, subnets: &[&Subnet]) -> Option<FixedIp> {
+    let (last, earlier) = subnets.split_last()?;
+    let brief = earlier.iter().map(|subnet| (subnet, Search::Brief));
+    let complete = [last].into_iter().chain(earlier).map(|subnet| (subnet, Search::Complete));
+    brief.chain(complete).find_map(|(subnet, search)| {
+        choose(plan, network, subnet, search).map(|address| FixedIp { subnet: subnet.id, address })
+    })
+}
+
 /// Chooses a free address from the subnet's pools, and reserves it.
-fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet) -> Option<IpAddr> {
+fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet, search: Search) -> Option<IpAddr> {
     let (reader, world, picked) = (plan.reader, plan.world, &mut plan.picked);
     let host = network.host_address.map(IpAddr::V4);
     address::choose(
         &subnet.pools,
+        search,
         |below| world.random_below(below),
         |address| {
             let key = keys::address(subnet.id, address);

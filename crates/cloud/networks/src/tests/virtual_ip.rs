@@ -12,21 +12,18 @@ async fn gateway_node_translates_for_ports_without_uplink() {
     let (_, with_uplink) = cell.server(&me, inner, "leading").await;
     let (_, without_uplink) = cell.server(&me, inner, "ending").await;
     let unbound = cell.port(&me, inner).await.unwrap();
-    let (mut tracker, revision) =
-        cell.cloud.read(|reader| Ok((Tracker::open(reader)?, reader.revision()))).await.unwrap();
+    let mut follower = cell.follower().await;
     let mut ips = Vec::new();
     for port in [&with_uplink, &without_uplink, &unbound] {
         let target = Some(TargetRequest { port: port.id, fixed: None });
         let new = NewFloatingIp { target, ..NewFloatingIp::of(external) };
         ips.push(cell.cloud.decide(&me, |plan| floating::create(plan, new.clone())).await.unwrap());
     }
-    let mut affected = ChangeSet::default();
-    let mut watch = cell.cloud.view().store().watch(&KeyRange::all(), revision).await.unwrap();
-    while !affected.nodes.values().any(|parts| parts.routers.contains(&router)) {
-        watch.next().await.unwrap().iter().for_each(|batch| affected.merge(tracker.apply(batch)));
-    }
-    let notified: Vec<&str> = affected.nodes.keys().map(|node| &**node).collect();
-    assert_eq!(notified, ["ending", "leading"], "all nodes that run the router");
+    let changes = follower.next().await;
+    assert!(changes.routers.contains_key(&router), "one port is unbound");
+    let bound: Vec<&str> = changes.floating.keys().map(|(_, node)| &**node).collect();
+    assert_eq!(bound, ["ending", "leading"]);
+    assert_eq!(follower.tracker.nodes_running(router).count(), 2);
 
     let router_nodes =
         RouterNodes::none(router).with_nodes(&["leading", "ending"].into(), None, &[(inner, "ending")].into());

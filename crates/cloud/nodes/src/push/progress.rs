@@ -29,10 +29,10 @@ impl Progress {
         self.changed.insert(NodeName::clone(node));
     }
 
-    /// Forgets all nodes except those that match `stays`.
-    pub(super) fn retain(&mut self, stays: impl Fn(&str) -> bool) {
-        self.changed.extend(self.nodes.keys().filter(|node| !stays(node)).cloned());
-        self.nodes.retain(|node, _| stays(node));
+    /// Ends the session of `node`.
+    pub(super) fn disconnected(&mut self, node: &NodeName) {
+        self.nodes.remove(node);
+        self.changed.insert(NodeName::clone(node));
     }
 
     /// Records the resources that the commit of `revision` has activated.
@@ -45,20 +45,21 @@ impl Progress {
     }
 
     /// Records a successful push; `through`: it had all changes up to this revision.
-    pub(super) fn applied(&mut self, node: &NodeName, through: Option<u64>) {
-        if let (Some(progress), Some(through)) = (self.change(node), through) {
+    pub(super) fn applied(&mut self, node: &NodeName, through: u64) {
+        if let Some(progress) = self.change(node) {
             progress.is_synced = Some(true);
             progress.awaited.retain(|_, revision| *revision > through);
         }
     }
 
-    /// Records a failed push. Its ports and routers are in an unknown state until the retry succeeds.
-    pub(super) fn failed(&mut self, node: &NodeName, parts: &NodeChanges) {
+    /// Records a failed push of the changes up to `through`. Its ports and routers are in an unknown state until the
+    /// retry succeeds.
+    pub(super) fn failed(&mut self, node: &NodeName, parts: &NodeChanges, through: u64) {
         let Some(progress) = self.change(node) else { return };
         progress.is_synced.get_or_insert(false);
         let ports = parts.ports.iter().map(|port| *port.as_uuid());
         for id in ports.chain(parts.routers.iter().map(|router| *router.as_uuid())) {
-            progress.awaited.entry(id).or_insert(0);
+            progress.awaited.entry(id).or_insert(through);
         }
     }
 

@@ -1,12 +1,15 @@
 //! Tests of pushes to nodes that hang.
 
 mod confirmations;
+mod differences;
 
 use names::Directory;
 use networks::Port;
 use node_spec::Documents;
 use parking_lot::Mutex;
-use rpc::{Channel, Wire};
+use proto::agent::v1 as wire;
+use rpc::{Channel, Target, Wire};
+use telemetry::Cx;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -80,7 +83,7 @@ fn hanging_node_delays_only_its_own_pushes() {
         world.sleep(Duration::from_secs(5)).await;
         assert_eq!(recorded.calls(HANGING), 2, "a new session does not wait for the push to the previous one");
 
-        world.sleep(PUSH_WAIT_MAX).await;
+        world.sleep(call::CALL_WAIT_MAX).await;
         assert_eq!(recorded.calls(HANGING), 3, "a push that has timed out is retried");
     });
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::StreamExt;
 use networks::router::{self, Interface, NewRouter};
 use networks::{Networks, PortRequest, Requester, ServerNeeds, Subnet, port};
 use node_spec::GuestId;

@@ -1,0 +1,109 @@
+//! The compact form in which a port is tracked. Attributes that many ports have in common are stored once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use node_spec::packed::{PackedAddresses, pack_addresses};
+
+use super::changes::NodeName;
+use crate::name::{GroupId, NetworkId, RouterId};
+use crate::port::{Holder, Port};
+use crate::record::dhcp::plain_domain;
+
+/// The attributes that the ports of a project on a network usually share.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Profile {
+    pub(super) network: NetworkId,
+    pub(super) groups: Vec<GroupId>,
+    pub(super) project: String,
+    /// The domain of its host name; empty: the network's.
+    pub(super) domain: String,
+    /// The ranges of its allowed address pairs.
+    pairs: Vec<IpNet>,
+    pub(super) is_enabled: bool,
+    /// The router whose interface it is.
+    pub(super) router: Option<RouterId>,
+    /// The router whose gateway port it is.
+    pub(super) gateway_of: Option<RouterId>,
+}
+
+/// The tracked state of a port.
+#[derive(Debug)]
+pub(super) struct TrackedPort {
+    pub(super) profile: Arc<Profile>,
+    pub(super) node: Option<NodeName>,
+    pub(super) mac: [u8; 6],
+    /// The length of the addresses in `packed`.
+    address_bytes: u16,
+    /// Its packed addresses, then its host name if it is bound.
+    packed: Box<[u8]>,
+}
+
+impl TrackedPort {
+    /// Its addresses and its host name.
+    pub(super) fn unpack(&self) -> (PackedAddresses<'_>, &str) {
+        let (addresses, name) = self.packed.split_at_checked(self.address_bytes.into()).unwrap_or_default();
+        (PackedAddresses::new(addresses).unwrap_or_default(), std::str::from_utf8(name).unwrap_or_default())
+    }
+
+    /// Its allowed source addresses, which it contributes to its groups' members.
+    pub(super) fn source_ranges(&self) -> impl Iterator<Item = IpNet> {
+        self.unpack().0.iter().map(IpNet::from).chain(self.profile.pairs.iter().copied())
+    }
+
+    /// Its network and node, if it is bound.
+    pub(super) fn binding(&self) -> Option<(NetworkId, &NodeName)> {
+        Some((self.profile.network, self.node.as_ref()?))
+    }
+
+    /// Whether other nodes see no difference between both.
+    pub(super) fn is_located_like(&self, other: &TrackedPort) -> bool {
+        (self.binding(), self.mac, self.unpack()) == (other.binding(), other.mac, other.unpack())
+            && (&self.profile.project, &self.profile.domain) == (&other.profile.project, &other.profile.domain)
+    }
+}
+
+/// The profiles of all tracked ports.
+#[derive(Debug, Default)]
+pub(super) struct Profiles(BTreeSet<Arc<Profile>>);
+
+impl Profiles {
+    /// The tracked form of `port`, which is bound to `node`.
+    pub(super) fn track(&mut self, port: Port, node: Option<NodeName>) -> TrackedPort {
+        let mut packed = Vec::with_capacity(64);
+        pack_addresses(port.fixed_ips.iter().map(|fixed| fixed.address), &mut packed);
+        let address_bytes = u16::try_from(packed.len()).unwrap_or_default();
+        if node.is_some() {
+            packed.extend_from_slice(port.effective_host_name().as_bytes());
+        }
+        let (router, gateway_of) = match port.holder {
+            Holder::Router(router) => (Some(router), None),
+            Holder::Gateway(router) => (None, Some(router)),
+            Holder::Free { .. } | Holder::Server { .. } | Holder::Floating(_) => (None, None),
+        };
+        let profile = Profile {
+            network: port.network,
+            groups: port.groups,
+            project: port.standard.project.as_str().to_owned(),
+            domain: plain_domain(&port.dhcp.domain).unwrap_or_default(),
+            pairs: port.allowed_pairs.iter().map(|pair| pair.address.trunc()).collect(),
+            is_enabled: port.admin_state_up,
+            router,
+            gateway_of,
+        };
+        let profile = self.0.get(&profile).cloned().unwrap_or_else(|| {
+            let new = Arc::new(profile);
+            self.0.insert(Arc::clone(&new));
+            new
+        });
+        TrackedPort { profile, node, mac: *port.mac.as_bytes(), address_bytes, packed: packed.as_slice().into() }
+    }
+
+    /// Drops a port, and its profile if no other port has it.
+    pub(super) fn release(&mut self, port: TrackedPort) {
+        if Arc::strong_count(&port.profile) == 2 {
+            self.0.remove(&port.profile);
+        }
+    }
+}

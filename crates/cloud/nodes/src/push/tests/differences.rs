@@ -1,0 +1,190 @@
+//! Tests of the updates that nodes receive for port locations and group members.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use config::Document;
+use networks::{NetworkId, Networks, PortRequest, Requester, ServerNeeds, Subnet};
+use node_spec::{GuestId, packed};
+use proto::agent::v1::shared_update::Subject;
+use tonic::server::{Grpc, UnaryService};
+use tonic_prost::ProstCodec;
+
+use super::*;
+
+/// The requests that a node has received.
+#[derive(Default)]
+struct Received {
+    requests: Vec<wire::ApplyNetworksRequest>,
+    /// The revision of its copy of each network and group.
+    revisions: BTreeMap<Bytes, u64>,
+}
+
+/// An agent that checks digests and revisions.
+#[derive(Clone, Default)]
+struct Agent(Arc<Mutex<Received>>);
+
+fn subjects(request: &wire::ApplyNetworksRequest) -> Vec<Subject> {
+    let decode = |update: &Bytes| wire::SharedUpdate::decode(update.clone()).unwrap().subject.unwrap();
+    request.updates.iter().map(decode).collect()
+}
+
+impl UnaryService<wire::ApplyNetworksRequest> for Agent {
+    type Response = wire::ApplyNetworksResponse;
+    type Future = std::future::Ready<Result<tonic::Response<Self::Response>, Status>>;
+
+    fn call(&mut self, request: tonic::Request<wire::ApplyNetworksRequest>) -> Self::Future {
+        let (request, mut response) = (request.into_inner(), wire::ApplyNetworksResponse::default());
+        let digests: Vec<u8> = request.updates.iter().flat_map(|update| signing::sha256(update)).collect();
+        assert_eq!(request.update_digests, digests);
+        let mut received = self.0.lock();
+        for subject in subjects(&request) {
+            let (id, since, revision, behind) = match subject {
+                Subject::Locations(it) => (it.network, it.since, it.revision, &mut response.networks_behind),
+                Subject::Members(it) => (it.group, it.since, it.revision, &mut response.groups_behind),
+            };
+            if since <= received.revisions.get(&id).copied().unwrap_or(0) {
+                received.revisions.insert(id, revision);
+            } else {
+                behind.push(id);
+            }
+        }
+        received.requests.push(request);
+        std::future::ready(Ok(tonic::Response::new(response)))
+    }
+}
+
+impl Wire for Agent {
+    fn send(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
+        let agent = self.clone();
+        let codec = ProstCodec::<wire::ApplyNetworksResponse, wire::ApplyNetworksRequest>::default();
+        Box::pin(async move { Ok(Grpc::new(codec).unary(agent, request).await) })
+    }
+}
+
+struct Agents(BTreeMap<String, Agent>);
+
+impl Peers for Agents {
+    fn channel(&self, target: &Target, cx: &Cx) -> Channel {
+        Channel::new(Arc::new(self.0[&target.name].clone()), cx)
+    }
+}
+
+/// One network, with a server on each node.
+struct Cell {
+    world: World,
+    cloud: Networks,
+    me: Requester,
+    network: NetworkId,
+    agents: Arc<Agents>,
+    settings: Arc<Settings>,
+}
+
+impl Cell {
+    async fn start(nodes: usize, format: Format) -> Cell {
+        let world = world_sim::world();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
+        let (cloud, me) =
+            (Networks::new(&world, view.clone()), Requester { project: "p".parse().unwrap(), admin: true });
+        cloud.bootstrap(&me.project, &[]).await.unwrap();
+        let network = cloud.read(|reader| Ok(reader.all::<Subnet>().next().unwrap()?.0.network)).await.unwrap();
+        let agents = Arc::new(Agents((0..nodes).map(|node| (format!("n{node}"), Agent::default())).collect()));
+        let cell = Cell { world, cloud, me, network, agents, settings: Settings::defaults() };
+        cell.set_format(format);
+        cell.create(0..nodes).await;
+        let sessions = NodeSessions::new();
+        for node in cell.agents.0.keys() {
+            sessions.arrived(node, "", Some(1), InitialGuests::default());
+        }
+        let coordinators = Arc::new(|| vec!["c".to_owned()]);
+        let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
+        let (ring, peers) = (Ring::new(&cell.world, "test"), Arc::clone(&cell.agents) as Arc<dyn Peers>);
+        start(&view, &ring, &peers, &sessions, &cell.settings, no_documents, others);
+        cell
+    }
+
+    fn set_format(&self, format: Format) {
+        self.settings.take(Document { revision: self.settings.revision() + 1, format, ..Document::default() });
+    }
+
+    /// Creates a server on each of these nodes.
+    async fn create(&self, nodes: Range<usize>) {
+        for node in nodes.map(|node| format!("n{node}")) {
+            let requests = [PortRequest::Network { network: self.network, fixed_ip: None }];
+            let (server, node) = (GuestId::random(&self.world), Some(node.as_str()));
+            let needs = ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node, zone: "nova" };
+            self.cloud.decide(&self.me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
+        }
+    }
+
+    /// The new requests to each node, once all are due.
+    async fn requests(&self) -> Vec<Vec<wire::ApplyNetworksRequest>> {
+        self.world.sleep(Duration::from_secs(20)).await;
+        self.agents.0.values().map(|agent| std::mem::take(&mut agent.0.lock().requests)).collect()
+    }
+}
+
+/// For each update: whether it is complete, and its number of ports or IPv4 members.
+fn sizes(request: &wire::ApplyNetworksRequest) -> Vec<(bool, usize)> {
+    let size = |subject| match subject {
+        Subject::Locations(it) => (it.since == 0, packed::ports(&it).count()),
+        Subject::Members(it) => (it.since == 0, it.added.unwrap().hosts_v4.len() / 4),
+    };
+    subjects(request).into_iter().map(size).collect()
+}
+
+#[test]
+fn node_gets_differences_and_everything_after_a_gap() {
+    world_sim::run(async {
+        let cell = Cell::start(3, PACKED_FORMAT).await;
+        assert_eq!(sizes(&cell.requests().await[0][0]), [(true, 3); 2]);
+        cell.agents.0["n2"].0.lock().revisions.clear();
+        cell.create(0..1).await;
+        let requests = cell.requests().await;
+        assert_eq!(requests.iter().map(Vec::len).collect::<Vec<_>>(), [1, 1, 2]);
+        assert_eq!(sizes(&requests[0][0]), [(false, 1); 2]);
+        assert_eq!(requests[0][0].updates, requests[1][0].updates);
+        assert_eq!(sizes(&requests[2][1]), [(true, 4); 2]);
+        assert!(cell.requests().await.iter().all(Vec::is_empty), "an idle cell makes no calls");
+    });
+}
+
+#[test]
+fn previous_format_gets_unpacked_state_until_the_upgrade() {
+    world_sim::run(async {
+        let cell = Cell::start(2, Format::PREVIOUS).await;
+        let shape = |request: &wire::ApplyNetworksRequest| {
+            assert!(request.updates.is_empty() && request.update_digests.is_empty());
+            let locations = &request.locations[0];
+            let nodes: Vec<&str> = locations.ports.iter().map(|port| port.node.as_str()).collect();
+            (locations.is_complete, nodes.join(" "), request.groups[0].hosts_v4.len() / 4)
+        };
+        assert_eq!(shape(&cell.requests().await[0][0]), (true, "n1".to_owned(), 2));
+        cell.create(0..1).await;
+        let requests = cell.requests().await;
+        assert_eq!(shape(&requests[0][0]), (false, String::new(), 3));
+        assert_eq!(shape(&requests[1][0]), (false, "n0".to_owned(), 3));
+        cell.set_format(PACKED_FORMAT);
+        assert_eq!(sizes(&cell.requests().await[0][0]), [(true, 3); 2]);
+        cell.set_format(PACKED_FORMAT);
+        assert!(cell.requests().await.iter().all(Vec::is_empty), "other settings concern no node");
+    });
+}
+
+#[test]
+fn busy_wide_network_is_pushed_in_few_sweeps() {
+    world_sim::run(async {
+        let cell = Cell::start(150, PACKED_FORMAT).await;
+        cell.requests().await;
+        for node in 0..50 {
+            cell.create(node..node + 1).await;
+            cell.world.sleep(GATHER).await;
+        }
+        for requests in cell.requests().await {
+            assert!(requests.len() <= 12, "{} pushes", requests.len());
+            let updates: Vec<_> = requests.iter().flat_map(sizes).collect();
+            assert!(updates.iter().all(|(is_complete, _)| !is_complete));
+            assert_eq!(updates.iter().map(|(_, size)| size).sum::<usize>(), 2 * 50, "each change is sent once");
+        }
+    });
+}
