@@ -17,7 +17,7 @@ use world::World;
 const READ_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
-struct Collected {
+struct CollectedCommits {
     /// The relevant commits, without their other events.
     batches: Vec<Batch>,
     /// The newest revision that was read, relevant or not.
@@ -28,7 +28,7 @@ struct Collected {
 
 #[derive(Default)]
 struct Inbox {
-    collected: Mutex<Collected>,
+    collected: Mutex<CollectedCommits>,
     filled: Notify,
 }
 
@@ -53,7 +53,7 @@ impl Feed {
 
     /// Removes the collected commits. The last one has the newest revision, and may have no events.
     pub(super) fn take(&self) -> Result<Vec<Batch>, String> {
-        let Collected { mut batches, revision, failure } = std::mem::take(&mut *self.inbox.collected.lock());
+        let CollectedCommits { mut batches, revision, failure } = std::mem::take(&mut *self.inbox.collected.lock());
         let newer = revision.filter(|revision| batches.last().is_none_or(|last| last.revision < *revision));
         batches.extend(newer.map(|revision| Batch { revision, events: Vec::new() }));
         failure.map_or(Ok(batches), Err)

@@ -14,7 +14,7 @@ use super::*;
 
 /// The requests that a node has received.
 #[derive(Default)]
-struct Received {
+struct AgentState {
     requests: Vec<wire::ApplyNetworksRequest>,
     /// The revision of its copy of each network and group.
     revisions: BTreeMap<Bytes, u64>,
@@ -22,7 +22,7 @@ struct Received {
 
 /// An agent that checks digests and revisions.
 #[derive(Clone, Default)]
-struct Agent(Arc<Mutex<Received>>);
+struct Agent(Arc<Mutex<AgentState>>);
 
 fn subjects(request: &wire::ApplyNetworksRequest) -> Vec<Subject> {
     let decode = |update: &Bytes| wire::SharedUpdate::decode(update.clone()).unwrap().subject.unwrap();
