@@ -1,7 +1,7 @@
 //! Calls to other processes, through the current tape. Only calls with one request and one response can be recorded.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full};
+use prost::Message;
 use proto::recording::v1 as wire;
 use proto::recording::v1::event::Kind;
 use rpc::{Channel, Peers, Target, Verdict, Wire};
@@ -29,6 +30,29 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// `peers`, with their calls passing through the current tape.
 pub fn peers(peers: &Arc<dyn Peers>) -> Arc<dyn Peers> {
     Arc::new(RecordedPeers(Arc::clone(peers)))
+}
+
+/// The result of `live`, which sends `request` to `method` of `target`. For frequent calls: the messages are recorded from
+/// their values, which is cheaper than intercepting them in a channel of [`peers`]. In a replay, `live` must use such a
+/// channel, which returns the recorded result.
+pub async fn call<Q: Message, R: Message, F: Future<Output = Result<R, Status>>>(
+    target: &Target,
+    method: &'static str,
+    request: Q,
+    live: impl FnOnce(Q) -> F,
+) -> Result<R, Status> {
+    let call = Tape::current().filter(|tape| tape.script().is_none()).map(|tape| {
+        let slot = tape.log().push_call(&target.to_string(), method, &request);
+        RecordedCall { tape, slot }
+    });
+    let replay = if call.is_none() { inputs::current() } else { None };
+    let result = inputs::scope(replay, pin!(async move { live(request).await })).await;
+    match (call, &result) {
+        (Some(call), Ok(response)) => call.tape.log().complete_call(call.slot, response),
+        (Some(call), Err(status)) => call.fail(status.clone()),
+        (None, _) => {}
+    }
+    result
 }
 
 struct RecordedPeers(Arc<dyn Peers>);
@@ -60,11 +84,11 @@ impl RecordedWire {
         let RecordedWire { mut channel, tape, target } = self;
         let (head, body) = request.into_parts();
         let framed = body.collect().await?.to_bytes();
-        // A copy, which does not retain the encoder's larger buffer.
-        let message = Bytes::copy_from_slice(framed.get(PREFIX_BYTES..).unwrap_or_default());
+        let message = framed.slice(PREFIX_BYTES.min(framed.len())..);
         let method = head.uri.path();
         let call = wire::Call { target, method: method.to_owned(), request: message, ..<_>::default() };
-        let call = RecordedCall { slot: tape.push(Kind::Call(call)), tape };
+        let slot = tape.log().push(&Kind::Call(call));
+        let call = RecordedCall { tape, slot };
         let recorded = call.tape.script().map(|script| {
             script.lock().next(method, |kind| {
                 let Kind::Call(recorded) = kind else { return None };
@@ -114,22 +138,21 @@ impl RecordedCall {
         match framed.get(PREFIX_BYTES..) {
             _ if status.code() != Code::Ok => self.fail(status),
             None => self.fail(Status::internal("Missing response message.")),
-            Some(message) => self.tape.update(self.slot, message.len(), |event| {
-                if let Kind::Call(call) = event {
-                    call.response = Some(Bytes::copy_from_slice(message));
-                }
-            }),
+            Some(message) => {
+                self.complete(wire::Call { response: Some(Bytes::copy_from_slice(message)), ..<_>::default() });
+            }
         }
     }
 
     fn fail(&self, status: Status) {
         let is_overloaded = rpc::retry_after(status.metadata().as_ref()).is_some();
         let rpc::Error { verdict, reason } = status.into();
-        self.tape.update(self.slot, reason.len(), |event| {
-            if let Kind::Call(call) = event {
-                call.error = Some(wire::CallError { verdict: verdict.as_str().to_owned(), reason, is_overloaded });
-            }
-        });
+        let error = wire::CallError { verdict: verdict.as_str().to_owned(), reason, is_overloaded };
+        self.complete(wire::Call { error: Some(error), ..<_>::default() });
+    }
+
+    fn complete(&self, result: wire::Call) {
+        self.tape.log().complete(self.slot, &Kind::Call(result));
     }
 }
 

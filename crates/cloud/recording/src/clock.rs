@@ -32,14 +32,14 @@ impl Host for RecordedHost {
     fn now(&self) -> Mono {
         let Some(tape) = Tape::current() else { return self.0.now() };
         let nanos = tape.script().map_or_else(|| self.0.now().as_nanos(), |script| script.lock().monotonic_ns());
-        tape.add_reading(|transition, _| transition.monotonic_ns.push(nanos));
+        tape.log().add_reading(|transition, _| transition.monotonic_ns.push(nanos));
         Mono::from_nanos(nanos)
     }
 
     fn wall(&self) -> Wall {
         let Some(tape) = Tape::current() else { return self.0.wall() };
         let micros = tape.script().map_or_else(|| self.0.wall().as_micros(), |script| script.lock().wall_us());
-        tape.add_reading(|transition, _| transition.wall_us.push(micros));
+        tape.log().add_reading(|transition, _| transition.wall_us.push(micros));
         Wall::from_micros(micros)
     }
 
@@ -56,7 +56,7 @@ impl Host for RecordedHost {
             None => self.0.fill_random(bytes),
         }
         if let Some(tape) = tape.filter(|_| !is_key) {
-            tape.add_reading(|_, random| random.extend_from_slice(bytes));
+            tape.log().add_reading(|_, random| random.extend_from_slice(bytes));
         }
     }
 

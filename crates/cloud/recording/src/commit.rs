@@ -2,11 +2,9 @@
 
 use std::future::Future;
 
-use proto::recording::v1::change::Operation;
 use proto::recording::v1::event::Kind;
-use proto::recording::v1::precondition::Condition;
 use proto::recording::v1::{self as wire, CommitOutcome};
-use store::{CommitError, Key, Op, Precondition, Revision, Txn};
+use store::{CommitError, Key, Revision, Txn};
 
 use crate::tape::Tape;
 
@@ -33,7 +31,7 @@ pub async fn commit(
     live: impl Future<Output = Result<Revision, CommitError>>,
 ) -> Result<(), CommitFailure> {
     let tape = Tape::current();
-    let slot = tape.as_ref().map_or(0, |tape| tape.push(Kind::Commit(txn.map(to_wire).unwrap_or_default())));
+    let slot = tape.as_ref().map_or(0, |tape| tape.log().push_commit(txn));
     let recorded = tape.as_ref().and_then(|tape| tape.script()).map(|script| {
         let result = |kind: &Kind| {
             let Kind::Commit(commit) = kind else { return None };
@@ -46,12 +44,8 @@ pub async fn commit(
         None => describe(live.await),
     };
     if let Some(tape) = tape {
-        tape.update(slot, detail.len(), |event| {
-            if let Kind::Commit(commit) = event {
-                commit.set_outcome(outcome);
-                commit.detail.clone_from(&detail);
-            }
-        });
+        let result = wire::Commit { outcome: outcome.into(), detail: detail.clone(), ..<_>::default() };
+        tape.log().complete(slot, &Kind::Commit(result));
     }
     match outcome {
         CommitOutcome::Unspecified => std::future::pending().await,
@@ -73,25 +67,4 @@ fn describe(result: Result<Revision, CommitError>) -> (CommitOutcome, String) {
         Err(CommitError::Unknown { reason }) => (CommitOutcome::Unknown, reason),
         Err(CommitError::Invalid(error)) => (CommitOutcome::Invalid, error.tenant_reason()),
     }
-}
-
-fn to_wire(txn: &Txn) -> wire::Commit {
-    let preconditions = txn.preconditions.iter().map(|precondition| {
-        let condition = match precondition {
-            Precondition::Absent(_) => Condition::Exists(false),
-            Precondition::Exists(_) => Condition::Exists(true),
-            Precondition::RevisionIs(_, revision) => Condition::Revision(revision.as_u64()),
-            Precondition::CounterIs(_, number) => Condition::Counter(*number),
-        };
-        wire::Precondition { key: precondition.key().to_bytes(), condition: Some(condition) }
-    });
-    let changes = txn.ops.iter().map(|op| {
-        let (operation, limit) = match op {
-            Op::Put(_, value) => (Some(Operation::Put(value.clone())), None),
-            Op::Delete(_) => (None, None),
-            Op::Add { delta, limit, .. } => (Some(Operation::Add(*delta)), *limit),
-        };
-        wire::Change { key: op.key().to_bytes(), operation, limit }
-    });
-    wire::Commit { preconditions: preconditions.collect(), changes: changes.collect(), ..<_>::default() }
 }

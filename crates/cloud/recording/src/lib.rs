@@ -4,8 +4,8 @@
 //! it, so it replays by itself, and a long recording can omit transitions. While a transition runs, its task has a [`Tape`].
 //!
 //! - [`Tape`]: the events of one transition, as they are recorded or replayed.
-//! - [`RecordedView`], [`peers`], [`world_of`], [`commit()`]: the store, other processes, time and randomness, through the tape of
-//!   the running task. Without a tape they pass through. Values in memory use [`world::inputs`].
+//! - [`RecordedView`], [`peers`], [`call`], [`world_of`], [`commit()`]: the store, other processes, time and randomness, through
+//!   the tape of the running task. Without a tape they pass through. Values in memory use [`world::inputs`].
 //! - [`Recorder`]: the recordings of a process, in memory and, for operations that had failures, on disk.
 //! - [`offline`]: a world and peers that never respond, under a replay.
 //!
@@ -14,13 +14,14 @@
 mod calls;
 mod clock;
 mod commit;
+mod log;
 pub mod offline;
 mod recorder;
 mod script;
 mod tape;
 mod view;
 
-pub use calls::peers;
+pub use calls::{call, peers};
 pub use clock::{backoff, world_of};
 pub use commit::{CommitFailure, commit};
 pub use recorder::{OperationRecording, Query, Recorder, SubjectName};

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use proto::recording::v1 as wire;
 use proto::recording::v1::event::Kind;
-use store::{DecideError, DecideOutcome, ReadError, ReadSet, Reader, Revision, State, Txn, Value, View};
+use store::{DecideError, DecideOutcome, ReadError, Reader, Revision, State, Txn, View};
 
-use crate::tape::{Tape, read_size};
+use crate::tape::Tape;
 
 /// The part of a [`View`] that can be recorded. Cloning is cheap.
 #[derive(Clone)]
@@ -34,6 +33,18 @@ impl RecordedView {
         result.inspect_err(|error| recorded.fail(error))
     }
 
+    /// [`RecordedView::read`] without a request to the store: the state is at least as new as that of the previous read.
+    /// For the further reads of a step.
+    pub async fn read_again<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
+        // Otherwise the read may have to fetch records, or fail. The view of a replay is never loaded.
+        let cannot_fail = |reader: &Reader<'_>| reader.revision() > Revision::ZERO && !reader.has_unreadable();
+        if let Some(found) = self.0.peek(|reader| cannot_fail(reader).then(|| RecordedRead::begin().run(reader, &read)))
+        {
+            return Ok(found);
+        }
+        self.read(read).await
+    }
+
     /// [`View::peek`].
     pub fn peek<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
         let recorded = RecordedRead::begin();
@@ -50,7 +61,7 @@ impl RecordedView {
     pub async fn advanced(&self, seen: Revision) -> Revision {
         let revision = self.0.advanced(seen).await;
         if let Some(tape) = Tape::current() {
-            tape.discard_last_read();
+            tape.log().discard_last_read();
         }
         revision
     }
@@ -73,53 +84,21 @@ struct RecordedRead {
 impl RecordedRead {
     fn begin() -> RecordedRead {
         let tape = Tape::current();
-        let slot = tape.as_ref().map_or(0, |tape| tape.push(Kind::Read(wire::Read::default())));
+        let slot = tape.as_ref().map_or(0, |tape| tape.log().push_read());
         RecordedRead { tape, slot }
     }
 
     fn run<T>(&self, reader: &Reader<'_>, read: impl FnOnce(&Reader<'_>) -> T) -> T {
-        if self.tape.is_none() {
-            return read(reader);
-        }
+        let Some(tape) = &self.tape else { return read(reader) };
         let (found, read_set) = reader.observed(read);
-        self.succeed(reader.revision(), read_set);
+        tape.log().complete_read(self.slot, reader.revision(), &read_set);
         found
     }
 
-    fn succeed(&self, revision: Revision, read_set: ReadSet) {
-        if let Some(tape) = self.tape.as_ref().filter(|_| read_set.is_truncated) {
-            tape.truncate();
-        }
-        let entries = read_set.entries.into_iter().map(|(key, entry)| {
-            let (record, counter) = match entry.value {
-                Value::Record(record) => (record, None),
-                Value::Counter(counter) => (Bytes::new(), Some(counter)),
-            };
-            let (created, modified) = (entry.created.as_u64(), entry.modified.as_u64());
-            wire::Entry { key: key.into_bytes(), record, counter, created, modified }
-        });
-        let ranges = read_set.ranges.into_iter().map(|range| wire::KeyRange {
-            start: range.start.into_bytes(),
-            end: range.end.map(store::Key::into_bytes),
-        });
-        self.complete(wire::Read {
-            is_complete: true,
-            error: None,
-            revision: revision.as_u64(),
-            entries: entries.collect(),
-            absent: read_set.absent.into_iter().map(store::Key::into_bytes).collect(),
-            ranges: ranges.collect(),
-            indexed_tables: read_set.indexed_tables.into_iter().map(Bytes::from).collect(),
-        });
-    }
-
     fn fail(&self, error: &ReadError) {
-        self.complete(wire::Read { is_complete: true, error: Some(error.reason.clone()), ..<_>::default() });
-    }
-
-    fn complete(&self, read: wire::Read) {
         if let Some(tape) = &self.tape {
-            tape.update(self.slot, read_size(&read), |event| *event = Kind::Read(read));
+            let failed = wire::Read { is_complete: true, error: Some(error.reason.clone()), ..<_>::default() };
+            tape.log().complete(self.slot, &Kind::Read(failed));
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::recording::v1::event::Kind;
 use proto::recording::v1::{self as wire, Outcome};
 use world::Wall;
 
 use super::SubjectName;
+use crate::log::EventLog;
 use crate::tape::Tape;
 
 /// The most transitions in a recording, and their size. Those in the middle are omitted first.
@@ -21,8 +21,7 @@ const ERROR_BYTES_MAX: usize = 1024;
 pub(super) struct RecordingBuffer {
     summary: wire::Summary,
     operation: Bytes,
-    /// Each with its size.
-    transitions: Vec<(wire::Transition, usize)>,
+    transitions: Vec<EventLog>,
     count: u32,
     /// The tape of the transition in progress.
     pub(super) current: Option<Arc<Tape>>,
@@ -42,17 +41,18 @@ impl RecordingBuffer {
     /// Retains the transition in progress, if there is one. Returns the size of the recording.
     pub(super) fn end_transition(&mut self, after: Option<wire::Position>, now: Wall, has_memory: bool) -> usize {
         if let Some(tape) = self.current.take() {
-            let (transition, bytes) = tape.take();
+            let mut log = std::mem::take(&mut *tape.log());
+            log.shrink();
             self.count += 1;
             self.summary.updated_us = now.as_micros();
-            let took_us = now.as_micros().saturating_sub(transition.began_us);
-            let transition = wire::Transition { number: self.count, after, took_us, ..transition };
-            if let Some(error) = error_in(&transition) {
+            let took_us = now.as_micros().saturating_sub(log.transition.began_us);
+            (log.transition.number, log.transition.after, log.transition.took_us) = (self.count, after, took_us);
+            if let Some(error) = log.error() {
                 error[..error.floor_char_boundary(ERROR_BYTES_MAX)].clone_into(&mut self.summary.error);
             }
-            let failures = |transition: &wire::Transition| transition.before.as_ref().map_or(0, |it| it.failures);
-            self.transitions.pop_if(|(last, _)| (RETRIES_RETAINED..failures(&transition)).contains(&failures(last)));
-            self.transitions.push((transition, bytes));
+            let failures = |log: &EventLog| log.transition.before.as_ref().map_or(0, |it| it.failures);
+            self.transitions.pop_if(|last| (RETRIES_RETAINED..failures(&log)).contains(&failures(last)));
+            self.transitions.push(log);
         }
         let count_max = if has_memory { TRANSITIONS_MAX } else { 2 };
         while self.transitions.len() > count_max || (self.transitions.len() > 2 && self.bytes() > BYTES_MAX) {
@@ -64,7 +64,7 @@ impl RecordingBuffer {
     pub(super) fn summary(&mut self, subject_name: SubjectName, now: Wall) -> wire::Summary {
         if self.summary.subject_name.is_empty() {
             let name_in = |transition: &wire::Transition| subject_name(&self.summary.subject, transition);
-            let name = self.transitions.iter().find_map(|(transition, _)| name_in(transition));
+            let name = self.transitions.iter().find_map(|log| name_in(&log.snapshot()));
             let name = name.or_else(|| name_in(&self.current.as_ref()?.snapshot()));
             self.summary.subject_name = name.unwrap_or_default();
         }
@@ -80,23 +80,11 @@ impl RecordingBuffer {
             let took_us = now.as_micros().saturating_sub(transition.began_us);
             wire::Transition { number: self.count + 1, took_us, ..transition }
         });
-        let transitions = self.transitions.iter().map(|(transition, _)| transition.clone()).chain(current);
+        let transitions = self.transitions.iter().map(EventLog::snapshot).chain(current);
         wire::Recording { summary, operation: self.operation.clone(), transitions: transitions.collect() }
     }
 
     fn bytes(&self) -> usize {
-        self.operation.len() + self.transitions.iter().map(|(_, bytes)| bytes).sum::<usize>()
+        self.operation.len() + self.transitions.iter().map(EventLog::bytes).sum::<usize>()
     }
-}
-
-/// The reason for the undo that follows `transition`, or else for its retry.
-fn error_in(transition: &wire::Transition) -> Option<&str> {
-    let undo = transition.after.as_ref().and_then(|after| after.undo.as_ref());
-    undo.map(|undo| undo.reason.as_str()).or_else(|| {
-        transition.events.iter().find_map(|event| match &event.kind {
-            Some(Kind::Step(step)) if !step.reason.is_empty() => Some(step.reason.as_str()),
-            Some(Kind::Retry(reason)) => Some(reason.as_str()),
-            Some(_) | None => None,
-        })
-    })
 }
