@@ -23,6 +23,7 @@
 //! Deliberately absent: any knowledge of servers, images or networks; leases; clocks as proof of anything.
 
 pub mod carry;
+mod fields;
 pub mod name;
 pub mod period;
 pub mod progress;

@@ -4,6 +4,8 @@
 //! operation that runs on a subject and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a
 //! coordinator needs only one watch.
 
+mod heading;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +16,8 @@ use telemetry::{SpanId, TraceId};
 use world::Wall;
 
 use crate::name::Incarnation;
+
+pub use heading::Heading;
 
 world::uuid_id! {
     /// The id of an operation.
@@ -402,9 +406,27 @@ impl NewOperation {
     }
 }
 
+/// The next transaction on the way to an operation's end.
+pub(crate) enum Ending {
+    /// It removes unneeded entries of a journal that is too long to be removed with the operation.
+    Shorten(Txn),
+    /// It ends the operation, and begins the one that waits for its subject.
+    End(Txn),
+}
+
+/// Plans the end of `operation`, whose journal entries before `since` are not needed.
+pub(crate) fn ending(reader: &Reader<'_>, operation: &Operation, since: u32) -> Ending {
+    let (mut ended, mut shortened) = (Txn::new(), Txn::new());
+    end(reader, operation, &mut ended);
+    if ended.ops.len() > ENTRIES_AT_END_MAX && shorten(reader, operation, since, &mut shortened) {
+        return Ending::Shorten(shortened);
+    }
+    Ending::End(ended)
+}
+
 /// Removes entries before `since` with `txn`, if there are more than the end of an operation can remove. Returns whether there
 /// are.
-pub(crate) fn shorten(reader: &Reader<'_>, operation: &Operation, since: u32, txn: &mut Txn) -> bool {
+fn shorten(reader: &Reader<'_>, operation: &Operation, since: u32, txn: &mut Txn) -> bool {
     let entries: Vec<_> = reader.range(JournalEntry::of(operation.id)).collect();
     if entries.len() <= ENTRIES_AT_END_MAX {
         return false;

@@ -36,7 +36,7 @@ use world::World;
 use crate::name::{Incarnation, Name, Owner};
 use crate::period::AuthorityHash;
 use crate::queue::{Participant, Queues};
-use crate::record::{self, JournalEntry, Operation, OperationId, PREFIX};
+use crate::record::{self, Heading, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
 
@@ -379,10 +379,10 @@ impl Coordinator {
     /// an operation of this coordinator.
     async fn await_first_turn(&self, id: OperationId, changed: &Notify, participant: &Participant) {
         let lane = |reader: &Reader<'_>| {
-            let (operation, _) = reader.get::<Operation>(&id).ok().flatten()?;
+            let operation = Heading::of(reader.entry(&Operation::key_of(&id))?)?;
             (operation.owner == self.options.owner).then(|| {
-                let is_urgent =
-                    order::is_urgent(participant.classify(&operation), &operation, self.workflow(&operation));
+                let workflow = self.workflow_named(operation.kind, operation.version);
+                let is_urgent = order::is_urgent(participant.classify(&operation), &operation, workflow);
                 order::lane(is_urgent, reader.range(JournalEntry::of(id)).next().is_some())
             })
         };
@@ -411,7 +411,11 @@ impl Coordinator {
 
     /// The workflow of `operation`, if this release has that version of it.
     fn workflow(&self, operation: &Operation) -> Option<&Workflow> {
-        self.workflows.iter().find(|flow| flow.kind == operation.kind && flow.version == operation.version)
+        self.workflow_named(&operation.kind, operation.version)
+    }
+
+    fn workflow_named(&self, kind: &str, version: u32) -> Option<&Workflow> {
+        self.workflows.iter().find(|flow| flow.version == version && flow.kind == kind)
     }
 
     /// The incarnation of this process; `None` once it has lost its name.

@@ -2,7 +2,7 @@
 //!
 //! The evidence for that moment is the store's revision, which a signer cannot choose.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use members::RemovedMember;
@@ -65,7 +65,7 @@ fn was_valid(
 /// The latest operations that have ended. One that exists again is a replay; older replays have a key of an earlier period.
 #[derive(Default)]
 pub(crate) struct EndedOperations {
-    ids: BTreeSet<OperationId>,
+    ids: HashSet<OperationId>,
     order: VecDeque<OperationId>,
     since_period: usize,
 }

@@ -221,7 +221,7 @@ pub trait Conclusion<S: Send + Sync>: Send + Sync {
         Ok(Txn::new())
     }
 
-    /// Committed with the end of the operation.
+    /// Committed with the end of the operation. The store has just been read, so [`RecordedView::read_again`] suffices.
     async fn ended(&self, _cx: &StepCx, _state: &S, _outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }

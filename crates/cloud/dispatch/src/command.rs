@@ -17,6 +17,9 @@ use store::Reader;
 /// How long a command waits for a node to connect before the node counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The method that carries commands.
+const PERFORM: &str = "/mainstay.agent.v1.AgentService/Perform";
+
 /// How long to wait for the response to a command before resending it.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -84,11 +87,7 @@ impl Command {
         let Some(target) = agent(sessions, cx, node).await else {
             return Ok(CommandOutcome::Unreachable(format!("the node {node} is unreachable")));
         };
-        let needs_keys = matches!(
-            request.action,
-            Some(Action::Build(_) | Action::Start(_) | Action::Reboot(_) | Action::Attach(_) | Action::Reconfigure(_))
-        );
-        if let (true, Subject::Guest(guest)) = (needs_keys, subject) {
+        if let (true, Subject::Guest(guest)) = (request.action.as_ref().is_some_and(opens_volumes), subject) {
             request.keys = cx.view.read(|reader| keys(reader, guest)).await??;
         }
         request.operation = Some(wire::OperationRef {
@@ -98,12 +97,15 @@ impl Command {
             floor: cx.floor.as_u64(),
             created: cx.created.as_u64(),
         });
-        request.signature = sign(sessions, cx, node, &request);
+        request.signature = sessions.sign_batched(node, &request, Basis::of_operation(cx.signature.as_deref())).await;
         // The command gets a fresh deadline: the step may have waited for long.
         let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
-        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
-        match Box::pin(client.perform(request)).await.map_err(rpc::Error::from) {
-            Ok(response) => Ok(CommandOutcome::Done(response.into_inner())),
+        let channel = || cx.peers.channel(&target, &call);
+        let perform = |request: wire::PerformRequest| async move {
+            AgentServiceClient::new(channel()).perform(request).await.map(|response| response.into_inner())
+        };
+        match Box::pin(recording::call(&target, PERFORM, request, perform)).await.map_err(rpc::Error::from) {
+            Ok(response) => Ok(CommandOutcome::Done(response)),
             Err(error) => match error.verdict {
                 // Steps store the reason, and an empty one would read as success.
                 Verdict::No if error.reason.is_empty() => Ok(CommandOutcome::Refused("the node gave no reason".into())),
@@ -112,6 +114,14 @@ impl Command {
             },
         }
     }
+}
+
+/// Whether the node may open volumes of the guest for `action`.
+fn opens_volumes(action: &Action) -> bool {
+    if let Action::Build(build) = action {
+        return build.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty());
+    }
+    matches!(action, Action::Start(_) | Action::Reboot(_) | Action::Attach(_) | Action::Reconfigure(_))
 }
 
 /// The signature for a request that the step sends to `node`.

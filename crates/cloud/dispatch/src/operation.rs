@@ -157,6 +157,9 @@ impl AssignedOperation {
 /// that advertise support are preferred. If no coordinator is known to be live, picks one that has run before: the
 /// operation waits for it or for its successor.
 fn choose_owner(reader: &Reader<'_>, live: &[String], id: OperationId, kind: &str, version: u32) -> Option<String> {
+    if let [only] = live {
+        return Some(only.clone());
+    }
     let capable = live.iter().filter(|owner| name::runs(reader, owner, kind, version)).cloned();
     rendezvous::choice(id, capable)
         .or_else(|| rendezvous::choice(id, live.iter().cloned()))

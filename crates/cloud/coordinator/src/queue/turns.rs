@@ -163,6 +163,26 @@ mod tests {
         assert_eq!([Lane::Urgent, Lane::Started, Lane::Normal].map(count), [16, 12, 4]);
     }
 
+    /// A turn waits for the store's sync in progress and for its own, or for the CPU if that is busy for longer.
+    #[test]
+    fn turns_grow_until_the_cpu_is_busy() {
+        for (sync_ms, cpu_us) in [(1, 150), (10, 150), (10, 1000)] {
+            let (mut turns, mut now) = (Turns::<()>::new(1024), Mono::START);
+            let syncs = 2 * Duration::from_millis(sync_ms);
+            let rounds = (0..200).map(|_| {
+                let running: Vec<TurnId> = std::iter::from_fn(|| turns.try_start(now, Lane::Normal)).collect();
+                let cpu = Duration::from_micros(cpu_us * running.len() as u64);
+                now = now + cpu.max(syncs);
+                running.into_iter().for_each(|id| turns.release(now, id));
+                (cpu, cpu.max(syncs))
+            });
+            let (cpu, latencies): (Vec<Duration>, Vec<Duration>) = rounds.collect::<Vec<_>>().drain(100..).unzip();
+            let (busy, elapsed) = (cpu.iter().sum::<Duration>(), latencies.iter().sum::<Duration>());
+            assert!(busy > elapsed * 9 / 10, "{sync_ms} ms, {cpu_us} us: busy for {busy:?} of {elapsed:?}");
+            assert!(elapsed / 100 < LIMIT.target.max(2 * syncs) * 5 / 4, "{sync_ms} ms, {cpu_us} us: {elapsed:?}");
+        }
+    }
+
     #[test]
     fn cancelled_waiter_gets_no_turn() {
         let mut turns = Turns::new(1);

@@ -133,7 +133,7 @@ impl Admitter {
                     self.world.sleep(RETRY_PAUSE).await;
                 }
                 Some(Err(refusal)) => {
-                    self.remove(id, operation, revision, &refusal, on_refusal).await;
+                    Box::pin(self.remove(id, operation, revision, &refusal, on_refusal)).await;
                     return Admission::Stop;
                 }
             }

@@ -1,6 +1,7 @@
 //! Drives one operation from the position in its journal to its end: queues for turns, performs and records
 //! [transitions](super::transition), and backs off between them.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +10,14 @@ use origin::Origin;
 use planted::Bug;
 use prost::Message;
 use proto::recording::v1 as recorded;
+use proto::work::state::v1 as stored;
 use recording::{OperationRecording, Tape};
 use signing::Refusal;
-use store::{Record, Revision};
+use store::{DecodeError, Reader, Record, Revision};
 use tokio::sync::Notify;
 
 use super::admit::Admission;
-use super::transition::{BACKOFF_FIRST, Continuation, Machine, STALE};
+use super::transition::{BACKOFF_FIRST, Continuation, Machine, STALE, trace_of};
 use super::{Attempt, Coordinator, order};
 use crate::progress::{NextStep, Progress};
 use crate::queue::{Lane, Participant};
@@ -53,7 +55,9 @@ pub(super) async fn drive(
     let Some(mut drive) = load(coordinator, id, changed, participant).await else { return };
     let origin = Origin::background(&drive.machine.operation.kind, format!("part of operation {id}"));
     loop {
-        match origin::scope(Arc::clone(&origin), drive.advance()).await {
+        // Pinned in place: the future is large, and each wrapper would copy it.
+        let advanced = origin::scope(Arc::clone(&origin), pin!(drive.advance())).await;
+        match advanced {
             Ok(true) => return,
             Ok(false) => {}
             Err(StopReason::Lost) => {
@@ -65,7 +69,7 @@ pub(super) async fn drive(
                 // this name has it, then either that one has the name too, and this process learns that it must exit;
                 // or that one has ended, and this process continues the operation. Stopping in that case would leave
                 // the operation without an owner.
-                match load(coordinator, id, changed, participant).await {
+                match Box::pin(load(coordinator, id, changed, participant)).await {
                     Some(again) => drive = again,
                     None => return,
                 }
@@ -80,19 +84,21 @@ async fn load<'a>(
     changed: &'a Notify,
     participant: &'a Arc<Participant>,
 ) -> Option<Drive<'a>> {
-    let (mut operation, mut revision) = coordinator.reload(id).await?;
-    if operation.owner != coordinator.options.owner {
+    let mut found = read_operation(coordinator, id).await?;
+    if found.operation.owner != coordinator.options.owner {
         return None;
     }
-    if operation.incarnation != coordinator.incarnation()? && !planted::is(Bug::DrivesOtherIncarnation) {
+    if found.operation.incarnation != coordinator.incarnation()? && !planted::is(Bug::DrivesOtherIncarnation) {
         // It was assigned to an earlier incarnation of this name, by a process that may not know that this one has
         // replaced it.
-        coordinator.raise(operation, revision).await;
-        (operation, revision) = coordinator.reload(id).await?;
-        if operation.owner != coordinator.options.owner || operation.incarnation != coordinator.incarnation()? {
+        Box::pin(coordinator.raise(found.operation, found.revision)).await;
+        found = read_operation(coordinator, id).await?;
+        let Operation { owner, incarnation, .. } = &found.operation;
+        if *owner != coordinator.options.owner || *incarnation != coordinator.incarnation()? {
             return None;
         }
     }
+    let OperationRecords { operation, revision, created, journal, holds_subject } = found;
     let on_refusal = coordinator.workflow(&operation).and_then(|workflow| workflow.on_refusal);
     let admission = coordinator.admitter.admit(id, &operation, revision, on_refusal).await;
     let Admission::Run(signature) = admission else { return None };
@@ -103,15 +109,12 @@ async fn load<'a>(
         );
         return None;
     };
-    let journal = loop {
-        match coordinator.view.read_skipping_unreadable(|reader| read_journal(reader, id)).await {
-            Ok(Some(found)) => break found,
-            Ok(None) => return None,
-            Err(_) => coordinator.store_retries.wait(coordinator.ring.world(), super::RETRY_BACKOFF).await,
-        }
-    };
-    let (journal, created, runs) = journal;
-    if !runs {
+    let journal = journal
+        .inspect_err(|error| {
+            tracing::error!(operation = %id, %error, "cannot read the journal of an operation; it is not run");
+        })
+        .ok()?;
+    if !holds_subject {
         return None;
     }
     let left = journal.last().map_or(operation.budget_ms, |entry| entry.left_ms);
@@ -142,6 +145,8 @@ async fn load<'a>(
         failures: 0,
         participant,
         has_journalled_failure: false,
+        key: operation.key(),
+        trace: trace_of(coordinator, &operation),
         operation,
     };
     Some(Drive { machine, transitions: 0, recording })
@@ -165,24 +170,41 @@ fn begin_recording(
             has_predecessor,
             ..recorded::Summary::default()
         };
-        let unsigned = Operation { signature: None, ..operation.clone() };
-        (summary, unsigned.to_stored().encode_to_vec().into())
+        let unsigned = stored::Operation { signature: None, ..operation.to_stored() };
+        (summary, unsigned.encode_to_vec().into())
     })
 }
 
-/// The journal, the age of the operation, and whether it is the one that holds its subject.
-fn read_journal(reader: &store::Reader<'_>, id: OperationId) -> Option<(Vec<JournalEntry>, Revision, bool)> {
-    let entry = reader.entry(&Operation::key_of(&id))?;
-    let (operation, _) = Operation::decode_entry(entry).ok()?;
-    let journal = match record::journal(reader, id) {
-        Ok(journal) => journal,
-        Err(error) => {
-            tracing::error!(operation = %id, %error, "cannot read the journal of an operation; it is not run");
-            return None;
-        }
+/// The records of an operation, at one revision of the store.
+struct OperationRecords {
+    operation: Operation,
+    revision: Revision,
+    /// Its age.
+    created: Revision,
+    journal: Result<Vec<JournalEntry>, DecodeError>,
+    holds_subject: bool,
+}
+
+/// Waits for the store as long as necessary. Returns `None` if the operation has ended, or is unreadable.
+async fn read_operation(coordinator: &Coordinator, id: OperationId) -> Option<OperationRecords> {
+    let read = |reader: &Reader<'_>| {
+        let Some(entry) = reader.entry(&Operation::key_of(&id)) else { return Ok(None) };
+        let (operation, revision) = Operation::decode_entry(entry)?;
+        let holds_subject = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
+        let (created, journal) = (operation.began_at(entry), record::journal(reader, id));
+        Ok::<_, DecodeError>(Some(OperationRecords { operation, revision, created, journal, holds_subject }))
     };
-    let runs = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
-    Some((journal, operation.began_at(entry), runs))
+    loop {
+        match coordinator.view.read_skipping_unreadable(read).await {
+            Ok(Ok(found)) => return found,
+            Ok(Err(error)) => {
+                tracing::error!(operation = %id, %error, "cannot read an operation; it is not run");
+                return None;
+            }
+            Err(error) => tracing::warn!(%error, "cannot read an operation yet; retrying"),
+        }
+        coordinator.store_retries.wait(coordinator.ring.world(), super::RETRY_BACKOFF).await;
+    }
 }
 
 impl Drive<'_> {
@@ -200,7 +222,7 @@ impl Drive<'_> {
         match self.transition().await {
             Continuation::Next => {}
             Continuation::Reload => self.reload().await?,
-            Continuation::Retry(reason) => self.pause(&reason).await?,
+            Continuation::Retry(reason) => Box::pin(self.pause(&reason)).await?,
             Continuation::Ended => {
                 let has_failed = self.machine.progress.undoing();
                 if let Some(recording) = self.recording.take() {
@@ -215,7 +237,7 @@ impl Drive<'_> {
 
     async fn transition(&mut self) -> Continuation {
         let tape = self.recording.as_ref().map(|recording| recording.begin_transition(self.machine.position()));
-        let continuation = Tape::scope(tape, self.machine.transition()).await;
+        let continuation = Tape::scope(tape, pin!(self.machine.transition())).await;
         if let Some(recording) = &mut self.recording {
             recording.end_transition(self.machine.position());
             if std::mem::take(&mut self.machine.has_journalled_failure) {
@@ -233,15 +255,16 @@ impl Drive<'_> {
             self.transitions = 0;
         }
         self.transitions += 1;
-        let turn = std::pin::pin!(participant.take_turn(self.lane(next)));
-        let has_turn = matches!(select(turn, std::pin::pin!(changed.notified())).await, Either::Left(_));
+        let turn = pin!(participant.take_turn(self.lane(next)));
+        let has_turn = matches!(select(turn, pin!(changed.notified())).await, Either::Left(_));
         self.machine.extend_budget();
         has_turn
     }
 
     fn lane(&self, next: &NextStep) -> Lane {
         let machine = &self.machine;
-        let class = machine.participant.classify(&machine.operation);
+        let operation = machine.operation.heading();
+        let class = machine.participant.classify(&operation);
         let (is_aborted, is_finishing) = match next {
             NextStep::Run(step) => (machine.should_abort(*step), *step >= machine.workflow.no_return),
             NextStep::Undo(_) | NextStep::Fail(_) | NextStep::Succeed => (false, true),
@@ -249,7 +272,7 @@ impl Drive<'_> {
         if machine.failures > FAILURES_TRANSIENT_MAX && !is_aborted {
             return Lane::Normal;
         }
-        let is_urgent = is_finishing || order::is_urgent(class, &machine.operation, Some(machine.workflow));
+        let is_urgent = is_finishing || order::is_urgent(class, &operation, Some(machine.workflow));
         order::lane(is_urgent, self.transitions > 1 || machine.progress.entries > 0)
     }
 
@@ -293,7 +316,7 @@ impl Drive<'_> {
         let pause =
             if is_free { throttle::jitter(world, backoff) } else { coordinator.step_retries.pause(world, backoff) };
         let sleep = world.sleep(pause);
-        if let Either::Right(_) = select(sleep, std::pin::pin!(changed.notified())).await {
+        if let Either::Right(_) = select(sleep, pin!(changed.notified())).await {
             self.reload().await?;
         }
         Ok(())

@@ -7,7 +7,7 @@ use store_format::Mark;
 use crate::record::Operation;
 
 /// A scan serves one step for each this many operations, so a step's cost does not depend on the backlog.
-const SCANNED_PER_STEP: usize = 16;
+const SCANNED_PER_STEP: usize = 4;
 
 /// The floor as of the latest scan. An outdated one is lower, which only delays the nodes' cleanup.
 #[derive(Default)]

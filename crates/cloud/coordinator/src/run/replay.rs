@@ -17,7 +17,7 @@ use telemetry::Ring;
 use tokio::sync::Notify;
 use world::Mono;
 
-use super::transition::Machine;
+use super::transition::{Machine, trace_of};
 use super::{Coordinator, Options};
 use crate::progress::{NextStep, Progress};
 use crate::queue::Participant;
@@ -69,7 +69,7 @@ impl Replayer {
         let (operation, workflow) = self.load(recording)?;
         let before = transition.before.clone().unwrap_or_default();
         let (changed, participant) = (Notify::new(), Participant::new(&self.coordinator.queues));
-        participant.classify(&operation);
+        participant.classify(&operation.heading());
         let mut machine = Machine {
             coordinator: &self.coordinator,
             workflow,
@@ -85,6 +85,8 @@ impl Replayer {
             times: Vec::new(),
             participant: &participant,
             has_journalled_failure: false,
+            key: operation.key(),
+            trace: trace_of(&self.coordinator, &operation),
             operation: Operation { abort: before.abort.clone(), ..operation },
         };
         let is_unknown_step = match machine.next() {

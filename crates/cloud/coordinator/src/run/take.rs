@@ -11,7 +11,7 @@ use planted::Bug;
 use store::{CommitError, Entry, Reader, Record, Revision, Txn};
 
 use super::{Coordinator, RETRY_BACKOFF, order, transition};
-use crate::record::{JournalEntry, Operation, OperationId};
+use crate::record::{Heading, JournalEntry, Operation, OperationId};
 use crate::takeover::{AttemptResult, CoordinatorList, ObservedOperation};
 
 /// An operation as it is in the store.
@@ -37,7 +37,7 @@ impl Coordinator {
     pub(super) async fn take_over_from_others(self: Arc<Self>) {
         let world = self.ring.world().clone();
         loop {
-            let changes = self.directory.changes();
+            let changes = self.directory.control_changes();
             let is_changed = self.take_over.lock().members(CoordinatorList::from_directory(&self.directory));
             if is_changed {
                 self.scan_orphans().await;
@@ -47,7 +47,7 @@ impl Coordinator {
                 let coordinator = Arc::clone(&self);
                 world.spawn("take over", async move { coordinator.attempt_to_take(attempt).await });
             }
-            let directory_changed = std::pin::pin!(self.directory.changed(changes));
+            let directory_changed = std::pin::pin!(self.directory.control_changed(changes));
             let orphans_changed = std::pin::pin!(self.orphans_changed.notified());
             let due = std::pin::pin!(async {
                 match plan.again {
@@ -94,7 +94,7 @@ impl Coordinator {
             self.admitter.operation_ended(id);
             return self.take_over.lock().ended(id);
         };
-        let Ok((Operation { owner, .. }, mark)) = Operation::decode_entry(entry) else { return };
+        let Some(Heading { owner, .. }) = Heading::of(entry) else { return };
         let (now, own) = (self.ring.world().now(), owner == self.options.owner);
         // The driver of an operation need not be notified of its creation, only of a later change by another process.
         if entry.modified > entry.created {
@@ -111,7 +111,8 @@ impl Coordinator {
                 None => {}
             }
         }
-        if self.take_over.lock().observed(now, ObservedOperation { operation: id, owner, mark }) {
+        let observed = ObservedOperation { operation: id, owner: owner.to_owned(), mark: entry.modified };
+        if self.take_over.lock().observed(now, observed) {
             self.orphans_changed.notify_one();
         }
     }

@@ -22,7 +22,7 @@ use world::{Mono, Wall, inputs};
 use super::Coordinator;
 use crate::progress::{NextStep, Progress, step_number};
 use crate::queue::Participant;
-use crate::record::{self, Event, JournalEntry, Operation};
+use crate::record::{self, Ending, Event, JournalEntry, Operation};
 use crate::workflow::{Advance, Effect, Outcome, StepCx, StepError, StepTime, Workflow};
 
 /// The timeout of one attempt of a step. After that it is resent, and joins the call in progress.
@@ -68,6 +68,10 @@ pub(super) struct Machine<'a> {
     pub(super) workflow: &'a Workflow,
     pub(super) changed: &'a Notify,
     pub(super) operation: Operation,
+    /// The key of its record.
+    pub(super) key: Key,
+    /// See [`trace_of`].
+    pub(super) trace: Cx,
     /// The operation's signature, if it is valid.
     pub(super) signature: Option<Arc<SignedOperation>>,
     pub(super) revision: Revision,
@@ -117,15 +121,15 @@ impl Machine<'_> {
         }
     }
 
-    /// Performs the next transition.
+    /// Performs the next transition. Rare paths are boxed, so that the future of the usual one is small.
     pub(super) async fn transition(&mut self) -> Continuation {
         let continuation = match self.next() {
             NextStep::Run(step) if self.should_abort(step) => {
                 let reason = self.operation.abort.clone().unwrap_or_default();
-                self.journal_failure(step, !self.maybe_sent, None, reason).await
+                Box::pin(self.journal_failure(step, !self.maybe_sent, None, reason)).await
             }
             NextStep::Run(step) => self.run(step).await,
-            NextStep::Undo(step) => self.undo(step).await,
+            NextStep::Undo(step) => Box::pin(self.undo(step)).await,
             NextStep::Fail(reason) => self.end(Txn::new(), None, Outcome::Failed(reason)).await,
             // The last step of every workflow changes the store and ends the operation; this is for a journal in which all
             // steps are done.
@@ -147,15 +151,11 @@ impl Machine<'_> {
         self.operation.abort.is_some() && step < self.workflow.no_return
     }
 
-    fn trace(&self) -> Cx {
-        trace_of(self.coordinator, &self.operation)
-    }
-
     fn cx(&self, step: usize, failure: Option<String>) -> StepCx {
         let coordinator = self.coordinator;
         let floor = || coordinator.floor.get(&coordinator.view).unwrap_or(self.created).as_u64();
         StepCx {
-            cx: self.trace().in_world(&coordinator.recorded.world),
+            cx: self.trace.with_timeout(ATTEMPT_MAX).in_world(&coordinator.recorded.world),
             operation: self.operation.id,
             created: self.created,
             floor: Revision::from_u64(inputs::read("oldest operation", floor)),
@@ -221,7 +221,7 @@ impl Machine<'_> {
             }
             Ok(Advance::Done(txn)) => (Event::Done, txn),
             Ok(Advance::Again(txn)) => (Event::Progress, txn),
-            Err(error) => return self.failed(step, error).await,
+            Err(error) => return Box::pin(self.failed(step, error)).await,
         };
         let committed = self.journal(event, step, state, txn).await;
         self.after_commit(step, committed).await
@@ -238,7 +238,7 @@ impl Machine<'_> {
                 return self.retry_unless_committed(committed);
             }
         };
-        self.failed(step, error).await
+        Box::pin(self.failed(step, error)).await
     }
 
     /// Continues after a commit that is retried until it succeeds, such as that of an undo.
@@ -354,9 +354,17 @@ impl Machine<'_> {
 
     /// Ends the operation, with the last step's change if there is one.
     async fn end(&mut self, txn: Txn, state: Option<Bytes>, outcome: Outcome) -> Continuation {
-        if let Some(continuation) = self.shorten().await {
-            return continuation;
-        }
+        let planned =
+            self.coordinator.recorded.view.read(|it| record::ending(it, &self.operation, self.progress.since));
+        let ending = match planned.await {
+            Ok(Ending::End(ending)) => ending,
+            Ok(Ending::Shorten(mut shortened)) => {
+                shortened.unchanged(self.key.clone(), self.revision);
+                let committed = self.commit(shortened, None).await;
+                return self.retry_unless_committed(committed);
+            }
+            Err(error) => return Continuation::Retry(error.to_string()),
+        };
         let state = state.unwrap_or_else(|| self.state());
         let failure = match &outcome {
             Outcome::Succeeded => None,
@@ -364,43 +372,20 @@ impl Machine<'_> {
         };
         let cx = self.cx(self.workflow.steps.len(), failure);
         let times = self.recorded_times();
-        let concluded = self.workflow.conclusion.ended(&cx, &state, &outcome, &times).await;
-        let ending = self.coordinator.recorded.view.read(|reader| {
-            let mut ending = Txn::new();
-            record::end(reader, &self.operation, &mut ending);
-            ending
-        });
-        let (conclusion, ending) = match (concluded, ending.await) {
-            (Ok(conclusion), Ok(ending)) => (conclusion, ending),
-            (Err(error), _) => return Continuation::Retry(error.to_string()),
-            (_, Err(error)) => return Continuation::Retry(error.to_string()),
+        let conclusion = match self.workflow.conclusion.ended(&cx, &state, &outcome, &times).await {
+            Ok(conclusion) => conclusion,
+            Err(error) => return Continuation::Retry(error.to_string()),
         };
         let mut all = txn;
         all.merge(conclusion);
         all.merge(ending);
-        all.unchanged(self.operation.key(), self.revision);
+        all.unchanged(self.key.clone(), self.revision);
         let committed = self.commit(all, None).await;
         match (&committed, outcome) {
             (CommitOutcome::Yes, _) => Continuation::Ended,
             (_, Outcome::Succeeded) => self.after_commit(self.workflow.steps.len() - 1, committed).await,
             (_, Outcome::Failed(_)) => self.retry_unless_committed(committed),
         }
-    }
-
-    /// Removes unneeded entries of a journal that is too long to be removed with the end of the operation. Returns `None` if it
-    /// is short enough.
-    async fn shorten(&mut self) -> Option<Continuation> {
-        let planned = self.coordinator.recorded.view.read(|reader| {
-            let mut txn = Txn::new();
-            record::shorten(reader, &self.operation, self.progress.since, &mut txn).then_some(txn)
-        });
-        let mut txn = match planned.await {
-            Ok(txn) => txn?,
-            Err(error) => return Some(Continuation::Retry(error.to_string())),
-        };
-        txn.unchanged(self.operation.key(), self.revision);
-        let committed = self.commit(txn, None).await;
-        Some(self.retry_unless_committed(committed))
     }
 
     async fn journal(&mut self, event: Event, step: usize, state: Bytes, mut txn: Txn) -> CommitOutcome {
@@ -433,12 +418,12 @@ impl Machine<'_> {
             }
         }
         if !planted::is(Bug::JournalsWithoutTheOperation) {
-            txn.unchanged(self.operation.key(), self.revision);
+            txn.unchanged(self.key.clone(), self.revision);
         }
         let key = JournalEntry::key_at(entry.operation, entry.number);
         match before {
             None => txn.create(key, entry.encode()),
-            Some(_) => match self.written(&key).await {
+            Some(_) => match Box::pin(self.written(&key)).await {
                 Some(revision) => txn.replace(key, revision, entry.encode()),
                 None => return CommitOutcome::OperationChanged,
             },
@@ -453,14 +438,14 @@ impl Machine<'_> {
     }
 
     /// Commits, and repeats a transaction with an unknown outcome until the outcome is known.
-    async fn commit(&mut self, txn: Txn, entry: Option<&JournalEntry>) -> CommitOutcome {
+    async fn commit(&self, txn: Txn, entry: Option<&JournalEntry>) -> CommitOutcome {
         let number = entry.map_or(self.progress.entries, |entry| entry.number);
-        let own = [self.operation.key(), JournalEntry::key_at(self.operation.id, number)];
+        let is_own = |key: &Key| *key == self.key || *key == JournalEntry::key_at(self.operation.id, number);
         let (mut unknown, mut is_resent) = (false, false);
-        let (_, mut span) = self.trace().span("commit");
+        let (_, mut span) = self.trace.span("commit");
         loop {
-            let live = async {
-                let result = span.note(self.coordinator.view.store().commit(txn.clone()).await);
+            let live = pin!(async {
+                let result = span.note(self.coordinator.view.store().commit(txn.clone_for_commit()).await);
                 if let Err(CommitError::Invalid(error)) = &result {
                     tracing::error!(
                         operation = %self.operation.id, %error,
@@ -468,7 +453,7 @@ impl Machine<'_> {
                     );
                 }
                 result
-            };
+            });
             let is_first = !std::mem::replace(&mut is_resent, true);
             match recording::commit(is_first.then_some(&txn), live).await {
                 Ok(()) => {
@@ -476,8 +461,8 @@ impl Machine<'_> {
                     self.coordinator.step_retries.succeeded();
                     return CommitOutcome::Yes;
                 }
-                Err(CommitFailure::Conflict(key)) if own.contains(&key) || unknown => {
-                    let is_committed = unknown && self.was_committed(entry).await;
+                Err(CommitFailure::Conflict(key)) if is_own(&key) || unknown => {
+                    let is_committed = unknown && Box::pin(self.was_committed(entry)).await;
                     return if is_committed { CommitOutcome::Yes } else { CommitOutcome::OperationChanged };
                 }
                 Err(CommitFailure::Conflict(_) | CommitFailure::OverLimit(_)) => return CommitOutcome::Stale,
