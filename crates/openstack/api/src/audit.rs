@@ -41,7 +41,7 @@ pub fn origin_of<B>(request: &http::Request<B>, route: &str, request_id: String)
 
 /// The actor that presents the token of `caller`.
 pub fn actor_of(caller: &auth::Caller) -> Actor {
-    let mut credential = format!("token {}", caller.audit_ids.first().map_or("", String::as_str));
+    let mut credential = ["token ", caller.audit_ids.first().map_or("", String::as_str)].concat();
     let sources = [("application credential", &caller.application_credential), ("trust", &caller.trust)];
     for (kind, id) in sources {
         if let Some(id) = id {

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, poll_immediate};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -189,9 +189,13 @@ pub fn read_body<'a>(
             check_streams()?;
         }
         let world = &cx.platform.world;
-        let bytes = world
-            .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
-            .await
+        let mut collecting = std::pin::pin!(collect(cx, body, bytes_max));
+        // A body that was buffered for admission needs no timer.
+        let collected = match poll_immediate(collecting.as_mut()).await {
+            Some(collected) => Ok(collected),
+            None => world.timeout(JSON_READ_SPAN_MAX, collecting).await,
+        };
+        let bytes = collected
             .inspect_err(|_| serve::report_refusal("body-deadline"))
             .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
             .map_err(|failure| match failure {

@@ -109,7 +109,8 @@ impl Family {
             audit::note_digest(&cx.origin, &cx.head, &[]);
         }
         let admission = request.extensions_mut().remove::<Admission>();
-        let handled = async {
+        // Pinned in place: the future is large, and each wrapper would copy it.
+        let handled = pin!(async {
             let (request, slot) = match &admission {
                 Some(admission) => {
                     let is_login = method == Method::POST && self.repeats.get(route).is_some_and(|it| it.repeat.open);
@@ -123,7 +124,7 @@ impl Family {
             let Some(mut slot) = slot else { return Ok(handler.await) };
             let response = slot.run(&cx.platform.world, &cx.is_slot_released, handler).await;
             Ok::<_, Fault>(slot.respond(&cx, response))
-        };
+        });
         let response = match AssertUnwindSafe(origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
             Ok(Ok(response)) => response,
             Ok(Err(fault)) => fault.into_response(),
@@ -163,7 +164,7 @@ impl Family {
         match self.repeats.get(route).filter(|_| once::has_key(&request)) {
             Some(repeatable) => {
                 let route_replay = once::RouteReplay { repeatable, replay_router: &self.replay_router };
-                once::answer(cx, &route_replay, request, inner).await
+                Box::pin(once::answer(cx, &route_replay, request, inner)).await
             }
             None => {
                 let Ok(response) = inner.call(request).await;

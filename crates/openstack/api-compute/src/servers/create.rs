@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use networks::Requester;
+use serde::Serialize;
 use serde_json::json;
 use servers::Server;
 
@@ -71,26 +72,49 @@ pub(crate) async fn replay(
     Ok(created_response(&cx, &parsed, &first))
 }
 
+#[derive(Serialize)]
+struct CreatedBody<'a> {
+    server: CreatedServer<'a>,
+}
+
+#[derive(Serialize)]
+struct CreatedServer<'a> {
+    #[serde(rename = "OS-DCF:diskConfig")]
+    disk_config: &'a str,
+    /// A password generated for a request whose response was lost is known only to the guest, and is omitted.
+    #[serde(rename = "adminPass", skip_serializing_if = "str::is_empty")]
+    admin_password: &'a str,
+    id: &'a str,
+    links: [Link<'a>; 2],
+    security_groups: Vec<GroupName<'a>>,
+}
+
+#[derive(Serialize)]
+struct Link<'a> {
+    href: &'a str,
+    rel: &'a str,
+}
+
+#[derive(Serialize)]
+struct GroupName<'a> {
+    name: &'a str,
+}
+
 fn created_response(cx: &RequestCx, parsed: &ParsedRequest, server: &Server) -> Response {
-    let path = format!("servers/{}", server.id);
-    let groups = if server.security_groups.is_empty() {
-        json!([{ "name": "default" }])
-    } else {
-        server.security_groups.iter().map(|(_, name)| json!({ "name": name })).collect()
+    let id = server.id.to_string();
+    let url = |path: &str| [&cx.platform.public_url[..], path, id.as_str()].concat();
+    let (location, bookmark) = (url("/compute/v2.1/servers/"), url("/compute/servers/"));
+    let names = server.security_groups.iter().map(|(_, name)| name.as_str());
+    let names = names.chain(server.security_groups.is_empty().then_some("default"));
+    let server = CreatedServer {
+        disk_config: if server.auto_disk_config { "AUTO" } else { "MANUAL" },
+        admin_password: &parsed.new.admin_password,
+        id: &id,
+        links: [Link { href: &location, rel: "self" }, Link { href: &bookmark, rel: "bookmark" }],
+        security_groups: names.map(|name| GroupName { name }).collect(),
     };
-    let mut body = json!({ "server": {
-        "id": server.id.to_string(),
-        "links": common::links(&cx.platform.public_url, &path),
-        "OS-DCF:diskConfig": if server.auto_disk_config { "AUTO" } else { "MANUAL" },
-        "security_groups": groups,
-    } });
-    // A password generated for a request whose response was lost is known only to the guest: omit it rather than return
-    // a wrong one.
-    if !parsed.new.admin_password.is_empty() {
-        body["server"]["adminPass"] = json!(parsed.new.admin_password);
-    }
-    let mut response = (StatusCode::ACCEPTED, Json(body)).into_response();
-    if let Ok(location) = HeaderValue::from_str(&format!("{}/compute/v2.1/{path}", cx.platform.public_url)) {
+    let mut response = (StatusCode::ACCEPTED, Json(CreatedBody { server })).into_response();
+    if let Ok(location) = HeaderValue::try_from(location) {
         response.headers_mut().insert(LOCATION, location);
     }
     response
