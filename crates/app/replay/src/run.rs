@@ -34,6 +34,7 @@ fn workflows() -> Vec<Workflow> {
     let context = workflow::Context {
         sessions: NodeSessions::new(),
         scheduler: Target::any(ProcessRole::Scheduler),
+        local_scheduler: None,
         picks: networks::Picks::default(),
         vault: Vault::new(|| Err(NOT_RECORDED.to_owned())),
     };

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
 use crate::inventory::Inventory;
@@ -243,7 +243,7 @@ pub fn divide(
 pub struct Manifest<'a> {
     reader: &'a Reader<'a>,
     /// The amounts of earlier claims in this manifest.
-    taken: BTreeMap<(ProviderId, ResourceClass), u64>,
+    taken: Allocations,
     txn: Txn,
 }
 
@@ -270,12 +270,13 @@ impl<'a> Manifest<'a> {
     /// See [`Manifest::take`].
     pub fn take_new(&mut self, claim: &Claim) -> Result<(), ClaimError> {
         for (id, resources) in &claim.allocations {
-            let (provider, revision) = self.reader.get::<Provider>(id)?.ok_or(ClaimError::NoProvider(*id))?;
-            self.txn.unchanged(provider.key(), revision);
+            let (provider, revision) = self.reader.shared::<Provider>(id)?.ok_or(ClaimError::NoProvider(*id))?;
+            self.txn.unchanged(Provider::key_of(id), revision);
             for (class, wanted) in resources {
-                let capacity = self.check_capacity(&provider, class, *wanted)?;
-                self.txn.add(used_key(provider.id, class), delta(*wanted), Some(capacity));
-                *self.taken.entry((*id, class.clone())).or_default() += wanted;
+                let used = used_key(provider.id, class);
+                let capacity = self.check_counter(&provider, class, &used, *wanted)?;
+                self.txn.add(used, delta(*wanted), Some(capacity));
+                *self.taken.entry(*id).or_default().entry(class.clone()).or_default() += wanted;
             }
             self.txn.add(generation_key(provider.id), 1, None);
         }
@@ -293,7 +294,7 @@ impl<'a> Manifest<'a> {
         root: ProviderId,
         resources: &BTreeMap<ResourceClass, u64>,
     ) -> Result<Allocations, ClaimError> {
-        let (provider, _) = self.reader.get::<Provider>(&root)?.ok_or(ClaimError::NoProvider(root))?;
+        let (provider, _) = self.reader.shared::<Provider>(&root)?.ok_or(ClaimError::NoProvider(root))?;
         let mut takes = Allocations::new();
         let mut parts = None;
         for (class, wanted) in resources {
@@ -315,8 +316,13 @@ impl<'a> Manifest<'a> {
 
     /// The capacity of `provider` for `class`, if `wanted` can be claimed.
     fn check_capacity(&self, provider: &Provider, class: &str, wanted: u64) -> Result<u64, ClaimError> {
-        let taken = self.taken.get(&(provider.id, class.to_owned())).copied().unwrap_or(0);
-        let used = self.reader.counter(&used_key(provider.id, class)).saturating_add(taken);
+        self.check_counter(provider, class, &used_key(provider.id, class), wanted)
+    }
+
+    /// The same, given the key of the counter.
+    fn check_counter(&self, provider: &Provider, class: &str, used: &Key, wanted: u64) -> Result<u64, ClaimError> {
+        let taken = self.taken.get(&provider.id).and_then(|taken| taken.get(class)).copied().unwrap_or(0);
+        let used = self.reader.counter(used).saturating_add(taken);
         let inventory = provider.inventories.get(class);
         let capacity = inventory.map_or(0, Inventory::capacity);
         let free = capacity.saturating_sub(used);

@@ -11,6 +11,9 @@ use world::ids::uuid::Uuid;
 
 use crate::provider::{ProviderId, bytes, uuid};
 
+/// The index of nodes by availability zone.
+pub const BY_ZONE: &str = "node by zone";
+
 /// A machine that runs guests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {

@@ -7,6 +7,8 @@ use proto::scheduler::v1 as wire;
 use proto::scheduler::v1::reasons_service_server::{ReasonsService, ReasonsServiceServer};
 use proto::scheduler::v1::scheduler_service_server::{SchedulerService, SchedulerServiceServer};
 use scheduler_core::{Request, Simulation, decide, judge};
+use servers::step::scheduling::{LocalScheduler, SELECT};
+use telemetry::Cx;
 use tonic::{Response, Status};
 
 use crate::scheduler::Scheduler;
@@ -42,15 +44,31 @@ impl SchedulerService for Service {
         request: tonic::Request<wire::SelectRequest>,
     ) -> Result<Response<wire::SelectResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
-        let message = request.into_inner();
-        let (subject, explains) = (message.subject.clone(), message.explain);
-        let decided = self.0.choose(&cx, &subject, &form::request(message), explains).await;
-        Ok(Response::new(wire::SelectResponse {
-            hosts: decided.choices.iter().map(|choice| choice.host.to_string()).collect(),
-            refusals: decided.refusals.as_ref().map(form::refusals).unwrap_or_default(),
-            doubted: decided.refusals.as_ref().map_or(0, |refusals| refusals.doubted),
-            revision: decided.revision,
-        }))
+        Ok(Response::new(select(&self.0, &cx, request.into_inner()).await))
+    }
+}
+
+#[async_trait::async_trait]
+impl LocalScheduler for Scheduler {
+    fn is_immediate(&self) -> bool {
+        !self.program.is_configured()
+    }
+
+    async fn select(&self, cx: &Cx, request: wire::SelectRequest) -> wire::SelectResponse {
+        // A trace is the same wherever the scheduler runs.
+        let (cx, _span) = cx.span(SELECT);
+        select(self, &cx, request).await
+    }
+}
+
+async fn select(scheduler: &Scheduler, cx: &Cx, message: wire::SelectRequest) -> wire::SelectResponse {
+    let (subject, explains) = (message.subject.clone(), message.explain);
+    let decided = scheduler.choose(cx, &subject, &form::request(message), explains).await;
+    wire::SelectResponse {
+        hosts: decided.choices.iter().map(|choice| choice.host.to_string()).collect(),
+        refusals: decided.refusals.as_ref().map(form::refusals).unwrap_or_default(),
+        doubted: decided.refusals.as_ref().map_or(0, |refusals| refusals.doubted),
+        revision: decided.revision,
     }
 }
 

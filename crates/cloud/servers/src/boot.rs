@@ -83,14 +83,16 @@ impl UndoableStep<ServerOperationState> for Claim {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let (server, _) = step::required_server(cx).await?;
+        let id = step::subject(cx)?;
+        let found = cx.view.read(|reader| reader.shared::<Server>(&id)).await??;
+        let (server, _) = found.ok_or_else(|| StepError::refused("the server no longer exists"))?;
         if cx.restored {
             return Err(StepError::refused(RESTORED));
         }
         if state.excluded.len() >= NODES_TRIED_MAX {
             return Err(StepError::refused(&state.last_error));
         }
-        if let Some(other) = cx.view.read(|reader| server.hints.pending_server(reader)).await?? {
+        if let Some(other) = cx.view.read_again(|reader| server.hints.pending_server(reader)).await?? {
             let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
             return Err(StepError::Retry { reason, unknown: false });
         }
@@ -103,7 +105,12 @@ impl UndoableStep<ServerOperationState> for Claim {
             let decision = self.select(cx, &server, state, &unsuitable).await?;
             let (mut short, unsuitable_before) = (None, unsuitable.len());
             for host in &decision.hosts {
-                let planned = cx.view.read(|reader| self.manifest(cx, reader, &server, host)).await?;
+                let plan = |reader: &Reader<'_>| self.manifest(cx, reader, &server, host);
+                // While a call to a scheduler was in progress, other boots may have taken capacity and addresses.
+                let planned = match self.context.immediate_scheduler().is_some() {
+                    true => cx.view.read_again(plan).await?,
+                    false => cx.view.read(plan).await?,
+                };
                 match planned {
                     Ok(manifest) => return Ok(manifest.apply(cx, state)),
                     Err(PlacementError::Capacity(error)) => short = Some(error.to_string()),
@@ -157,7 +164,7 @@ impl Claim {
         server: &Server,
         state: &mut ServerOperationState,
     ) -> Result<Option<Advance>, StepError> {
-        let planned = cx.view.read(|reader| {
+        let planned = cx.view.read_again(|reader| {
             let Some((claim, _)) = reader.get::<CapacityClaim>(&server.id.consumer())? else { return Ok(None) };
             let Some(node) = claim.node(reader)? else { return Ok(None) };
             Ok::<_, StepError>(Some(self.manifest(cx, reader, server, &node.name)))
@@ -182,22 +189,21 @@ impl Claim {
         state: &ServerOperationState,
         unsuitable: &[String],
     ) -> Result<SelectResponse, StepError> {
-        let inputs = cx
-            .view
-            .read(|reader| Ok::<_, StepError>((server.request(reader), disks::preferred_host(reader, server.id)?)));
+        let inputs = cx.view.read_again(|reader| {
+            Ok::<_, StepError>((server.request(reader), disks::preferred_host(reader, server.id)?))
+        });
         let (request, near) = inputs.await??;
         let excluded = [&state.excluded, unsuitable].concat();
         let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
         let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
         let near = near.map(|host| SelectRequest { host, ..request.clone() });
-        let select = async |request| select(&self.context, cx, request).await;
         if let Some(near) = near {
-            let chosen = select(near).await?;
+            let chosen = Box::pin(select(&self.context, cx, near)).await?;
             if !chosen.hosts.is_empty() {
                 return Ok(chosen);
             }
         }
-        select(request).await
+        select(&self.context, cx, request).await
     }
 }
 
@@ -229,7 +235,7 @@ impl Claim {
         host: &str,
     ) -> Result<Manifest, PlacementError> {
         let fatal = |error: &dyn std::fmt::Display| PlacementError::Final(StepError::refused(error));
-        let found = reader.get::<Node>(&host).map_err(|error| fatal(&error))?;
+        let found = reader.shared::<Node>(&host).map_err(|error| fatal(&error))?;
         let (node, _) = found.ok_or_else(|| {
             PlacementError::Final(StepError::Retry {
                 reason: format!("the node {host} no longer exists"),
@@ -246,7 +252,7 @@ impl Claim {
             // It was claimed when the server was accepted, or by an earlier part.
             Some((claim, revision)) => drop(txn.unchanged(claim.key(), revision)),
             None => {
-                let takes = placement::claim::divide(reader, node.provider, &server.resources()).map_err(short)?;
+                let takes = capacity.divide(node.provider, &server.resources()).map_err(short)?;
                 let (project, user) = (server.project.to_string(), server.user.to_string());
                 let claim =
                     CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user);
@@ -264,7 +270,12 @@ impl Claim {
             )?;
         txn.merge(capacity.finish());
         if placed {
-            return Ok(Manifest { txn, node: node.name, picked: self.context.picks.begin(), is_complete: false });
+            return Ok(Manifest {
+                txn,
+                node: node.name.clone(),
+                picked: self.context.picks.begin(),
+                is_complete: false,
+            });
         }
         let existing_ports = networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len();
         if existing_ports == 0 {
@@ -289,7 +300,7 @@ impl Claim {
         let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(&error))?;
         let is_complete = existing_ports + ports.len() == server.nics.len();
         let (txn, picked) = plan.finish();
-        Ok(Manifest { txn, node: node.name, picked, is_complete })
+        Ok(Manifest { txn, node: node.name.clone(), picked, is_complete })
     }
 }
 
@@ -329,16 +340,18 @@ impl UndoableStep<ServerOperationState> for Build {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        if cx.restored && !step::has_guest(&self.0, cx, &state.node).await? {
+        if cx.restored && !Box::pin(step::has_guest(&self.0, cx, &state.node)).await? {
             return Err(StepError::refused(RESTORED));
         }
         if disks::export_next(&self.0, cx, id, &mut state.exported).await? {
             return Ok(Advance::Again(Txn::new()));
         }
         let password = step::input(cx)?.admin_password;
-        let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
+        let built = cx.view.read_again(|reader| guest::build(reader, id, &password)).await?;
         let mut command: BuildCommand = built.map_err(StepError::fatal)?;
-        disks::add_exports(&self.0, cx, (id, &state.node), &mut command).await?;
+        if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
+            Box::pin(disks::add_exports(&self.0, cx, (id, &state.node), &mut command)).await?;
+        }
         let outcome = match step::send_command(&self.0, cx, &state.node, Action::Build(command)).await {
             Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
                 CommandOutcome::Refused(reason)
@@ -382,7 +395,7 @@ impl Step<ServerOperationState> for Activate {
         (server.task, server.node, server.updated) = (None, Some(state.node.clone()), now);
         server.launched = server.launched.or(Some(now));
         let id = server.id;
-        let claimed = cx.view.read(|reader| {
+        let claimed = cx.view.read_again(|reader| {
             let mut txn = Txn::new();
             let claim = placement::claim::set_holder(reader, id.consumer(), Holder::Consumer, &mut txn)?;
             disks::mark_attached(reader, id, &mut txn)?;
@@ -392,7 +405,7 @@ impl Step<ServerOperationState> for Activate {
             return Err(StepError::fatal("the server has no claim to activate"));
         };
         server.ports = ports.into_iter().map(|(port, _)| port.id).collect();
-        txn.replace(server.key(), revision, server.encode());
+        txn.replace(Server::key_of(&id), revision, server.encode());
         Ok(Advance::Done(txn))
     }
 }

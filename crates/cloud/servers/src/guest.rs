@@ -35,29 +35,32 @@ pub enum GuestError {
 /// `admin_password`, if set, goes only on the config drive: the metadata service would expose it to every process in
 /// the guest for the guest's lifetime.
 pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<wire::Build, GuestError> {
-    let (server, _) = reader.get::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
-    build_as(reader, server, admin_password)
+    let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
+    describe(reader, &server, admin_password)
 }
 
 /// The same for a server record that is not committed yet.
 pub fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
+    describe(reader, &server, admin_password)
+}
+
+fn describe(reader: &Reader<'_>, server: &Server, admin_password: &str) -> Result<wire::Build, GuestError> {
     let ports = ports_of(reader, server.id)?;
-    let user_data = user_data_of(reader, &server)?;
+    let user_data = user_data_of(reader, server)?;
     let surroundings = GuestNetworks::of(reader, &ports)?;
-    let data = GuestMetadata::of(&server, &ports, &user_data.files, &surroundings);
-    let documents = metadata::documents(&server, &ports, &data, &user_data);
+    let data = GuestMetadata::of(server, &ports, &user_data.files, &surroundings);
+    let documents = metadata::documents(server, &ports, &data, &user_data);
     // Guests install injected files only from the config drive.
     let config_drive = server.config_drive || server.has_files || !surroundings.reaches_metadata_service(&ports);
-    let meta_data = metadata::drive_data(metadata::meta_data(&server, &ports, &user_data.files), admin_password);
-    let data = GuestMetadata { meta_data: meta_data.to_string(), ..data };
-    let spec = GuestSpec { config_drive, ..spec(reader, &server, &ports, data, user_data)? };
+    let data = GuestMetadata { meta_data: metadata::drive_data(data.meta_data, admin_password), ..data };
+    let spec = GuestSpec { config_drive, ..spec(reader, server, &ports, data, user_data)? };
     let mut describer = Describer::new(reader);
     let network_ids: BTreeSet<NetworkId> = ports.iter().map(|port| port.network).collect();
     let networks = network_ids.into_iter().map(|network| description::network(reader, &mut describer, network));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
-    for port in &ports {
-        described.extend(description::port(reader, &mut describer, port, documents.clone())?);
+    for (port, documents) in ports.iter().zip(std::iter::repeat_n(documents, ports.len())) {
+        described.extend(description::port(reader, &mut describer, port, documents)?);
     }
     Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described })
 }
@@ -72,7 +75,7 @@ pub fn documents_of(reader: &Reader<'_>, port: &Port) -> Documents {
     let Some(guest) = port.server() else { return Documents::default() };
     let id = ServerId::from_uuid(*guest.as_uuid());
     let found = || -> Result<Documents, GuestError> {
-        let (server, _) = reader.get::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
+        let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
         let ports = ports_of(reader, id)?;
         let user_data = user_data_of(reader, &server)?;
         let data = GuestMetadata::of(&server, &ports, &user_data.files, &GuestNetworks::of(reader, &ports)?);
@@ -138,7 +141,7 @@ pub(crate) fn image(content: &Content) -> ImageRef {
 
 /// The NIC of a port.
 fn nic(reader: &Reader<'_>, port: &Port) -> Result<Nic, GuestError> {
-    let network = reader.get::<networks::Network>(&port.network)?;
+    let network = reader.shared::<networks::Network>(&port.network)?;
     Ok(Nic {
         port: port.id,
         network: port.network,

@@ -1,15 +1,18 @@
 //! The documents that a guest reads about itself, from its config drive or the metadata service.
 //!
-//! OpenStack's `meta_data.json` and `network_data.json`, and the EC2 paths that older images know.
+//! OpenStack's `meta_data.json` and `network_data.json`, and the EC2 paths that older images know. Nodes compare
+//! documents as text, so the members of every object are in alphabetical order.
 
 mod network;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use keypairs::KeyType;
 use networks::Port;
 use node_spec::hardware::Bus;
 use node_spec::{Documents, Hardware, content_path};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::server::Server;
@@ -33,10 +36,7 @@ pub struct GuestMetadata {
 impl GuestMetadata {
     /// The metadata of `server` with these ports and files.
     pub fn of(server: &Server, ports: &[Port], files: &[File], surroundings: &GuestNetworks) -> GuestMetadata {
-        GuestMetadata {
-            meta_data: meta_data(server, ports, files).to_string(),
-            network_data: network_data(ports, surroundings).to_string(),
-        }
+        GuestMetadata { meta_data: meta_data(server, ports, files), network_data: network_data(ports, surroundings) }
     }
 }
 
@@ -79,34 +79,60 @@ fn ec2_id(server: &Server) -> String {
 
 /// The config drive's `meta_data.json`, derived from the metadata service's. Only this one contains the administrator's
 /// password, if there is one.
-pub fn drive_data(mut data: Value, admin_password: &str) -> Value {
-    if !admin_password.is_empty() {
-        data["admin_pass"] = json!(admin_password);
+pub fn drive_data(data: String, admin_password: &str) -> String {
+    match data.strip_prefix('{').filter(|_| !admin_password.is_empty()) {
+        Some(members) => ["{\"admin_pass\":", &to_json(&admin_password), ",", members].concat(),
+        None => data,
     }
-    data
+}
+
+#[derive(Serialize)]
+struct MetaData<'a> {
+    availability_zone: &'a str,
+    devices: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    files: Vec<Value>,
+    hostname: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<[PublicKey<'a>; 1]>,
+    launch_index: u32,
+    meta: &'a BTreeMap<String, String>,
+    name: &'a str,
+    project_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    public_keys: Option<BTreeMap<&'a str, &'a str>>,
+    uuid: String,
+}
+
+#[derive(Serialize)]
+struct PublicKey<'a> {
+    data: &'a str,
+    name: &'a str,
+    #[serde(rename = "type")]
+    key_type: &'a str,
 }
 
 /// The document `meta_data.json`.
-pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> Value {
-    let mut out = json!({
-        "uuid": server.id.to_string(),
-        "name": server.name,
-        "hostname": server.host_name,
-        "launch_index": server.launch_index,
-        "project_id": server.project.to_string(),
-        "availability_zone": server.zone.clone().unwrap_or_else(|| nodes::DEFAULT_ZONE.to_owned()),
-        "meta": server.metadata,
-        "devices": devices(server, ports),
-    });
-    if !files.is_empty() {
-        let file = |(at, file): (usize, &File)| json!({ "path": file.path, "content_path": content_path(at) });
-        out["files"] = files.iter().enumerate().map(file).collect();
-    }
-    if let Some((name, key)) = &server.key {
-        out["public_keys"] = json!({ name.as_str(): key });
-        out["keys"] = json!([{ "name": name, "type": KeyType::of(key).as_str(), "data": key }]);
-    }
-    out
+pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> String {
+    let file = |(at, file): (usize, &File)| json!({ "path": file.path, "content_path": content_path(at) });
+    let key = server.key.as_ref().map(|(name, data)| (name.as_str(), data.as_str()));
+    to_json(&MetaData {
+        availability_zone: server.zone.as_deref().unwrap_or(nodes::DEFAULT_ZONE),
+        devices: devices(server, ports),
+        files: files.iter().enumerate().map(file).collect(),
+        hostname: &server.host_name,
+        keys: key.map(|(name, data)| [PublicKey { data, name, key_type: KeyType::of(data).as_str() }]),
+        launch_index: server.launch_index,
+        meta: &server.metadata,
+        name: &server.name,
+        project_id: server.project.as_str(),
+        public_keys: key.map(|key| BTreeMap::from([key])),
+        uuid: server.id.to_string(),
+    })
+}
+
+fn to_json(document: &impl Serialize) -> String {
+    serde_json::to_string(document).expect("a document has only strings as keys")
 }
 
 /// The server's tagged devices. Bus addresses are known only on the node and are omitted: a NIC is identified by its
@@ -169,10 +195,25 @@ mod tests {
         }
     }
 
+    /// The value of `document`, whose text must be in the canonical form.
+    fn parsed(document: &str) -> Value {
+        let value: Value = serde_json::from_str(document).unwrap();
+        assert_eq!(value.to_string(), document);
+        value
+    }
+
+    #[test]
+    fn key_pair_is_listed_in_both_forms() {
+        let server = server(|server| (server.key_name, server.public_key) = ("k".into(), "ssh-rsa AA".into()));
+        let document = parsed(&meta_data(&server, &[], &[]));
+        assert_eq!(document["public_keys"], json!({ "k": "ssh-rsa AA" }));
+        assert_eq!(document["keys"], json!([{ "name": "k", "type": "ssh", "data": "ssh-rsa AA" }]));
+    }
+
     #[test]
     fn config_drive_has_the_admin_password() {
         let data = || meta_data(&server(|_| {}), &[], &[]);
-        assert_eq!(drive_data(data(), "secret")["admin_pass"], "secret");
+        assert_eq!(parsed(&drive_data(data(), "se\"cret"))["admin_pass"], "se\"cret");
         assert_eq!(drive_data(data(), ""), data());
     }
 
@@ -187,7 +228,7 @@ mod tests {
                 let hardware = [("hw_disk_bus".to_owned(), "scsi".to_owned())].into();
                 server.content = Some(stored::Content { hardware, ..stored::Content::default() });
             });
-            meta_data(&server, &[port(1), port(2)], &[])["devices"].clone()
+            parsed(&meta_data(&server, &[port(1), port(2)], &[]))["devices"].clone()
         };
         let nic = |mac: &str| json!({ "type": "nic", "bus": "pci", "mac": mac, "vf_trusted": false, "tags": ["dmz"] });
         let disk = json!({ "type": "disk", "bus": "scsi", "tags": ["root"] });
@@ -195,7 +236,7 @@ mod tests {
         assert_eq!(tagged(Vec::new()), json!([nic("fa:16:3e:00:00:02"), disk]));
         assert_eq!(tagged(vec![port(1), port(2)]), json!([nic("fa:16:3e:00:00:02"), disk]));
         assert_eq!(tagged(vec![port(3), port(1)]), json!([nic("fa:16:3e:00:00:01"), disk]));
-        assert_eq!(meta_data(&server(|_| {}), &[port(1)], &[])["devices"], json!([]));
+        assert_eq!(parsed(&meta_data(&server(|_| {}), &[port(1)], &[]))["devices"], json!([]));
     }
 
     #[test]
@@ -207,7 +248,7 @@ mod tests {
         let user_data =
             UserData { server: server.id, project: server.project.to_string(), content: Vec::new().into(), files };
         let documents = documents(&server, &[], &data, &user_data);
-        let document: Value = serde_json::from_str(&data.meta_data).unwrap();
+        let document = parsed(&data.meta_data);
         let listed = json!([
             { "path": "/etc/motd", "content_path": "/content/0000" },
             { "path": "/etc/none", "content_path": "/content/0001" },

@@ -23,6 +23,7 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Phase, VolumeRecord};
 
+use self::scheduling::LocalScheduler;
 use crate::action::Action as InstanceAction;
 use crate::fence::Fence;
 use crate::fields::bytes;
@@ -40,6 +41,8 @@ pub struct Context {
     pub sessions: Arc<NodeSessions>,
     /// The scheduler.
     pub scheduler: Target,
+    /// The scheduler of this process, if it has one.
+    pub local_scheduler: Option<Arc<dyn LocalScheduler>>,
     /// Addresses chosen by this process and not yet committed.
     pub picks: networks::Picks,
     /// Decrypts the keys of encrypted volumes.
@@ -47,6 +50,11 @@ pub struct Context {
 }
 
 impl Context {
+    /// The scheduler of this process, if it can be called as a function.
+    pub(crate) fn immediate_scheduler(&self) -> Option<&dyn LocalScheduler> {
+        self.local_scheduler.as_deref().filter(|scheduler| scheduler.is_immediate())
+    }
+
     /// The context for the steps of volumes.
     pub fn volumes(&self) -> volumes::workflow::Context {
         volumes::workflow::Context {
@@ -219,7 +227,7 @@ pub fn attached(reader: &Reader<'_>, id: ServerId) -> Result<Vec<(Attachment, Re
     reader.by::<Attachment>(BY_SERVER, &id.to_string()).collect()
 }
 
-/// A transaction that marks this operation's action as finished.
+/// A transaction that marks this operation's action as finished, for the end of the operation.
 pub async fn finish_action(cx: &StepCx, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
     finish_action_on(cx, subject(cx)?, outcome, times).await
 }
@@ -232,9 +240,8 @@ pub async fn finish_action_on(
     times: &[StepTime],
 ) -> Result<Txn, StepError> {
     let mut txn = Txn::new();
-    let request = cx.cx.request().map(|request| request.to_string()).unwrap_or_default();
-    let key = InstanceAction::key_for(id, &request);
-    let found = cx.view.read(|reader| reader.entry(&key).map(InstanceAction::decode_entry).transpose()).await??;
+    let key = InstanceAction::key_for(id, cx.cx.request().map_or("", |request| &request[..]));
+    let found = cx.view.read_again(|reader| reader.entry(&key).map(InstanceAction::decode_entry).transpose()).await??;
     if let Some((mut action, revision)) = found {
         let failure = match outcome {
             Outcome::Succeeded => None,

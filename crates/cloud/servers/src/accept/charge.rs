@@ -1,6 +1,6 @@
 //! A server's quota usage: charged in the commit that accepts it, and refunded when it is deleted.
 
-use placement::quota;
+use placement::quota::{self, EffectiveLimits};
 use store::{Reader, Txn};
 
 use super::error::AcceptError;
@@ -10,8 +10,12 @@ use crate::server::Server;
 pub const GROUP_MEMBERS: &str = "server_group_members";
 
 /// Charges the quota of `server` and its ports in `txn`.
-pub(crate) fn charge(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
-    let quota = quota::effective_limits(reader, server.project.as_str())?;
+pub(crate) fn charge(
+    reader: &Reader<'_>,
+    quota: &EffectiveLimits,
+    server: &Server,
+    txn: &mut Txn,
+) -> Result<(), AcceptError> {
     for (resource, amount) in server.charges() {
         quota.charge(resource, amount, txn);
     }

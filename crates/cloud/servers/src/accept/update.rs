@@ -94,7 +94,11 @@ impl Servers {
 
 /// Rejects a change that grows a server's record past the limit.
 pub(crate) fn check_size(server: &Server, before: usize) -> Result<(), AcceptError> {
-    let bytes = server.encode().len();
+    check_bytes(server.encode().len(), before)
+}
+
+/// The same, given the size of the record.
+pub(crate) fn check_bytes(bytes: usize, before: usize) -> Result<(), AcceptError> {
     if bytes <= RECORD_BYTES_MAX.max(before) {
         return Ok(());
     }

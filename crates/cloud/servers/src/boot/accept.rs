@@ -16,7 +16,7 @@ use crate::accept::access::project_of;
 use crate::accept::charge::{GROUP_MEMBERS, charge};
 use crate::accept::error::AcceptError;
 use crate::accept::reservations::{self, NewReservation};
-use crate::accept::update::check_size;
+use crate::accept::update::check_bytes;
 use crate::accept::{Servers, limits, note_action};
 use crate::bounds::Bounds;
 use crate::flavor::Flavor;
@@ -73,7 +73,7 @@ impl Servers {
         };
         let reservation = format!("r-{}", hex::encode(cx.world().random::<4>()));
         let batch = match new.min_count == new.max_count && new.max_count > 1 && new.reservation.is_none() {
-            true => Some(self.reserve_for(cx, caller, new, count, &reservation).await?),
+            true => Some(Box::pin(self.reserve_for(cx, caller, new, count, &reservation)).await?),
             false => None,
         };
         let placed =
@@ -81,7 +81,9 @@ impl Servers {
         let created = self.create_each(cx, caller, placed.as_ref().unwrap_or(new), count, &reservation, counted).await;
         if let (Err(_), Some(reserved)) = (&created, batch) {
             // Only this request knows the reservation. If the process exits first, it expires.
-            if let Err(error) = self.with_commit_hook(None).release_reservation(cx, &reserved.id.to_string()).await {
+            if let Err(error) =
+                Box::pin(self.with_commit_hook(None).release_reservation(cx, &reserved.id.to_string())).await
+            {
                 tracing::debug!(%error, "could not release the reservation of a failed request; it will expire");
             }
         }
@@ -128,7 +130,8 @@ impl Servers {
         let project = project_of(caller)?;
         // An invalid request fails with its own error, not with a capacity error.
         let found = self.view().read(|reader| {
-            let ServerParts { content, hints, .. } = resolve(reader, caller, &project, new)?;
+            let quota = quota::effective_limits(reader, project.as_str())?;
+            let ServerParts { content, hints, .. } = resolve(reader, caller, &project, &quota, new)?;
             let group = new.group.as_ref().map(|group| GroupPlacement::of(reader, group, None));
             // If the hints cannot be resolved yet, each server is placed individually once they can.
             let is_settled = hints.pending_server(reader)?.is_none();
@@ -169,7 +172,7 @@ impl Servers {
         reservation: &str,
         mut counted: Option<backlog::Reservation>,
     ) -> Result<Vec<Server>, AcceptError> {
-        let mut created: Vec<Server> = Vec::new();
+        let mut created: Vec<Server> = Vec::with_capacity(1);
         for index in 0..count {
             match self.create_one(cx, caller, new, index, reservation).await {
                 Ok(server) => {
@@ -184,7 +187,7 @@ impl Servers {
                 }
                 Err(error) => {
                     for server in created {
-                        self.delete(cx, caller, &server.id.to_string()).await?;
+                        Box::pin(self.delete(cx, caller, &server.id.to_string())).await?;
                     }
                     return Err(error);
                 }
@@ -209,7 +212,8 @@ impl Servers {
                     "Policy doesn't allow this action: the role member is needed".into(),
                 ));
             }
-            let resolved = resolve(reader, caller, &project, new)?;
+            let quota = quota::effective_limits(reader, project.as_str())?;
+            let resolved = resolve(reader, caller, &project, &quota, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
             if let Some(host) = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)? {
                 if server.requested_host.as_ref().is_some_and(|wanted| *wanted != host) {
@@ -219,15 +223,16 @@ impl Servers {
                 }
                 server.requested_host = Some(host);
             }
-            check_size(&server, 0)?;
+            let encoded = server.encode();
+            check_bytes(encoded.len(), 0)?;
             let kinds = server.resources().len();
             if kinds > RESOURCES_MAX {
                 let text =
                     format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
                 return Err(AcceptError::Invalid(text));
             }
-            charge(reader, &server, txn)?;
-            txn.create(server.key(), server.encode());
+            charge(reader, &quota, &server, txn)?;
+            txn.create(Server::key_of(&id), encoded);
             if server.has_user_data || server.has_files {
                 let data = UserData {
                     server: server.id,

@@ -1,12 +1,13 @@
 //! Resolves and validates the references in a create request: flavor, image, key pair, group, networks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use auth::{Caller, ProjectId};
 use images::{DiskFormat, Image, Viewer};
 use keypairs::KeyPair;
 use networks::{PortRequest, Requester, SecurityGroup};
-use placement::quota;
+use placement::quota::EffectiveLimits;
 use store::Reader;
 
 use super::request::{NewServer, NicRequest};
@@ -40,6 +41,7 @@ pub(crate) fn resolve(
     reader: &Reader<'_>,
     caller: &Caller,
     project: &ProjectId,
+    quota: &EffectiveLimits,
     new: &NewServer,
 ) -> Result<ServerParts, AcceptError> {
     let missing = |kind: &'static str, id: &str| AcceptError::NotFound { kind, id: id.to_owned() };
@@ -47,9 +49,8 @@ pub(crate) fn resolve(
     if new.user_data.len() > USER_DATA_BYTES_MAX {
         return Err(invalid(format!("User data is too large: at most {USER_DATA_BYTES_MAX} bytes")));
     }
-    let quota = quota::effective_limits(reader, project.as_str())?;
-    files::check(&new.files, &quota)?;
-    limits::check_metadata(&quota, new.metadata.len())?;
+    files::check(&new.files, quota)?;
+    limits::check_metadata(quota, new.metadata.len())?;
     let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
     let flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
@@ -61,11 +62,8 @@ pub(crate) fn resolve(
             return Err(missing("Instance group", group));
         }
     }
-    if let Some(zone) = &new.zone {
-        let known = reader.all::<placement::Node>().filter_map(Result::ok).any(|(node, _)| node.zone == *zone);
-        if !known {
-            return Err(invalid("The requested availability zone is not available".into()));
-        }
+    if new.zone.as_ref().is_some_and(|zone| reader.keys_by(placement::node::BY_ZONE, zone).next().is_none()) {
+        return Err(invalid("The requested availability zone is not available".into()));
     }
     let requester = Requester { project: project.clone(), admin: caller.is_admin() };
     let nics = nics(reader, &requester, &new.nics)?;
@@ -121,9 +119,11 @@ pub(crate) fn image(
     let id: images::ImageId = id.parse().map_err(|_| missing())?;
     let viewer =
         Viewer { project: Some(images::Project::new(project.as_str())), admin: caller.is_admin(), writes: false };
-    let found = reader.get::<Image>(&id)?.map(|(image, _)| image).filter(|image| viewer.sees(image));
+    let found = reader.shared::<Image>(&id)?.map(|(image, _)| image).filter(|image| viewer.sees(image));
     let mut image = found.ok_or_else(missing)?;
-    image.properties.extend(bus.map(|bus| ("hw_disk_bus".to_owned(), bus.to_owned())));
+    if let Some(bus) = bus {
+        Arc::make_mut(&mut image).properties.insert("hw_disk_bus".to_owned(), bus.to_owned());
+    }
     let (Some(content), Some(format)) = (image.content(), image.disk_format) else {
         return Err(invalid(format!("Image {id} is not active.")));
     };
@@ -183,6 +183,9 @@ fn groups(
     requested: &[String],
 ) -> Result<Vec<(String, String)>, AcceptError> {
     let mut out: Vec<(String, String)> = Vec::new();
+    if requested.len() <= 1 && requested.iter().all(|name| name == "default") {
+        return Ok(out);
+    }
     let term = networks::keys::GroupTerm::Project(project).text();
     let own: Vec<SecurityGroup> = reader
         .by::<SecurityGroup>(networks::keys::GROUPS, &term)
@@ -190,7 +193,7 @@ fn groups(
         .collect::<Result<_, _>>()?;
     let shared = networks::policy::shared_groups(reader, project)?;
     let mut seen = BTreeSet::new();
-    for name in requested.iter().filter(|name| (requested.len() > 1 || *name != "default") && seen.insert(*name)) {
+    for name in requested.iter().filter(|name| seen.insert(*name)) {
         let id = name.parse::<networks::GroupId>().ok().filter(|id| id.to_string() == *name);
         let is_match = |group: &&SecurityGroup| Some(group.id) == id || group.standard.name == *name;
         let mut found: Vec<_> = own.iter().filter(is_match).collect();

@@ -6,16 +6,18 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 use networks::{Ipv6Mode, NetError, Network, NetworkId, Port, Subnet};
-use serde_json::{Value, json};
+use serde::Serialize;
 use store::Reader;
 
 /// The networks of a guest's ports.
 #[derive(Clone, Debug, Default)]
 pub struct GuestNetworks {
     /// MTU and subnets of each network.
-    pub networks: BTreeMap<NetworkId, (u16, Vec<Subnet>)>,
+    pub networks: BTreeMap<NetworkId, (u16, Vec<Arc<Subnet>>)>,
 }
 
 impl GuestNetworks {
@@ -24,20 +26,20 @@ impl GuestNetworks {
         let mut networks = BTreeMap::new();
         for port in ports {
             let Entry::Vacant(entry) = networks.entry(port.network) else { continue };
-            let network = reader.get::<Network>(&port.network)?;
+            let network = reader.shared::<Network>(&port.network)?;
             let mtu = network.map_or(networks::network::MTU_DEFAULT, |(network, _)| network.mtu);
-            let subnets = networks::plan::subnets(reader, port.network)?.into_iter().map(|(subnet, _)| subnet);
+            let subnets = networks::plan::cached_subnets(reader, port.network)?.into_iter().map(|(subnet, _)| subnet);
             entry.insert((mtu, subnets.collect()));
         }
         Ok(GuestNetworks { networks })
     }
 
     /// The subnets in which `port` has addresses, with the first address in each.
-    fn used_by<'a>(&'a self, port: &'a Port) -> impl Iterator<Item = (&'a Subnet, std::net::IpAddr)> {
+    fn used_by<'a>(&'a self, port: &'a Port) -> impl Iterator<Item = (&'a Subnet, IpAddr)> {
         let subnets = self.networks.get(&port.network).map_or(&[][..], |(_, subnets)| subnets);
         subnets.iter().filter_map(|subnet| {
             let first = port.fixed_ips.iter().find(|fixed| fixed.subnet == subnet.id)?;
-            Some((subnet, first.address))
+            Some((&**subnet, first.address))
         })
     }
 
@@ -49,41 +51,94 @@ impl GuestNetworks {
     }
 }
 
+#[derive(Default, Serialize)]
+struct NetworkData {
+    links: Vec<Link>,
+    networks: Vec<LinkNetwork>,
+    services: Vec<Service>,
+}
+
+#[derive(Serialize)]
+struct Link {
+    ethernet_mac_address: String,
+    id: String,
+    mtu: Option<u16>,
+    #[serde(rename = "type")]
+    link_type: &'static str,
+    vif_id: String,
+}
+
+/// One subnet of a link. The optional members are for static configuration.
+#[derive(Serialize)]
+struct LinkNetwork {
+    id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ip_address: Option<IpAddr>,
+    link: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    netmask: Option<IpAddr>,
+    network_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    routes: Option<Vec<Route>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    services: Option<Vec<Service>>,
+    #[serde(rename = "type")]
+    network_type: &'static str,
+}
+
+#[derive(Serialize)]
+struct Route {
+    gateway: IpAddr,
+    netmask: IpAddr,
+    network: IpAddr,
+}
+
+#[derive(PartialEq, Serialize)]
+struct Service {
+    address: IpAddr,
+    #[serde(rename = "type")]
+    service_type: &'static str,
+}
+
 /// The document `network_data.json`.
-pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> Value {
-    let (mut links, mut networks, mut services) = (Vec::new(), Vec::new(), Vec::new());
+pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> String {
+    let mut data = NetworkData::default();
     for port in ports {
         let used: Vec<_> = guest_networks.used_by(port).collect();
         if used.is_empty() {
             continue;
         }
-        let link = format!("tap{}", &port.id.to_string()[..11]);
-        // DHCP and router advertisements supply the MTU.
-        let has_dhcp = used.iter().any(|(subnet, _)| subnet.dhcp);
-        let mtu = guest_networks.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !has_dhcp);
-        links.push(json!({
-            "id": link, "vif_id": port.id.to_string(), "type": "bridge", "mtu": mtu,
-            "ethernet_mac_address": port.mac.to_string(),
-        }));
+        let vif_id = port.id.to_string();
+        let link = ["tap", &vif_id[..11]].concat();
         // Only the first address of each IP version: some clients cannot handle two default routes on a NIC.
         for v4 in [true, false] {
             let Some((subnet, address)) = used.iter().find(|(_, address)| address.is_ipv4() == v4) else { continue };
-            let dns = name_servers(subnet);
-            let mut network = json!({
-                "id": format!("network{}", networks.len()), "type": kind(subnet), "link": link,
-                "network_id": port.network.to_string(),
+            let is_static = !(v4 && subnet.dhcp);
+            data.networks.push(LinkNetwork {
+                id: format!("network{}", data.networks.len()),
+                ip_address: is_static.then_some(*address),
+                link: link.clone(),
+                netmask: is_static.then(|| subnet.cidr.netmask()),
+                network_id: port.network.to_string(),
+                routes: is_static.then(|| routes(subnet)),
+                services: is_static.then(|| name_servers(subnet).collect()),
+                network_type: kind(subnet),
             });
-            if !(v4 && subnet.dhcp) {
-                network["ip_address"] = json!(address.to_string());
-                network["netmask"] = json!(subnet.cidr.netmask().to_string());
-                network["routes"] = routes(subnet);
-                network["services"] = json!(dns);
-            }
-            networks.push(network);
-            services.extend(dns.into_iter().filter(|server| !services.contains(server)).collect::<Vec<_>>());
+            let new: Vec<_> = name_servers(subnet).filter(|server| !data.services.contains(server)).collect();
+            data.services.extend(new);
         }
+        // DHCP and router advertisements supply the MTU.
+        let has_dhcp = used.iter().any(|(subnet, _)| subnet.dhcp);
+        let mtu = guest_networks.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !has_dhcp);
+        data.links.push(Link {
+            ethernet_mac_address: port.mac.to_string(),
+            id: link,
+            mtu,
+            link_type: "bridge",
+            vif_id,
+        });
     }
-    json!({ "links": links, "networks": networks, "services": services })
+    serde_json::to_string(&data).expect("the document has only strings as keys")
 }
 
 fn kind(subnet: &Subnet) -> &'static str {
@@ -98,25 +153,24 @@ fn kind(subnet: &Subnet) -> &'static str {
     }
 }
 
-fn routes(subnet: &Subnet) -> Value {
-    let any = if subnet.cidr.addr().is_ipv4() { "0.0.0.0" } else { "::" };
+fn routes(subnet: &Subnet) -> Vec<Route> {
+    let any = if subnet.cidr.addr().is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let advertised = subnet.address_mode.is_some();
     let default = subnet.on_link_gateway().filter(|_| !advertised);
-    let default = default.map(|gateway| json!({ "network": any, "netmask": any, "gateway": gateway.to_string() }));
-    let further = subnet.routes.iter().map(|(to, hop)| {
-        let (network, netmask) = (to.network().to_string(), to.netmask().to_string());
-        json!({ "network": network, "netmask": netmask, "gateway": hop.to_string() })
-    });
+    let default = default.map(|gateway| Route { gateway, netmask: any, network: any });
+    let further =
+        subnet.routes.iter().map(|(to, hop)| Route { gateway: *hop, netmask: to.netmask(), network: to.network() });
     default.into_iter().chain(further).collect()
 }
 
-fn name_servers(subnet: &Subnet) -> Vec<Value> {
-    subnet.name_servers.iter().map(|server| json!({ "type": "dns", "address": server.to_string() })).collect()
+fn name_servers(subnet: &Subnet) -> impl Iterator<Item = Service> {
+    subnet.name_servers.iter().map(|address| Service { address: *address, service_type: "dns" })
 }
 
 #[cfg(test)]
 mod tests {
     use networks::{FixedIp, Holder, Standard};
+    use serde_json::Value;
     use world::Wall;
 
     use super::*;
@@ -190,7 +244,7 @@ mod tests {
         let mut finds = |cidr: &str, address: &str, dhcp: bool| {
             (subnet.cidr, subnet.dhcp) = (cidr.parse().unwrap(), dhcp);
             port.fixed_ips = vec![FixedIp { subnet: subnet.id, address: address.parse().unwrap() }];
-            let networks = [(port.network, (1450, vec![subnet.clone()]))].into_iter().collect();
+            let networks = [(port.network, (1450, vec![Arc::new(subnet.clone())]))].into_iter().collect();
             GuestNetworks { networks }.reaches_metadata_service(std::slice::from_ref(&port))
         };
         assert!(finds("10.0.0.0/24", "10.0.0.5", true));
@@ -203,7 +257,7 @@ mod tests {
     fn network_data_agrees_with_nova() {
         let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
         for case in cases.as_array().unwrap() {
-            let subnets: Vec<Subnet> = case["subnets"].as_array().unwrap().iter().map(subnet).collect();
+            let subnets: Vec<_> = case["subnets"].as_array().unwrap().iter().map(subnet).map(Arc::new).collect();
             let ports: Vec<Port> = case["ports"].as_array().unwrap().iter().map(port).collect();
             let networks = ports.iter().map(|port| (port.network, (1450, subnets.clone()))).collect();
             let mut nova = case["nova"].clone();
@@ -212,7 +266,7 @@ mod tests {
                     network["routes"].as_array_mut().unwrap().retain(|route| route["network"] != "::");
                 }
             }
-            assert_eq!(network_data(&ports, &GuestNetworks { networks }), nova, "{}", case["case"]);
+            assert_eq!(network_data(&ports, &GuestNetworks { networks }), nova.to_string(), "{}", case["case"]);
         }
     }
 }

@@ -60,7 +60,7 @@ pub async fn export_next(context: &Context, cx: &StepCx, id: ServerId, exported:
     else {
         return Ok(false);
     };
-    export::export_volume(&context.volumes(), cx, (&volume, &attachment), attachment_epoch).await?;
+    Box::pin(export::export_volume(&context.volumes(), cx, (&volume, &attachment), attachment_epoch)).await?;
     *exported += 1;
     Ok(true)
 }

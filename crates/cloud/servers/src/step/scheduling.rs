@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use async_trait::async_trait;
 use coordinator::{StepCx, StepError};
 use placement::{ClaimError, Node, Provider};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use store::{DecodeError, Reader, Record, Txn};
+use telemetry::Cx;
 
 use super::Context;
 use crate::group::ServerGroup;
@@ -20,6 +22,19 @@ pub const CANDIDATES: u32 = 4;
 pub const UNSUITABLE_MAX: usize = 64;
 /// Maximum number of nodes tried before a boot fails.
 pub const NODES_TRIED_MAX: usize = 3;
+
+/// The method by which a scheduler is asked for nodes.
+pub const SELECT: &str = "/mainstay.scheduler.v1.SchedulerService/Select";
+
+/// A scheduler in the coordinator's process.
+#[async_trait]
+pub trait LocalScheduler: Send + Sync {
+    /// Whether it decides without waiting. Calls that wait for a policy program need the deadline and the limit of an RPC.
+    fn is_immediate(&self) -> bool;
+
+    /// Serves [`SELECT`].
+    async fn select(&self, cx: &Cx, request: SelectRequest) -> SelectResponse;
+}
 
 /// Why a server cannot be placed on a node.
 pub enum PlacementError {
@@ -35,10 +50,16 @@ pub enum PlacementError {
 
 /// Calls a scheduler.
 pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> Result<SelectResponse, StepError> {
-    let mut client = SchedulerServiceClient::new(cx.peers.channel(&context.scheduler, &cx.cx));
+    let send = |request: SelectRequest| async move {
+        if let Some(scheduler) = context.immediate_scheduler() {
+            return Ok(scheduler.select(&cx.cx, request).await);
+        }
+        let mut client = SchedulerServiceClient::new(cx.peers.channel(&context.scheduler, &cx.cx));
+        Box::pin(client.select(request)).await.map(tonic::Response::into_inner)
+    };
+    let response = recording::call(&context.scheduler, SELECT, request, send).await;
     // Scheduling is read-only, so every error can be retried.
-    let retry = |error: rpc::Error| StepError::Retry { reason: error.to_string(), unknown: false };
-    Ok(client.select(request).await.map_err(rpc::Error::from).map_err(retry)?.into_inner())
+    response.map_err(|status| StepError::Retry { reason: rpc::Error::from(status).to_string(), unknown: false })
 }
 
 /// The fault for a server that no node can run.
