@@ -222,4 +222,8 @@ impl Store for Recorder {
     async fn head(&self) -> Result<Revision, ReadError> {
         self.store.head().await
     }
+
+    fn head_now(&self) -> Option<Revision> {
+        self.store.head_now()
+    }
 }

@@ -1,9 +1,9 @@
 //! Derives the resources of an entry from a transaction and the state before it.
 
+use prost::Message;
 use proto::audit::state::v1::Resource;
 use proto::identity::state::v1 as identity;
 use proto::network::state::v1 as network;
-use proto::work::state::v1::Operation;
 use store::{Key, Op, Precondition, Reader, Table, Txn};
 
 use crate::entry::{resource, truncated};
@@ -36,6 +36,15 @@ pub(crate) struct Effects {
     pub(crate) operation: Option<Vec<u8>>,
     /// Whether it changes anything besides counters and bookkeeping.
     pub(crate) is_change: bool,
+}
+
+/// The fields of the stored message `Operation` that an entry needs. Its input and signature are much larger.
+#[derive(Clone, PartialEq, Message)]
+struct OperationFields {
+    #[prost(bytes = "vec", tag = "1")]
+    id: Vec<u8>,
+    #[prost(string, tag = "4")]
+    subject: String,
 }
 
 /// Reads resources from the state before a commit.
@@ -83,9 +92,9 @@ impl Describer<'_> {
                 (Class::Internal, _) | (_, None) => {}
             }
             effects.is_change = true;
-            if let Some(operation) = new_operation(txn, op).and_then(decode::<Operation>) {
-                effects.operation.get_or_insert_with(|| operation.id.to_vec());
+            if let Some(operation) = new_operation(txn, op).and_then(decode::<OperationFields>) {
                 indirect.extend(subjects(&operation.subject));
+                effects.operation.get_or_insert(operation.id);
             }
         }
         for (table, id) in indirect {

@@ -89,6 +89,15 @@ pub(crate) fn uuid(bytes: &[u8]) -> String {
     Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
 }
 
+/// The fields of the stored message `Server` that an entry shows. Every create has one, so the rest is not decoded.
+#[derive(Clone, PartialEq, Message)]
+struct ServerNames {
+    #[prost(string, tag = "2")]
+    project: String,
+    #[prost(string, tag = "4")]
+    name: String,
+}
+
 macro_rules! summary {
     ($message:ty, |$record:ident| $summary:expr) => {
         |value| decode::<$message>(value).map(|$record| $summary)
@@ -103,7 +112,7 @@ macro_rules! resource {
 
 /// The rows by key prefix. Of two changed resources, the one with the earlier row is listed first.
 static ROWS: &[(&str, Class)] = &[
-    (SERVER, resource!(compute::Server, |it| Summary::of(it.name, it.project))),
+    (SERVER, resource!(ServerNames, |it| Summary::of(it.name, it.project))),
     (VOLUME, resource!(volume::Volume, |it| volume_summary(it))),
     ("image/", resource!(proto::image::state::v1::Image, |it| Summary::of(it.name.unwrap_or_default(), it.owner))),
     (

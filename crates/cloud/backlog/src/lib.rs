@@ -12,10 +12,10 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::record::PREFIX;
+use coordinator::record::{Heading, PREFIX};
 use coordinator::{JournalEntry, Operation, OperationId};
 use parking_lot::Mutex;
-use store::{Entry, Event, KeyRange, Reader, Record, Revision, View, WatchError};
+use store::{Entry, Event, Key, KeyRange, Reader, Record, Revision, View, WatchError};
 use throttle::{Load, Report, Subject};
 use tokio::sync::{Notify, watch};
 use world::{Mono, World};
@@ -134,17 +134,17 @@ impl Backlog {
     /// Replaces the ledger's operations with those in the view. Returns their revision.
     fn load(&self, view: &View) -> Revision {
         let (entries, revision) = view.peek(|reader| {
-            let entries = reader.range(Operation::all()).map(|(_, entry)| entry.clone());
+            let entries = reader.range(Operation::all()).map(|(key, entry)| (key.clone(), entry.clone()));
             (entries.collect::<Vec<_>>(), reader.revision())
         });
-        let operations = entries.iter().filter_map(AcceptedOperation::decode).map(|accepted| {
+        let operations = entries.iter().filter_map(|(key, entry)| AcceptedOperation::of(key, entry)).map(|accepted| {
             let is_new = |reader: &Reader<'_>| reader.range(JournalEntry::of(accepted.id)).next().is_none();
             AcceptedOperation { is_paced: accepted.is_paced && view.peek(is_new), ..accepted }
         });
-        let operations: Vec<AcceptedOperation> = operations.collect();
+        let operations: Vec<AcceptedOperation<'_>> = operations.collect();
         self.change(|ledger, now| {
             ledger.clear_operations();
-            operations.iter().for_each(|it| ledger.accepted(now, it.id, &it.project, it.is_paced));
+            operations.iter().for_each(|it| ledger.accepted(now, it.id, it.project, it.is_paced));
         });
         revision
     }
@@ -169,32 +169,33 @@ impl Backlog {
 }
 
 /// The ledger's view of an operation's record.
-struct AcceptedOperation {
+struct AcceptedOperation<'a> {
     id: OperationId,
     /// Empty if it names none.
-    project: String,
+    project: &'a str,
     is_paced: bool,
 }
 
-impl AcceptedOperation {
-    fn decode(entry: &Entry) -> Option<AcceptedOperation> {
-        let (operation, _) = Operation::decode_entry(entry).ok()?;
-        let project = coordinator::queue::project_of(&operation).unwrap_or_default();
-        Some(AcceptedOperation { id: operation.id, project, is_paced: operation.kind == PACED_KIND })
+impl<'a> AcceptedOperation<'a> {
+    fn of(key: &Key, entry: &'a Entry) -> Option<AcceptedOperation<'a>> {
+        let (id, heading) = (id_in(key, Operation::TABLE)?, Heading::of(entry)?);
+        Some(AcceptedOperation { id, project: heading.project(), is_paced: heading.kind == PACED_KIND })
     }
 }
 
-fn apply(ledger: &mut Ledger, now: Mono, event: &Event) {
-    let key = event.key.to_text();
-    let id_in = |table: &str| key.strip_prefix(table)?.split('/').next()?.parse::<OperationId>().ok();
-    match &event.entry {
-        None => id_in(Operation::TABLE).into_iter().for_each(|id| ledger.ended(now, id)),
-        Some(entry) if key.starts_with(Operation::TABLE) => {
-            AcceptedOperation::decode(entry)
-                .into_iter()
-                .for_each(|it| ledger.accepted(now, it.id, &it.project, it.is_paced));
-        }
-        Some(_) => id_in(JournalEntry::TABLE).into_iter().for_each(|id| ledger.started(now, id)),
+/// The operation that `key` belongs to, if it is in `table`.
+fn id_in(key: &Key, table: &str) -> Option<OperationId> {
+    let rest = std::str::from_utf8(key.as_bytes().strip_prefix(table.as_bytes())?).ok()?;
+    rest.split('/').next()?.parse().ok()
+}
+
+fn apply(ledger: &mut Ledger, now: Mono, Event { key, entry }: &Event) {
+    match entry {
+        None => id_in(key, Operation::TABLE).into_iter().for_each(|id| ledger.ended(now, id)),
+        Some(entry) => match AcceptedOperation::of(key, entry) {
+            Some(it) => ledger.accepted(now, it.id, it.project, it.is_paced),
+            None => id_in(key, JournalEntry::TABLE).into_iter().for_each(|id| ledger.started(now, id)),
+        },
     }
 }
 

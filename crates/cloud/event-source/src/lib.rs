@@ -59,6 +59,16 @@ pub fn of_batch(reader: &Reader<'_>, batch: &Batch, now: Wall) -> Vec<Draft> {
     drafts
 }
 
+/// The number of events that [`of`] returns for a transaction that deletes only existing records. It decodes nothing.
+fn count(txn: &Txn) -> usize {
+    let is_declared = |key: &Key| records::table_of(key.as_bytes()).is_some_and(|table| table.events.is_some());
+    let of_op = |op: &Op| match op {
+        Op::Put(key, _) | Op::Delete(key) => usize::from(servers::has_event(op)) + usize::from(is_declared(key)),
+        Op::Add { .. } => 0,
+    };
+    txn.ops.iter().map(of_op).sum()
+}
+
 /// The id in a key.
 fn last_of(key: &Key) -> String {
     key.to_text().rsplit('/').next().unwrap_or_default().to_owned()
@@ -81,6 +91,11 @@ impl Publisher {
 
 impl CommitObserver for Publisher {
     fn before_commit(&self, txn: &Txn) -> Option<Box<dyn FnOnce(Revision) + Send>> {
+        if !self.bus.has_receivers() {
+            let events = Some(count(txn) as u64).filter(|events| *events > 0)?;
+            let bus = Arc::clone(&self.bus);
+            return Some(Box::new(move |_| bus.count_unsent(events)));
+        }
         let view = self.view.upgrade()?;
         let now = self.world.wall();
         // Read removed records before the commit: afterwards they are gone.

@@ -108,6 +108,15 @@ pub(crate) fn of(reader: &Reader<'_>, txn: &Txn, now: Wall) -> Vec<Draft> {
     txn.ops.iter().filter_map(|op| one(reader, txn, op, now)).collect()
 }
 
+/// Whether [`of`] derives an event from `op`.
+pub(crate) fn has_event(op: &Op) -> bool {
+    match op {
+        Op::Put(key, _) => key.as_bytes().starts_with(Action::TABLE.as_bytes()),
+        Op::Delete(key) => key.as_bytes().starts_with(Server::TABLE.as_bytes()),
+        Op::Add { .. } => false,
+    }
+}
+
 fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
     match op {
         Op::Put(key, value) if key.as_bytes().starts_with(Action::TABLE.as_bytes()) => {

@@ -53,6 +53,44 @@ fn only_committed_transactions_publish_events() {
     });
 }
 
+/// A bus without receivers, and its count.
+#[derive(Default)]
+struct UnusedBus(parking_lot::Mutex<u64>);
+
+impl bus::Bus for UnusedBus {
+    fn publish(&self, draft: Draft) {
+        panic!("{} was built", draft.kind);
+    }
+    fn has_receivers(&self) -> bool {
+        false
+    }
+    fn count_unsent(&self, events: u64) {
+        *self.0.lock() += events;
+    }
+    fn subscribe(&self) -> Option<tokio::sync::broadcast::Receiver<std::sync::Arc<bus::Event>>> {
+        None
+    }
+}
+
+#[test]
+fn events_without_receivers_are_only_counted() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let store = std::sync::Arc::new(store::memory::open(&world));
+        let view = View::open(&world, store, networks::indexes()).await.unwrap();
+        let unused = std::sync::Arc::new(UnusedBus::default());
+        super::Publisher::start(&world, &view, &(std::sync::Arc::clone(&unused) as std::sync::Arc<dyn bus::Bus>));
+        let cloud = Networks::new(&world, std::sync::Arc::clone(&view));
+        let who = Requester { project: "p".parse().unwrap(), admin: false };
+        let network = cloud.decide(&who, |plan| networks::network::create(plan, NewNetwork::default())).await.unwrap();
+        cloud.decide(&who, |plan| networks::network::delete(plan, network.id)).await.unwrap();
+        let mut refused = Txn::new();
+        refused.exists(store::Key::from("nothing")).create(network.key(), network.encode());
+        view.store().commit(refused).await.unwrap_err();
+        assert_eq!(*unused.0.lock(), 2);
+    });
+}
+
 #[test]
 fn every_action_of_servers_has_events() {
     let next = |action: &ServerAction| match action {

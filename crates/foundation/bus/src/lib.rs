@@ -35,6 +35,14 @@ pub trait Bus: Send + Sync {
     /// Publishes an event. Never blocks; the event is dropped if the queue is full.
     fn publish(&self, draft: Draft);
 
+    /// Whether an event would reach NATS or a subscriber. If not, it need not be built: see [`Bus::count_unsent`].
+    fn has_receivers(&self) -> bool {
+        true
+    }
+
+    /// Counts events as published that were not built, because the bus had no receivers.
+    fn count_unsent(&self, _events: u64) {}
+
     /// Subscribes to this process's new signed events. `None`: this bus has none.
     fn subscribe(&self) -> Option<broadcast::Receiver<Arc<Event>>>;
 }
@@ -45,6 +53,10 @@ pub struct NullBus;
 
 impl Bus for NullBus {
     fn publish(&self, _: Draft) {}
+
+    fn has_receivers(&self) -> bool {
+        false
+    }
 
     fn subscribe(&self) -> Option<broadcast::Receiver<Arc<Event>>> {
         None
@@ -89,6 +101,7 @@ impl<T> Queue<T> {
 pub struct LocalBus {
     drafts: Arc<Queue<Draft>>,
     events: broadcast::Sender<Arc<Event>>,
+    has_remote: bool,
     counted: Counter,
 }
 
@@ -97,8 +110,8 @@ impl LocalBus {
     pub fn start(world: &World, metrics: &Metrics, signer: Signer, remote: Option<nats::Nats>) -> Arc<LocalBus> {
         let counted = metrics.counter(&table::BUS_EVENTS);
         let (events, _) = broadcast::channel(LAG_MAX);
-        let local =
-            Arc::new(LocalBus { drafts: Arc::new(Queue::new()), events: events.clone(), counted: counted.clone() });
+        let (drafts, has_remote) = (Arc::new(Queue::new()), remote.is_some());
+        let local = Arc::new(LocalBus { drafts, events: events.clone(), has_remote, counted: counted.clone() });
         let (drafts, own) = (Arc::clone(&local.drafts), world.clone());
         world.spawn("bus", async move {
             loop {
@@ -127,6 +140,14 @@ impl Bus for LocalBus {
         if !self.drafts.push(draft) {
             self.counted.count(&["dropped"]);
         }
+    }
+
+    fn has_receivers(&self) -> bool {
+        self.has_remote || self.events.receiver_count() > 0
+    }
+
+    fn count_unsent(&self, events: u64) {
+        self.counted.add(&["published"], events);
     }
 
     fn subscribe(&self) -> Option<broadcast::Receiver<Arc<Event>>> {

@@ -22,7 +22,7 @@ use store::{KeyRange, Watch};
 use crate::Console;
 use crate::audience::Audience;
 use crate::error::ConsoleError;
-use crate::notification::Notification;
+use crate::notification::{Notification, may_have_events};
 use crate::visitor::Visitor;
 
 /// Changes within this window are batched into one message.
@@ -83,8 +83,10 @@ impl Subscription {
                     for batch in batches.ok()? {
                         servers.view().peek(|reader| {
                             notification.add_changes(&self.audience, reader, &batch);
-                            notification
-                                .add_events(&self.audience, event_source::of_batch(reader, &batch, world.wall()));
+                            if may_have_events(&self.audience, &batch) {
+                                let events = event_source::of_batch(reader, &batch, world.wall());
+                                notification.add_events(&self.audience, events);
+                            }
                         });
                     }
                 }

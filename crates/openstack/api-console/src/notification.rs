@@ -54,7 +54,8 @@ impl Notification {
     fn add_change(&mut self, audience: &Audience, reader: &Reader<'_>, event @ Event { key, entry }: &Event) {
         let Some(table) = records::table_of(key.as_bytes()) else { return };
         if [Server::TABLE, DeletedServer::TABLE, Action::TABLE].contains(&table.prefix) {
-            let project = entry.as_ref().and_then(|entry| project_of_server(table, entry));
+            let entry = entry.as_ref().filter(|entry| may_be_visible(audience, entry));
+            let project = entry.and_then(|entry| project_of_server(table, entry));
             if project.is_some_and(|project| audience.sees_project(&project)) {
                 let text = key.to_text();
                 let id = text[table.prefix.len()..].split('/').next().filter(|_| self.changed.len() < SERVERS_MAX);
@@ -64,6 +65,27 @@ impl Notification {
             self.changed.insert(table.name.to_owned());
         }
     }
+}
+
+/// Whether `audience` may see an event of `batch`. A record contains its project's id as text, so a tenant's stream
+/// need not decode the commits of other projects.
+pub(crate) fn may_have_events(audience: &Audience, batch: &Batch) -> bool {
+    let written = || batch.events.iter().filter_map(|event| Some((event.key.as_bytes(), event.entry.as_ref()?)));
+    // The event of an action has the project of its server.
+    let lacks_server = |action: &[u8]| {
+        let id = action.split(|byte| *byte == b'/').next();
+        !written().any(|(key, _)| key.strip_prefix(Server::TABLE.as_bytes()) == id)
+    };
+    written().any(|(key, entry)| {
+        may_be_visible(audience, entry) || key.strip_prefix(Action::TABLE.as_bytes()).is_some_and(lacks_server)
+    })
+}
+
+fn may_be_visible(audience: &Audience, entry: &Entry) -> bool {
+    let Audience::Tenant { project, .. } = audience else { return *audience == Audience::Operator };
+    let id = project.as_str().as_bytes();
+    let starts_with_id = |rest: &[u8]| rest.first() == id.first() && rest.starts_with(id);
+    entry.record().is_some_and(|value| (0..value.len()).any(|start| starts_with_id(&value[start..])))
 }
 
 fn project_of_server(table: &Table, entry: &Entry) -> Option<String> {
@@ -86,6 +108,26 @@ fn visible_event(audience: &Audience, Draft { kind, subject, at, mut data }: Dra
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tenant_skips_commits_of_other_projects() {
+        let tenant = Audience::Tenant { project: "own".parse().unwrap(), user: "u".parse().unwrap() };
+        let event = |(key, value): &(&str, &'static str)| {
+            let (value, revision) = (store::Value::Record((*value).into()), store::Revision::ZERO);
+            Event { key: (*key).into(), entry: Some(Entry { value, created: revision, modified: revision }) }
+        };
+        let has_events = |audience: &Audience, records: &[(&str, &'static str)]| {
+            may_have_events(
+                audience,
+                &Batch { revision: store::Revision::ZERO, events: records.iter().map(event).collect() },
+            )
+        };
+        let foreign = [("srv/server/1", "of other"), ("srv/action/1/r", "of other")];
+        assert!(!has_events(&tenant, &foreign));
+        assert!(has_events(&Audience::Operator, &foreign));
+        assert!(has_events(&tenant, &[("port/1", "of own")]));
+        assert!(has_events(&tenant, &[("srv/server/1", "of other"), ("srv/action/2/r", "of admin")]));
+    }
 
     #[test]
     fn message_keeps_the_newest_events_and_counts_the_rest() {
