@@ -1,30 +1,18 @@
 //! The underlay. A node's VXLAN endpoint uses its agent's RPC port number, over UDP. WireGuard uses the adjacent port,
 //! with an inner address derived from the node's key. Also: the bridges that connect nodes to physical networks.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+mod endpoints;
+mod facts;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use config::{ConfigLocation, Settings, keys};
 use networks::network::MTU_MAX;
-use node_spec::Underlay;
-use node_spec::underlay::{Peer, Tunnel};
 use pki::Role;
 use placement::Node;
 use problems::{Problem, ProblemKind};
-use store::{Batch, DecodeError, Entry, Reader, Record};
+use store::{DecodeError, Reader};
 
-/// The node facts for its public key, and for the reason that it has none.
-const KEY: &str = "wireguard";
-const NO_KEY: &str = "wireguard_missing";
-/// The node facts for its host's bridges (comma-separated), and for failed path probes to other nodes.
-const BRIDGES: &str = "bridges";
-const PATHS: &str = "paths";
-
-fn is_encrypted(settings: &Settings) -> bool {
-    settings.get(&keys::NETWORK_ENCRYPTION) != "off"
-}
+pub(crate) use endpoints::{Endpoints, UnderlayMode, mode};
+use facts::{BRIDGES, KEY, NO_KEY, PATHS, is_encrypted};
 
 /// Encapsulation overhead between hosts over IPv6: VXLAN, and WireGuard around it.
 const VXLAN_BYTES: u64 = 70;
@@ -124,112 +112,6 @@ fn has_bridge(node: &Node, bridge: &str) -> bool {
     node.facts.get(BRIDGES).is_none_or(|all| all.split(',').any(|one| one == bridge))
 }
 
-/// A node's underlay endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct NodeEndpoint {
-    endpoint: SocketAddr,
-    key: Option<String>,
-    bridges: Option<String>,
-}
-
-impl NodeEndpoint {
-    /// Its unencrypted VXLAN endpoint.
-    fn plain(&self) -> Peer {
-        Peer { vxlan_endpoint: self.endpoint, tunnel: None }
-    }
-
-    /// Its VXLAN endpoint inside the tunnel. The address is unique because it derives from the key.
-    fn encrypted(&self) -> Option<Peer> {
-        let key = self.key.clone()?;
-        let mut octets: [u8; 16] = BASE64_STANDARD.decode(&key).ok()?.first_chunk().copied()?;
-        octets[0] = 0xfd;
-        let frames = SocketAddr::new(IpAddr::V6(Ipv6Addr::from(octets)), self.endpoint.port());
-        let endpoint = SocketAddr::new(self.endpoint.ip(), self.endpoint.port() ^ 1);
-        Some(Peer { vxlan_endpoint: frames, tunnel: Some(Tunnel { key, endpoint }) })
-    }
-}
-
-/// The changes that a commit made to nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct EndpointChanges {
-    /// Some endpoints or keys changed.
-    pub(crate) endpoints: bool,
-    /// Some nodes' bridges changed.
-    pub(crate) bridges: bool,
-}
-
-/// The underlay endpoints of nodes, from their records.
-#[derive(Debug, Default)]
-pub(crate) struct Endpoints(BTreeMap<String, NodeEndpoint>);
-
-impl Endpoints {
-    /// Builds it from this state.
-    pub(crate) fn open(reader: &Reader<'_>) -> Result<Endpoints, DecodeError> {
-        let mut endpoints = Endpoints::default();
-        for found in reader.all::<Node>() {
-            endpoints.note(&found?.0);
-        }
-        Ok(endpoints)
-    }
-
-    /// Applies one commit.
-    pub(crate) fn apply(&mut self, batch: &Batch) -> EndpointChanges {
-        let mut changes = EndpointChanges::default();
-        for event in batch.events.iter().filter(|event| event.key.as_bytes().starts_with(Node::TABLE.as_bytes())) {
-            // Nodes are retired, not deleted. An undecodable record counts as unchanged.
-            if let Some(Ok(node)) = event.entry.as_ref().and_then(Entry::record).map(|bytes| Node::decode(bytes)) {
-                let of_it = self.note(&node);
-                changes = EndpointChanges {
-                    endpoints: changes.endpoints || of_it.endpoints,
-                    bridges: changes.bridges || of_it.bridges,
-                };
-            }
-        }
-        changes
-    }
-
-    fn note(&mut self, node: &Node) -> EndpointChanges {
-        // In-process and simulated agents have no socket address.
-        match node.endpoint.parse::<SocketAddr>() {
-            Ok(endpoint) => {
-                let fact = |name: &str| node.facts.get(name).cloned();
-                let node_endpoint = NodeEndpoint { endpoint, key: fact(KEY), bridges: fact(BRIDGES) };
-                let before = self.0.insert(node.name.clone(), node_endpoint.clone());
-                let before = before.as_ref();
-                EndpointChanges {
-                    endpoints: before.map(|it| (it.endpoint, &it.key))
-                        != Some((node_endpoint.endpoint, &node_endpoint.key)),
-                    bridges: before.map(|it| &it.bridges) != Some(&node_endpoint.bridges),
-                }
-            }
-            Err(_) => {
-                let was_there = self.0.remove(&node.name).is_some();
-                EndpointChanges { endpoints: was_there, bridges: was_there }
-            }
-        }
-    }
-
-    /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has
-    /// turned encryption off.
-    pub(crate) fn underlay_for(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
-        let is_encrypted = is_encrypted(settings);
-        let peer_of = |node_endpoint: &NodeEndpoint| {
-            if is_encrypted { node_endpoint.encrypted() } else { Some(node_endpoint.plain()) }
-        };
-        let others = self.0.iter().filter(|(name, _)| *name != node);
-        let peers: BTreeMap<String, Peer> =
-            others.filter_map(|(name, node_endpoint)| Some((name.clone(), peer_of(node_endpoint)?))).collect();
-        // Without peers, avoid creating devices that could fail.
-        let own = self.0.get(node).and_then(peer_of).filter(|_| !peers.is_empty());
-        Underlay {
-            revision,
-            tunnel_port: own.as_ref().and_then(|own| Some(own.tunnel.as_ref()?.endpoint.port())),
-            peers: if own.is_some() { peers } else { BTreeMap::new() },
-            own: own.map(|own| own.vxlan_endpoint),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -288,20 +170,5 @@ mod tests {
             .await
             .unwrap();
         });
-    }
-
-    #[test]
-    fn an_address_in_the_tunnel_follows_from_the_key() {
-        let node_endpoint = |port: u16, key: Option<&str>| NodeEndpoint {
-            endpoint: SocketAddr::new([192, 0, 2, 1].into(), port),
-            key: key.map(str::to_owned),
-            bridges: None,
-        };
-        let key = "HIgo9xNzJMWLKASShiTqIybxZ0U3wGLiUeJ1PKf8ykw=";
-        let peer = node_endpoint(5010, Some(key)).encrypted().unwrap();
-        assert_eq!(peer.vxlan_endpoint.to_string(), "[fd88:28f7:1373:24c5:8b28:492:8624:ea23]:5010");
-        assert_eq!(peer.tunnel.unwrap().endpoint.to_string(), "192.0.2.1:5011");
-        assert_eq!(node_endpoint(5010, None).encrypted(), None, "a node without a key has no tunnel");
-        assert_eq!(node_endpoint(5010, Some("?")).encrypted(), None);
     }
 }
