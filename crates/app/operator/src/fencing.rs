@@ -43,7 +43,8 @@ impl FencePrograms {
         self.world.clone().spawn("fences", async move {
             loop {
                 let seen = directory.changes();
-                if !directory.of(Role::Agent).iter().any(|it| matches!(it.status, Status::Unreachable { .. })) {
+                if !directory.unavailable(Role::Agent).iter().any(|it| matches!(it.status, Status::Unreachable { .. }))
+                {
                     directory.changed(seen).await;
                 }
                 self.world.sleep(POLL_INTERVAL).await;

@@ -11,13 +11,18 @@ use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use rpc::peer_of;
 use store::View;
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use world::World;
 
 use crate::enrol::{self, Enrolment};
 use crate::guests::{Guests, PasswordOutcome};
 use crate::sessions::{InitialGuests, NodeSessions};
-use crate::share;
+use crate::{parts, share};
+
+/// The session requests that are handled at the same time. When all nodes reconnect at once, the first ones thus finish
+/// before their deadline, and a request that waits past its own has cost nothing.
+const CONNECTING_MAX: usize = 128;
 
 /// The dependencies of the service.
 #[derive(Clone)]
@@ -47,11 +52,14 @@ fn generation_mismatch(served: u64, own: u64) -> Option<String> {
     })
 }
 
-struct Service(NodesContext);
+struct Service {
+    context: NodesContext,
+    connecting: Semaphore,
+}
 
 /// The service.
 pub fn service(context: &NodesContext) -> NodesServiceServer<impl NodesService> {
-    NodesServiceServer::new(Service(context.clone()))
+    NodesServiceServer::new(Service { context: context.clone(), connecting: Semaphore::new(CONNECTING_MAX) })
 }
 
 /// Sends one welcome message and then stays open. Dropping it ends the node's session.
@@ -88,8 +96,13 @@ impl NodesService for Service {
     async fn attend(&self, request: Request<wire::SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = peer_of(&request)?.name;
         let hello = request.into_inner();
-        let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.0;
+        let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.context;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
+        if let Some(reason) = parts::refusal(&hello) {
+            sessions.refused(&node, reason.clone());
+            return Err(rpc::Error::no(reason).into());
+        }
+        let _permit = self.connecting.acquire().await.map_err(|error| not_now(error.to_string()))?;
         let configured = settings.revision();
         let generation = view.read(|reader| reader.revision().generation().as_u64()).await;
         let generation = generation.map_err(|error| not_now(error.to_string()))?;
@@ -117,7 +130,9 @@ impl NodesService for Service {
             );
         }
         let all = hello.guests.iter().filter_map(|report| world::ids::uuid::Uuid::from_slice(&report.guest).ok());
-        let initial_guests = InitialGuests { all: all.map(GuestId::from_uuid).collect(), unknown };
+        let mut all: Vec<GuestId> = all.map(GuestId::from_uuid).collect();
+        all.sort_unstable();
+        let initial_guests = InitialGuests { all, unknown };
         let number = sessions.arrived(&node, &hello.endpoint, hello.incarnation, initial_guests);
         if settings.revision() != configured {
             // The configuration watcher may have handled the change before this node was connected.
@@ -140,7 +155,7 @@ impl NodesService for Service {
             .into_inner()
             .node
             .ok_or_else(|| Status::from(rpc::Error::no("the request has no node description")))?;
-        let NodesContext { world, view, settings, .. } = &self.0;
+        let NodesContext { world, view, settings, .. } = &self.context;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
         if let Some(reason) = generation_mismatch(report.generation, view.revision().generation().as_u64()) {
             return Err(not_now(reason));
@@ -154,7 +169,7 @@ impl NodesService for Service {
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
         let node = peer_of(&request)?.name;
         let wire::ReportRequest { guests: reports, generation } = request.into_inner();
-        let NodesContext { view, guests, .. } = &self.0;
+        let NodesContext { view, guests, .. } = &self.context;
         if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
             // A retryable error: after a final one the node would not report to another coordinator.
             return Err(rpc::Error::not_now(reason).into());
@@ -170,7 +185,7 @@ impl NodesService for Service {
     ) -> Result<Response<wire::KeepPasswordResponse>, Status> {
         let node = peer_of(&request)?.name;
         let wire::KeepPasswordRequest { guest, password, generation } = request.into_inner();
-        let NodesContext { view, guests, .. } = &self.0;
+        let NodesContext { view, guests, .. } = &self.context;
         if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
             return Err(rpc::Error::not_now(reason).into());
         }

@@ -1,6 +1,6 @@
 //! The nodes connected to this process: their open streams and agent endpoints. In memory only.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use node_spec::GuestId;
@@ -34,12 +34,30 @@ struct Nodes {
     refused: BTreeMap<String, String>,
     /// The number of connects and disconnects so far.
     changes: u64,
+    /// The number of each node's last change, and the reverse.
+    last_change: BTreeMap<String, u64>,
+    by_change: BTreeMap<u64, String>,
 }
 
 impl Nodes {
     /// The newest of the streams of `node`.
     fn newest(&self, node: &str) -> Option<&AgentStream> {
         self.connected.get(node)?.last_key_value().map(|(_, stream)| stream)
+    }
+
+    fn session(&self, node: &str) -> Option<SessionId> {
+        let (number, stream) = self.connected.get(node)?.last_key_value()?;
+        Some(SessionId { number: *number, incarnation: stream.incarnation })
+    }
+
+    /// Counts a connect or disconnect of `node`, and returns its number.
+    fn note_change(&mut self, node: &str) -> u64 {
+        self.changes += 1;
+        if let Some(earlier) = self.last_change.insert(node.to_owned(), self.changes) {
+            self.by_change.remove(&earlier);
+        }
+        self.by_change.insert(self.changes, node.to_owned());
+        self.changes
     }
 }
 
@@ -63,7 +81,8 @@ struct AgentStream {
 /// The guests that a node reported when it connected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InitialGuests {
-    pub(crate) all: BTreeSet<GuestId>,
+    /// In order.
+    pub(crate) all: Vec<GuestId>,
     pub(crate) unknown: Vec<UnknownGuest>,
 }
 
@@ -85,8 +104,22 @@ impl NodeSessions {
 
     /// The signature for sending `request`, whose signature field must be unset, to `node` once.
     pub fn sign(&self, node: &str, request: &impl prost::Name, basis: Basis<'_>) -> Option<SignedCommand> {
-        let incarnation = self.nodes.lock().newest(node).and_then(|stream| stream.incarnation).unwrap_or(0);
-        Some(signing::command::sign(self.signer.as_deref()?, node, incarnation, request, basis))
+        Some(signing::command::sign(self.signer.as_deref()?, node, self.incarnation(node), request, basis))
+    }
+
+    /// As [`NodeSessions::sign`], with one signature for the commands that are sent at the same time.
+    pub async fn sign_batched<R: prost::Name>(
+        &self,
+        node: &str,
+        request: &R,
+        basis: Basis<'_>,
+    ) -> Option<SignedCommand> {
+        let (signer, incarnation) = (self.signer.as_deref()?, self.incarnation(node));
+        Some(signing::command::sign_batched(signer, node, incarnation, request, basis).await)
+    }
+
+    fn incarnation(&self, node: &str) -> u64 {
+        self.nodes.lock().newest(node).and_then(|stream| stream.incarnation).unwrap_or(0)
     }
 
     /// The endpoint of the agent of `node`, if it is connected.
@@ -119,14 +152,12 @@ impl NodeSessions {
         inputs::read("connected nodes", || self.nodes.lock().connected.keys().cloned().collect())
     }
 
-    /// All connected nodes, with their current connections.
-    pub fn arrivals(&self) -> BTreeMap<String, SessionId> {
+    /// The number of connects and disconnects so far, and each node that had one after number `seen`, with its current
+    /// connection.
+    pub fn changes_after(&self, seen: u64) -> (u64, Vec<(String, Option<SessionId>)>) {
         let nodes = self.nodes.lock();
-        let newest = |(node, streams): (&String, &BTreeMap<u64, AgentStream>)| {
-            let (number, stream) = streams.last_key_value()?;
-            Some((node.clone(), SessionId { number: *number, incarnation: stream.incarnation }))
-        };
-        nodes.connected.iter().filter_map(newest).collect()
+        let changed = nodes.by_change.range(seen.saturating_add(1)..);
+        (nodes.changes, changed.map(|(_, node)| (node.clone(), nodes.session(node))).collect())
     }
 
     /// Guests on `node` that the cell does not know.
@@ -144,7 +175,8 @@ impl NodeSessions {
     /// The connected nodes that reported `guest` when they connected. It may have left them since.
     pub fn nodes_reporting(&self, guest: GuestId) -> Vec<String> {
         let nodes = self.nodes.lock();
-        let had = |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.contains(&guest));
+        let had =
+            |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.binary_search(&guest).is_ok());
         inputs::read("nodes with the guest", || nodes.connected.keys().filter(had).cloned().collect())
     }
 
@@ -178,8 +210,7 @@ impl NodeSessions {
     pub(crate) fn arrived(&self, node: &str, endpoint: &str, incarnation: Option<u64>, guests: InitialGuests) -> u64 {
         let mut nodes = self.nodes.lock();
         nodes.refused.remove(node);
-        nodes.changes += 1;
-        let number = nodes.changes;
+        let number = nodes.note_change(node);
         let stream = AgentStream { endpoint: endpoint.to_owned(), incarnation, guests };
         nodes.connected.entry(node.to_owned()).or_default().insert(number, stream);
         drop(nodes);
@@ -196,7 +227,7 @@ impl NodeSessions {
         if streams.is_empty() {
             nodes.connected.remove(node);
         }
-        nodes.changes += 1;
+        nodes.note_change(node);
         drop(nodes);
         self.changed.notify_waiters();
     }
@@ -215,5 +246,21 @@ mod tests {
         assert_eq!(sessions.target("n1").map(|target| target.endpoint), Some("present:1".into()));
         sessions.left("n1", present);
         assert_eq!(sessions.all(), Vec::<String>::new());
+    }
+
+    #[test]
+    fn changes_name_each_changed_node_once() {
+        let sessions = NodeSessions::new();
+        let arrive = |node: &str| sessions.arrived(node, "at:1", Some(1), InitialGuests::default());
+        let after = |seen| {
+            let (count, nodes) = sessions.changes_after(seen);
+            (count, nodes.into_iter().map(|(node, session)| (node, session.is_some())).collect::<Vec<_>>())
+        };
+        let (first, _, third) = (arrive("n1"), arrive("n2"), arrive("n3"));
+        sessions.left("n1", first);
+        sessions.left("n3", third);
+        arrive("n3");
+        assert_eq!(after(3), (6, vec![("n1".to_owned(), false), ("n3".to_owned(), true)]));
+        assert_eq!((after(0).1.len(), after(6).1.len()), (3, 0));
     }
 }

@@ -21,6 +21,9 @@ use crate::program::{Program, ProgramConnector};
 use crate::recent::{DecisionRecord, RecentDecisions};
 use crate::shadow::{Shadow, ShadowTarget};
 
+/// While this many nodes are absent, further changes are applied in batches, so that their cost stays a small share.
+const ABSENT_MANY: u32 = 100;
+const PAUSE_PER_ABSENT: Duration = Duration::from_micros(40);
 /// The pause before retrying the store after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Entries that are read at once, while the view is locked.
@@ -88,11 +91,16 @@ impl Scheduler {
         });
         let (configured, own) = (Arc::clone(&scheduler), world.clone());
         settings.follow(&world, move |settings| configured.configure(&own, settings, connector.as_ref()));
-        let listener = Arc::clone(&scheduler);
+        let (listener, own) = (Arc::clone(&scheduler), world.clone());
         world.spawn("scheduler liveness", async move {
             let mut seen = 0;
             loop {
-                listener.set_absent(absent(&directory));
+                let absent = absent(&directory);
+                let count = u32::try_from(absent.len()).unwrap_or(u32::MAX);
+                listener.set_absent(absent);
+                if count >= ABSENT_MANY {
+                    own.sleep(PAUSE_PER_ABSENT.saturating_mul(count)).await;
+                }
                 seen = directory.changed(seen).await;
             }
         });
@@ -276,7 +284,8 @@ impl Scheduler {
 /// The nodes whose agent status rules out new placements. Nodes without a status are not included: after the last
 /// liveness instance restarts, no process has one for a moment.
 fn absent(directory: &Directory) -> BTreeMap<String, Absence> {
-    let agents = directory.of(Role::Agent).into_iter().filter(|listing| !listing.status.permits(Purpose::Place));
+    let agents =
+        directory.unavailable(Role::Agent).into_iter().filter(|listing| !listing.status.permits(Purpose::Place));
     let reason = |status: &names::Status| format!("its agent is {status}: {}", status.evidence());
     let absence = |status: &names::Status| Absence { reason: reason(status), doubtful: !status.is_final() };
     agents.map(|listing| (listing.identity.name.clone(), absence(&listing.status))).collect()

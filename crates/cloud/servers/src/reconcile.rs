@@ -64,27 +64,39 @@ pub fn start(view: &Arc<View>, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, session
 impl Reconciler {
     async fn run(self) {
         self.view.complete().await;
+        // The nodes that were not compared in their current session.
+        let mut due: BTreeMap<String, SessionId> = BTreeMap::new();
+        // The sessions whose comparison has succeeded.
         let mut compared: BTreeMap<String, SessionId> = BTreeMap::new();
-        let (mut seen, mut pause) = (self.sessions.changed(0).await, RETRY_MIN);
+        let (mut seen, mut pause) = (0, RETRY_MIN);
         loop {
-            let mut arrivals = self.sessions.arrivals();
-            compared.retain(|node, arrival| arrivals.get(node) == Some(arrival));
-            arrivals.retain(|node, _| !compared.contains_key(node));
-            let (this, count) = (&self, arrivals.len());
-            let results = futures_util::stream::iter(arrivals).map(|(node, arrival)| async move {
+            let (changes, changed) = self.sessions.changes_after(seen);
+            seen = changes;
+            for (node, session) in changed {
+                due.remove(&node);
+                if compared.get(&node) != session.as_ref() {
+                    compared.remove(&node);
+                    due.extend(session.map(|session| (node, session)));
+                }
+            }
+            let this = &self;
+            let results = futures_util::stream::iter(std::mem::take(&mut due)).map(|(node, session)| async move {
                 let result = this.compare(&node).await;
-                let noted = |DeferReason(reason): &DeferReason| {
-                    tracing::info!(node, reason, "cannot reconcile a node's inventory yet")
-                };
-                result.inspect_err(noted).ok().map(|()| (node, arrival))
+                if let Err(DeferReason(reason)) = &result {
+                    tracing::info!(node, reason, "cannot reconcile a node's inventory yet");
+                }
+                (node, session, result.is_ok())
             });
-            let done: Vec<_> = results.buffered(CONCURRENT_NODES).collect().await;
-            let before = compared.len();
-            compared.extend(done.into_iter().flatten());
-            if compared.len() - before == count {
-                (seen, pause) = (self.sessions.changed(seen).await, RETRY_MIN);
+            let results: Vec<_> = results.buffered(CONCURRENT_NODES).collect().await;
+            for (node, session, is_done) in results {
+                let target = if is_done { &mut compared } else { &mut due };
+                target.insert(node, session);
+            }
+            if due.is_empty() {
+                self.sessions.changed(seen).await;
+                pause = RETRY_MIN;
             } else {
-                seen = self.ring.world().timeout(pause, self.sessions.changed(seen)).await.unwrap_or(seen);
+                let _changed_or_due = self.ring.world().timeout(pause, self.sessions.changed(seen)).await;
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }

@@ -20,6 +20,9 @@ use crate::migration::{BY_STALE_COPY, Migration};
 use crate::server::{Server, ServerId, Stall, VmState};
 use crate::{location, password};
 
+/// The reports that are compared with the records in one read, which delays updates of the view.
+const REPORTS_PER_READ: usize = 128;
+
 /// Finds stalled servers by reason.
 pub(crate) const BY_STALL: &str = "server by stall";
 
@@ -80,10 +83,29 @@ impl Guests for GuestRecords {
 
 async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
     let mut unknown = Vec::new();
-    for report in reports {
-        let id = world::ids::uuid::Uuid::from_slice(&report.guest).map_err(|error| error.to_string())?;
-        let id = ServerId::from_uuid(id);
-        if !record_one(world, view, node, id, report).await? {
+    for reports in reports.chunks(REPORTS_PER_READ) {
+        let id = |report: &GuestReport| world::ids::uuid::Uuid::from_slice(&report.guest).map(ServerId::from_uuid);
+        let ids = reports.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+        // A node that connects reports all its guests, and nearly none needs a commit.
+        let settled = view.read(|reader| {
+            let settle = |(id, report): (&ServerId, &GuestReport)| match plan(reader, world, node, *id, report) {
+                Ok(Plan::Unchanged { is_known }) => Some(is_known),
+                Ok(Plan::Unreadable | Plan::Migration { .. } | Plan::Server { .. }) | Err(_) => None,
+            };
+            ids.iter().zip(reports).map(settle).collect::<Vec<_>>()
+        });
+        // After a failed read, each report is handled by itself.
+        let settled = settled.await.unwrap_or_else(|_| vec![None; ids.len()]);
+        for (index, report) in reports.iter().enumerate() {
+            // A commit for an earlier report about the same guest has outdated the read.
+            let id = ids[index];
+            let is_known = match settled[index].filter(|_| !ids[..index].contains(&id)) {
+                Some(is_known) => is_known,
+                None => record_one(world, view, node, id, report).await?,
+            };
+            if is_known {
+                continue;
+            }
             unknown.push(UnknownGuest {
                 guest: id.to_string(),
                 state: report.state().as_str_name().to_owned(),
@@ -103,28 +125,19 @@ async fn record_one(
     report: &GuestReport,
 ) -> Result<bool, String> {
     let recorded = view.decide(|reader, txn| {
-        let Ok((server, has_claim)) = server_and_claim(reader, id) else {
-            // The node's other guests do not depend on this record. The node reports again when it reconnects.
-            reader.skip_unreadable();
-            return Ok(true);
-        };
-        let Some((server, revision, placed)) = server else { return Ok(has_claim) };
-
-        if placed.as_deref() != Some(node) {
-            let open_migration = Migration::open(reader, id).map_err(|error| error.to_string())?;
-            if let Some((migration, revision)) = open_migration.filter(|(it, _)| it.other_node() == Some(node))
-                && !report.cause.is_empty()
-                && report.run > migration.ended_run
-            {
-                // The record is about to name this node, and must not show the server as running then.
-                let ended = Migration { ended_run: report.run, ..migration };
-                txn.replace(ended.key(), revision, ended.encode());
+        let (server, changed, revision) = match plan(reader, world, node, id, report)? {
+            Plan::Unreadable => {
+                // The node's other guests do not depend on this record. The node reports again when it reconnects.
+                reader.skip_unreadable();
+                return Ok(true);
             }
-            // Ignore reports from a node that the server is not placed on. An unexpected guest is shown to the
-            // operator: after a restore, the cell may not know that it was built here.
-            return Ok(has_claim || report.state() == GuestState::Absent);
-        }
-        let Some(changed) = changed(&server, report, world.wall()) else { return Ok(true) };
+            Plan::Unchanged { is_known } => return Ok(is_known),
+            Plan::Migration { ended, revision, is_known } => {
+                txn.replace(ended.key(), revision, ended.encode());
+                return Ok(is_known);
+            }
+            Plan::Server { server, changed, revision } => (server, changed, revision),
+        };
         txn.replace(changed.key(), revision, changed.encode());
         let action = match (changed.state, changed.stall(), server.stall()) {
             (VmState::Stopped, ..) if !report.cause.is_empty() => Some(("stop", Some(&*report.cause))),
@@ -143,6 +156,38 @@ async fn record_one(
         tracing::info!(server = %id, node, state = report.state().as_str_name(), run = report.run, "a guest changed state by itself");
     }
     Ok(recorded.value)
+}
+
+/// The effect of one report. `is_known`: the cell has a record that belongs to the guest.
+enum Plan {
+    Unreadable,
+    Unchanged { is_known: bool },
+    Migration { ended: Box<Migration>, revision: Revision, is_known: bool },
+    Server { server: Box<Server>, changed: Box<Server>, revision: Revision },
+}
+
+fn plan(reader: &Reader<'_>, world: &World, node: &str, id: ServerId, report: &GuestReport) -> Result<Plan, String> {
+    let Ok((server, has_claim)) = server_and_claim(reader, id) else { return Ok(Plan::Unreadable) };
+    let Some((server, revision, placed)) = server else { return Ok(Plan::Unchanged { is_known: has_claim }) };
+    if placed.as_deref() == Some(node) {
+        return Ok(match changed(&server, report, world.wall()) {
+            Some(changed) => Plan::Server { server: Box::new(server), changed: Box::new(changed), revision },
+            None => Plan::Unchanged { is_known: true },
+        });
+    }
+    // Ignore reports from a node that the server is not placed on. An unexpected guest is shown to the operator: after a
+    // restore, the cell may not know that it was built here.
+    let is_known = has_claim || report.state() == GuestState::Absent;
+    let open_migration = Migration::open(reader, id).map_err(|error| error.to_string())?;
+    if let Some((migration, revision)) = open_migration.filter(|(it, _)| it.other_node() == Some(node))
+        && !report.cause.is_empty()
+        && report.run > migration.ended_run
+    {
+        // The record is about to name this node, and must not show the server as running then.
+        let ended = Box::new(Migration { ended_run: report.run, ..migration });
+        return Ok(Plan::Migration { ended, revision, is_known });
+    }
+    Ok(Plan::Unchanged { is_known })
 }
 
 type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
@@ -351,6 +396,13 @@ mod tests {
                 let shown = view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap().0;
                 assert_eq!(shown.state, want, "after a report of {from}");
             }
+            // A long list spans several reads, and each unknown guest in it is returned.
+            let other = |_| GuestReport {
+                guest: ServerId::random(&world).as_uuid().as_bytes().to_vec().into(),
+                ..died.clone()
+            };
+            let many: Vec<GuestReport> = (0..2 * REPORTS_PER_READ).map(other).chain([died.clone()]).collect();
+            assert_eq!(record(&world, &view, "n1", &many).await.map(|unknown| unknown.len()), Ok(many.len() - 1));
             // A repeated report changes nothing, and the cause of the stop is recorded.
             assert_eq!(record(&world, &view, "n1", std::slice::from_ref(&died)).await, Ok(Vec::new()));
             let reported = view.read(|reader| {

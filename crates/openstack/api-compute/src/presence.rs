@@ -23,6 +23,11 @@ pub(crate) fn is_up(presence: &Presence, node: &str) -> bool {
     presence.get(node).is_some_and(|status| *status == Status::Alive)
 }
 
+/// As [`is_up`], without reading the status of all agents.
+pub(crate) fn is_node_up(cloud: &Compute, node: &str) -> bool {
+    cloud.directory.get(Role::Agent, node).is_some_and(|listing| listing.status == Status::Alive)
+}
+
 /// When a process with this status was last known to be alive, as services show it.
 pub(crate) fn updated_at(cloud: &Compute, status: Option<&Status>) -> Value {
     let last_seen = status.and_then(|status| match status {

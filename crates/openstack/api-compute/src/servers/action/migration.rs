@@ -11,7 +11,7 @@ use servers::{AcceptError, Fence, ServerChange};
 
 use super::{ActionContext, with_password};
 use crate::body_types::{Anything, OneOf};
-use crate::presence::{is_up, presence};
+use crate::presence::is_node_up;
 use crate::servers::records::{DiskConfig, with_server};
 use crate::servers::request::flavor;
 use crate::{common, fault};
@@ -108,10 +108,9 @@ impl ActionContext<'_> {
     }
 
     pub(super) async fn evacuate(&self, request: EvacuateRequest) -> Result<Response, Fault> {
-        let presence = presence(self.cloud);
         let in_use = with_server(self.cloud, self.caller, self.id, |reader, server| {
             let Some(node) = server.node else { return Ok(None) };
-            Ok((is_up(&presence, &node) && Fence::of(reader, &node)?.is_none()).then_some(node))
+            Ok((is_node_up(self.cloud, &node) && Fence::of(reader, &node)?.is_none()).then_some(node))
         });
         if let Some(node) = in_use.await? {
             return Err(fault::accept(AcceptError::Invalid(format!("Compute service of {node} is still in use."))));
