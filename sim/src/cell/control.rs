@@ -171,6 +171,7 @@ impl ControlProcess {
         let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(recorded, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
         recorder.attach(&view);
+        let mut local_scheduler = None;
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {
                 world: world.clone(),
@@ -180,6 +181,7 @@ impl ControlProcess {
                 connector: None,
             });
             routes = routes.add_service(scheduler::service(&scheduler));
+            local_scheduler = Some(scheduler as _);
         }
         let signatures = signing::simulated::signatures(world, cell.size.control.identity(*daemon));
         let (sessions, owners) = (NodeSessions::signed_by(&signatures.signer), owners(directory, &signatures.signer));
@@ -209,6 +211,7 @@ impl ControlProcess {
             let context = workflow::Context {
                 sessions: Arc::clone(&sessions),
                 scheduler: Target::any(Role::Scheduler),
+                local_scheduler,
                 picks: networks::Picks::default(),
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
             };

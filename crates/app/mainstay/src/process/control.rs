@@ -242,6 +242,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     base.diagnostics.add(Arc::new(bundle::RecordFiles { world: world.clone(), view: Arc::clone(&view) }));
     let limits = record_limits::RecordLimits::install(world, &view, base.report.clone());
     super::space::enforce(world, &space, &view, &base.settings, &limits);
+    if let Some(etcd) = &etcd {
+        etcd.attach(&view);
+    }
     let audit = recorder.attach(&view);
     audit_calls::report(&base.server, &audit);
     let bus = publish::start(&base, &view)?;
@@ -282,9 +285,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         let disk = Box::new(move || super::space::disk_space(&file));
         routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights, disk));
     }
-    if plan.has(Role::Scheduler) {
-        let scheduler = start_scheduler(&process);
-        routes = routes.add_service(scheduler::service(&scheduler)).add_service(scheduler::reasons(&scheduler));
+    let scheduler = plan.has(Role::Scheduler).then(|| start_scheduler(&process));
+    if let Some(scheduler) = &scheduler {
+        routes = routes.add_service(scheduler::service(scheduler)).add_service(scheduler::reasons(scheduler));
     }
     let sessions = NodeSessions::signed_by(&process.signatures.signer);
     if plan.has(Role::Coordinator) {
@@ -336,7 +339,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     process.base.serve_here();
     if plan.has(Role::Coordinator) {
         // Take over operations only once this process can reach its own roles.
-        let coordinator = start_coordinator(&process, &sessions)?;
+        let coordinator = start_coordinator(&process, &sessions, scheduler)?;
         metrics::count_operations(&process.base.metrics, view, &coordinator);
         let named = Arc::clone(&coordinator);
         world.spawn("name of the coordinator", async move {
@@ -459,10 +462,15 @@ fn fence_programs(process: &Process) -> FencePrograms {
     FencePrograms::new(&process.base.world, process.base.plan.home.path("fence"))
 }
 
-fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow::Result<Arc<Coordinator>> {
+fn start_coordinator(
+    process: &Process,
+    sessions: &Arc<NodeSessions>,
+    scheduler: Option<Arc<Scheduler>>,
+) -> anyhow::Result<Arc<Coordinator>> {
     let context = workflow::Context {
         sessions: Arc::clone(sessions),
         scheduler: Target::any(Role::Scheduler),
+        local_scheduler: scheduler.map(|scheduler| scheduler as _),
         picks: process.networks.picks().clone(),
         vault: process.base.plan.home.vault(),
     };
