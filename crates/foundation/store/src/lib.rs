@@ -25,6 +25,7 @@ pub mod engine;
 pub mod heads;
 pub mod memory;
 pub mod port;
+pub mod prefixes;
 pub mod table;
 pub mod view;
 
@@ -35,8 +36,9 @@ pub use port::{
     Batch, CONTENDED, CommitError, Entry, Event, Generation, Key, KeyRange, Op, Page, Precondition, ReadError,
     Revision, Store, Txn, TxnError, UNDECIDED, UNREADABLE, UNWRITABLE, Value, Watch, WatchError,
 };
+pub use prefixes::Prefixes;
 pub use table::{DecodeError, Record};
 pub use view::{
     DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source, Staleness, State,
-    View, Writer, merged, tally,
+    Terms, View, Writer, merged, tally,
 };

@@ -7,6 +7,8 @@
 //! record. Where that would do harm, the field is part of a new version, and only records that use it are written as that one:
 //! old processes refuse those, and read all others.
 
+use std::fmt::{self, Display};
+
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
@@ -62,9 +64,15 @@ pub trait Record: ListedTable + Sized + 'static {
         Self::VERSION
     }
 
-    /// The key of the record with this id.
-    fn key_of(id: &impl std::fmt::Display) -> Key {
-        Key::from(format!("{}{id}", Self::TABLE))
+    /// Writes the key of the record with this id.
+    fn write_key(id: &dyn Display, out: &mut dyn fmt::Write) -> fmt::Result {
+        out.write_str(Self::TABLE)?;
+        write!(out, "{id}")
+    }
+
+    /// The key of the record with this id. A table with other keys overrides [`Record::write_key`], not this.
+    fn key_of(id: &impl Display) -> Key {
+        Key::new(Bytes::copy_from_slice(KeyText::of::<Self>(id).as_bytes()))
     }
 
     /// The key of this record.
@@ -99,10 +107,48 @@ pub trait Record: ListedTable + Sized + 'static {
 
     /// From an entry, with the revision at which it was written.
     fn decode_entry(entry: &Entry) -> Result<(Self, Revision), DecodeError> {
-        let bytes = entry
-            .record()
-            .ok_or_else(|| DecodeError::Damaged { table: Self::TABLE, reason: "it is a counter".into() })?;
-        Ok((Self::decode(bytes)?, entry.modified))
+        Ok((Self::decode(record_of(Self::TABLE, entry)?)?, entry.modified))
+    }
+}
+
+/// The stored bytes of an entry of `table`.
+pub(crate) fn record_of<'e>(table: &'static str, entry: &'e Entry) -> Result<&'e Bytes, DecodeError> {
+    entry.record().ok_or_else(|| DecodeError::Damaged { table, reason: "it is a counter".into() })
+}
+
+/// Longer keys are formatted on the heap.
+const SHORT_KEY_BYTES: usize = 128;
+
+/// The key of a record, formatted on the stack.
+pub(crate) struct KeyText {
+    length: usize,
+    short: [u8; SHORT_KEY_BYTES],
+    long: Vec<u8>,
+}
+
+impl KeyText {
+    pub(crate) fn of<R: Record>(id: &dyn Display) -> KeyText {
+        let mut text = KeyText { length: 0, short: [0; SHORT_KEY_BYTES], long: Vec::new() };
+        R::write_key(id, &mut text).expect("an id can be formatted");
+        text
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.short.get(..self.length).unwrap_or(&self.long)
+    }
+}
+
+impl fmt::Write for KeyText {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let end = self.length + text.len();
+        if end <= SHORT_KEY_BYTES {
+            self.short[self.length..end].copy_from_slice(text.as_bytes());
+        } else {
+            self.long.extend_from_slice(self.short.get(..self.length).unwrap_or_default());
+            self.long.extend_from_slice(text.as_bytes());
+        }
+        self.length = end;
+        Ok(())
     }
 }
 
@@ -157,6 +203,15 @@ mod tests {
         }
         fn version(&self) -> u8 {
             if self.0.contains(' ') { 2 } else { 1 }
+        }
+    }
+
+    #[test]
+    fn key_is_table_and_id_at_any_length() {
+        for length in 0..2 * SHORT_KEY_BYTES {
+            let part = "x".repeat(length);
+            let key = OldRecord::key_of(&format_args!("{part}/{part}"));
+            assert_eq!(key, Key::from(format!("thing/{part}/{part}")));
         }
     }
 

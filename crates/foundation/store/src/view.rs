@@ -7,43 +7,58 @@
 //! that the view needs next, the view lists everything again and replaces its state at once.
 //!
 //! A view can be read before it is loaded: it then fetches the keys that the read needs, and the result is as correct
-//! as any other ([`pages`]). Only reads that would scan a large table wait for the load.
+//! as any other ([`pages`]). A large table that a read needs is loaded ahead of the others.
 //!
 //! Data that neither keys nor terms find quickly enough may be kept in a form of its own beside the entries ([`Derived`]).
 //!
 //! All watches through the view share the view's own watch, so a process has only one.
 //!
-//! Values stay in their stored bytes, shared with the engine if it is in this process, and are decoded when read.
+//! Values stay in their stored bytes, shared with the engine if it is in this process, and are decoded when read. The
+//! records that were decoded last are shared ([`Reader::shared`]).
 
+mod cache;
+mod changes;
 mod decide;
+mod dictionary;
+mod index;
 mod loading;
+mod order;
 mod pages;
 mod postings;
 mod read_set;
+mod reader;
 mod relay;
+mod schema;
 mod state;
 pub mod tally;
 mod unreadable;
 mod walk;
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use planted::Bug;
 use throttle::RetryBudget;
 use tokio::sync::Notify;
 use world::{Mono, Wall, World};
 
+use self::cache::Caching;
+use self::changes::Changes;
+use self::schema::Schema;
 use crate::about::limit::Limiter;
 use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
+use crate::table::{DecodeError, Record};
 
 pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
+pub use index::{Derived, Index, IndexJoin, Terms};
 pub use read_set::ReadSet;
+pub use reader::Reader;
 pub(crate) use relay::{Relay, watch};
-pub use state::{Derived, Index, IndexJoin, Reader, State};
+pub use state::State;
 pub use unreadable::TableOf;
 pub use walk::{Source, merged};
 
@@ -61,15 +76,21 @@ pub struct View {
     plain: Arc<dyn Store>,
     /// The store, for other callers.
     observed: Arc<ObservedStore>,
-    indexes: Arc<[Index]>,
+    schema: Arc<Schema>,
     limiter: OnceLock<Arc<dyn Limiter>>,
     resends: RetryBudget,
     conflicts: RetryBudget,
     inner: RwLock<State>,
+    /// The state's revision, and whether it is complete. Written under its lock, and read without.
+    revision: AtomicU64,
+    is_complete: AtomicBool,
+    changes: Changes,
     relay: Arc<Relay>,
     advanced: Notify,
     /// Notified when a caller waits for the load.
     load_requested: Arc<Notify>,
+    /// Notified when a read needs a large range, and when the load ends.
+    range_requested: Arc<Notify>,
     /// Entries loaded so far.
     loaded_entries: AtomicUsize,
     /// When a read last fetched something.
@@ -90,7 +111,7 @@ pub struct Staleness {
 impl View {
     /// Lists everything, then follows the store as long as the view is in use. Returns when the view is complete.
     pub async fn open(world: &World, store: Arc<dyn Store>, indexes: Vec<Index>) -> Result<Arc<View>, ReadError> {
-        let view = View::over(world, store, State::new, indexes);
+        let view = View::over(world, store, State::empty, indexes);
         view.list().await?;
         loading::follow(&view);
         Ok(view)
@@ -99,8 +120,7 @@ impl View {
     /// Returns at once, with a view that can be read. It loads as soon as a caller waits for that, with [`View::complete`] or a
     /// large read; if the store does not answer, it keeps trying.
     pub fn opening(world: &World, store: Arc<dyn Store>, indexes: Vec<Index>) -> Arc<View> {
-        let unknown = |indexes: Vec<Index>| State::unknown(indexes.into(), Revision::ZERO);
-        let view = View::over(world, store, unknown, indexes);
+        let view = View::over(world, store, State::unknown, indexes);
         loading::begin(&view);
         view
     }
@@ -108,26 +128,32 @@ impl View {
     fn over(
         world: &World,
         store: Arc<dyn Store>,
-        state: impl FnOnce(Vec<Index>) -> State,
+        state: fn(&Arc<Schema>, Revision) -> State,
         indexes: Vec<Index>,
     ) -> Arc<View> {
         let relay = Arc::new(Relay::default());
         let observed =
             ObservedStore { store: Arc::clone(&store), relay: Arc::clone(&relay), observer: OnceLock::new() };
         let observed = Arc::new(observed);
+        let schema = Arc::new(Schema::new(indexes));
+        let state = state(&schema, Revision::ZERO);
         Arc::new(View {
             world: world.clone(),
             store: Arc::clone(&observed) as Arc<dyn Store>,
             observed,
             plain: store,
-            indexes: indexes.clone().into(),
+            schema,
             limiter: OnceLock::new(),
             resends: RetryBudget::new(decide::RESENDS),
             conflicts: RetryBudget::new(decide::CONFLICTS),
-            inner: RwLock::new(state(indexes)),
+            revision: AtomicU64::new(0),
+            is_complete: AtomicBool::new(state.pages.is_none()),
+            inner: RwLock::new(state),
+            changes: Changes::default(),
             relay,
             advanced: Notify::new(),
             load_requested: Arc::default(),
+            range_requested: Arc::default(),
             loaded_entries: AtomicUsize::new(0),
             fetched: Mutex::default(),
             confirmed: AtomicU64::new(0),
@@ -136,7 +162,7 @@ impl View {
 
     /// Whether everything is loaded.
     pub fn is_complete(&self) -> bool {
-        self.inner.read().pages().is_none()
+        self.is_complete.load(Ordering::SeqCst)
     }
 
     /// How many entries have been loaded so far. (The total is known only at the end.)
@@ -160,11 +186,13 @@ impl View {
     /// Runs `read` on a state that is at least as new as this call.
     ///
     /// Before the view is loaded, `read` may run several times on states that lack keys it needs; those results are
-    /// dropped. A read that needs too much waits some seconds for the load, and then fails with that reason.
+    /// dropped. A read that needs much waits some seconds for it to be loaded, and then fails with that reason.
     ///
     /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
-        self.reach_head().await?;
+        if self.plain.head_now() != Some(self.revision()) {
+            self.reach_head().await?;
+        }
         let found = self.read_fetching(&read).await?;
         self.confirm();
         Ok(found)
@@ -215,15 +243,20 @@ impl View {
     /// [`Reader`], or it may deadlock.
     pub fn peek<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
         let inner = self.inner.read();
-        match inner.pages() {
+        match &inner.pages {
             None => inner.read(read),
-            Some(_) => State::empty(Arc::clone(&self.indexes), Revision::ZERO).read(read),
+            Some(_) => State::empty(&self.schema, Revision::ZERO).read(read),
         }
     }
 
     /// The newest revision that the view has applied.
     pub fn revision(&self) -> Revision {
-        self.inner.read().revision()
+        Revision::from_u64(self.revision.load(Ordering::SeqCst))
+    }
+
+    /// [`Reader::decoded`], without the view's lock.
+    pub fn decoded<R: Record + Send + Sync>(&self, value: &Bytes) -> Result<Arc<R>, DecodeError> {
+        self.schema.cache.decoded(value)
     }
 
     /// Waits until the view has applied `revision`.
@@ -262,6 +295,13 @@ impl View {
         }
     }
 
+    /// [`View::advanced`] for commits that change a key under one of `prefixes`. It may also return after other commits.
+    pub async fn changed(&self, prefixes: &'static [&'static str], seen: Revision) -> Revision {
+        let subscription = self.changes.subscribe(prefixes, || self.revision());
+        subscription.changed_after(seen).await;
+        self.revision()
+    }
+
     /// The store behind this view: for commits, for reads of a single key without the view, and for watches, which share the
     /// view's own.
     pub fn store(&self) -> &Arc<dyn Store> {
@@ -283,17 +323,42 @@ impl View {
     async fn head(&self) -> Result<Revision, ReadError> {
         // Before the request: the view may advance while it is in progress.
         let seen = self.revision();
-        let head = self.plain.head().await?;
+        let head = match self.plain.head_now() {
+            Some(head) => head,
+            None => self.plain.head().await?,
+        };
         check_continuity(seen, head)?;
         Ok(head)
     }
 
     fn apply(&self, batches: &[Arc<Batch>]) {
+        let Some(last) = batches.last() else { return };
+        let mut changes = Vec::with_capacity(batches.iter().map(|batch| batch.events.len()).sum());
+        for event in batches.iter().flat_map(|batch| &batch.events) {
+            changes.push(self.schema.prepare(event.key.clone(), event.entry.clone(), Caching::Retain));
+        }
         let mut inner = self.inner.write();
-        batches.iter().for_each(|batch| inner.follow(batch));
+        inner.set_all(changes);
+        inner.revision = last.revision;
+        self.revision.store(last.revision.as_u64(), Ordering::SeqCst);
         drop(inner);
         self.confirm();
         self.relay.publish(batches);
+        self.changes.publish(batches);
+        self.advanced.notify_waiters();
+    }
+
+    /// Replaces the state. The view then follows the store from its revision.
+    fn replace(&self, state: State) {
+        let revision = state.revision;
+        let mut inner = self.inner.write();
+        self.revision.store(revision.as_u64(), Ordering::SeqCst);
+        self.is_complete.store(state.pages.is_none(), Ordering::SeqCst);
+        // The old state is freed after the lock is released, because that takes a while.
+        let _before = std::mem::replace(&mut *inner, state);
+        drop(inner);
+        self.relay.begin(revision);
+        self.changes.publish_all(revision);
         self.advanced.notify_waiters();
     }
 }
@@ -329,6 +394,7 @@ fn check_continuity(seen: Revision, now: Revision) -> Result<(), ReadError> {
 impl Drop for View {
     fn drop(&mut self) {
         self.relay.end();
+        self.range_requested.notify_one();
     }
 }
 

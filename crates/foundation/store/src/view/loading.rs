@@ -1,20 +1,26 @@
 //! How a view is loaded, kept up to date, and read meanwhile.
 //!
 //! A view that is opened at once begins with one request, for the newest revision. From there on it follows the store, while a
-//! listing runs beside it. When the listing is complete, the commits since its revision are applied to it, and it replaces the
-//! parts that were fetched. A listing that fails begins again; the fetched parts stay valid.
+//! listing adds the other entries to the same state. A listing that fails begins again, and skips the entries that are
+//! there. A second task loads the large ranges that reads wait for, so that a list of servers needs only their table.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::oneshot;
 use world::World;
 
-use super::pages::{MissingRanges, RANGE_ENTRIES_MAX};
-use super::state::{Reader, State};
+use super::cache::Caching;
+use super::pages::{MissingRanges, Pages, RANGE_ENTRIES_MAX};
+use super::reader::Reader;
+use super::schema::{PreparedChange, Schema};
+use super::state::State;
 use super::{CATCH_UP_WAIT_MAX, View, check_continuity};
-use crate::port::{Batch, KeyRange, ReadError, WatchError};
+use crate::port::{Entry, Key, KeyRange, Page, ReadError, Revision, WatchError};
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -27,8 +33,12 @@ const CONCURRENT_FETCHES_MAX: usize = 32;
 const LOAD_PAUSE: Duration = Duration::from_millis(5);
 /// The maximum pause per page: the load has to finish, however many reads there are.
 const LOAD_PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Entries that are inserted before yielding to other tasks.
-const YIELD_INTERVAL: usize = 256;
+/// Entries that one task decodes, and that are inserted under one hold of the lock.
+const CHUNK_ENTRIES: usize = 256;
+/// Chunks that are decoded at the same time.
+const CONCURRENT_CHUNKS_MAX: usize = 4;
+/// Entries per request for a large range.
+const LARGE_PAGE_ENTRIES: usize = 8192;
 
 impl View {
     /// Runs `read` on the current state, once all the keys that it needs are known.
@@ -52,7 +62,11 @@ impl View {
     fn load_missing(&self, missing: MissingRanges, round: usize) -> world::BoxFuture<'_, Result<bool, ReadError>> {
         Box::pin(async move {
             if let Some(ranges) = missing.ranges() {
-                self.fetch(ranges).await?;
+                self.fetch(&ranges).await?;
+                self.world
+                    .timeout(CATCH_UP_WAIT_MAX, self.large_loaded(&ranges))
+                    .await
+                    .map_err(|_| self.still_loading())?;
                 if round < ROUNDS_MAX {
                     return Ok(false);
                 }
@@ -69,112 +83,206 @@ impl View {
         }
     }
 
-    async fn fetch(&self, ranges: impl Iterator<Item = KeyRange>) -> Result<(), ReadError> {
+    /// Asks `question` about the known part; `None`: the state is complete.
+    fn ask_pages<T>(&self, question: impl FnOnce(&Pages) -> T) -> Option<T> {
+        self.inner.read().pages.as_ref().map(question)
+    }
+
+    async fn fetch(&self, ranges: &[KeyRange]) -> Result<(), ReadError> {
         *self.fetched.lock() = Some(self.world.now());
-        let asked = ranges.map(|range| async move {
+        let small = self.ask_pages(|pages| Vec::from_iter(ranges.iter().filter(|it| !pages.is_large(it)).cloned()));
+        let asked = small.unwrap_or_default().into_iter().map(|range| async move {
             let page = self.plain.range(&range, RANGE_ENTRIES_MAX).await?;
             Ok::<_, ReadError>((range, page))
         });
         let pages: Vec<_> = stream::iter(asked).buffer_unordered(CONCURRENT_FETCHES_MAX).try_collect().await?;
         let newest = pages.iter().map(|(_, page)| page.revision).max().unwrap_or_default();
         self.reach(newest).await?;
-        let mut inner = self.inner.write();
-        pages.into_iter().for_each(|(range, page)| inner.admit(range, page));
+        pages.into_iter().for_each(|(range, page)| self.admit_fetched(range, page));
         *self.fetched.lock() = Some(self.world.now());
+        Ok(())
+    }
+
+    /// Adds the entries of `range`, or requests its load if it has more. A page that is older than the state's beginning
+    /// is dropped, and fetched again in the next round.
+    fn admit_fetched(&self, range: KeyRange, page: Page) {
+        let fetched = if page.more { Vec::new() } else { prepare(&self.schema, page.entries) };
+        let mut inner = self.inner.write();
+        if !inner.admits(page.revision) {
+            return;
+        }
+        inner.admit(fetched);
+        let Some(pages) = &mut inner.pages else { return };
+        if page.more {
+            pages.note_large(range);
+            self.range_requested.notify_one();
+            self.load_requested.notify_one();
+        } else {
+            pages.know(range);
+        }
+    }
+
+    /// Completes when the large ones of `ranges` are loaded.
+    async fn large_loaded(&self, ranges: &[KeyRange]) {
+        loop {
+            let mut advanced = std::pin::pin!(self.advanced.notified());
+            advanced.as_mut().enable();
+            let is_missing = self.ask_pages(|pages| ranges.iter().any(|it| pages.is_large(it) && !pages.knows(it)));
+            if is_missing != Some(true) {
+                return;
+            }
+            advanced.await;
+        }
+    }
+
+    /// Loads the large ranges that reads have asked for.
+    async fn load_large(&self) -> Result<(), ReadError> {
+        while let Some(rest) = self.ask_pages(Pages::next_large).flatten() {
+            let page = self.plain.range(&rest, LARGE_PAGE_ENTRIES).await?;
+            self.reach(page.revision).await?;
+            let end = if page.more { end_of(&page.entries, &rest.start) } else { rest.end };
+            self.admit_range(KeyRange { start: rest.start, end }, page.entries, page.revision).await?;
+            *self.fetched.lock() = Some(self.world.now());
+        }
+        Ok(())
+    }
+
+    /// Completes a range that had `entries` at `revision`, which the view has reached. Other tasks decode them.
+    async fn admit_range(
+        &self,
+        range: KeyRange,
+        mut entries: Vec<(Key, Entry)>,
+        revision: Revision,
+    ) -> Result<(), ReadError> {
+        {
+            let inner = self.inner.read();
+            if inner.pages.is_some() && !inner.admits(revision) {
+                let reason =
+                    format!("the store has answered with revision {revision}, which is older than this process");
+                return Err(ReadError { reason });
+            }
+            entries.retain(|(key, _)| inner.lacks(key));
+        }
+        let (mut rest, mut decoding) = (entries.into_iter(), VecDeque::new());
+        loop {
+            while decoding.len() < CONCURRENT_CHUNKS_MAX && rest.len() > 0 {
+                let chunk = Vec::from_iter(rest.by_ref().take(CHUNK_ENTRIES));
+                let (schema, (done, decoded)) = (Arc::clone(&self.schema), oneshot::channel());
+                self.world.spawn("decoding for the view", async move { drop(done.send(prepare(&schema, chunk))) });
+                decoding.push_back(decoded);
+            }
+            let Some(decoded) = decoding.pop_front() else { break };
+            let fetched =
+                decoded.await.map_err(|_| ReadError { reason: "a task of the view's load has ended".into() })?;
+            self.inner.write().admit(fetched);
+        }
+        if let Some(pages) = &mut self.inner.write().pages {
+            pages.know(range);
+        }
+        self.advanced.notify_waiters();
         Ok(())
     }
 
     /// Lets reads that fetch data go first.
     async fn yield_to_reads(&self) {
         let begun = self.world.now();
-        while self.fetched.lock().is_some_and(|at| self.world.now() < at + LOAD_PAUSE)
-            && self.world.now() < begun + LOAD_PAUSE_MAX
-        {
+        while self.is_read() && self.world.now() < begun + LOAD_PAUSE_MAX {
             self.world.sleep(LOAD_PAUSE).await;
         }
     }
 
+    /// Whether a read has fetched something just now, or waits for a large range.
+    fn is_read(&self) -> bool {
+        let fetched = *self.fetched.lock();
+        fetched.is_some_and(|at| self.world.now() < at + LOAD_PAUSE)
+            || self.ask_pages(Pages::next_large).flatten().is_some()
+    }
+
     /// Lists everything, and replaces the state with it.
     pub(super) async fn list(&self) -> Result<(), ReadError> {
-        let fresh = self.snapshot().await?;
-        let revision = fresh.revision();
-        // The old state is freed after the lock is released, because that takes a while.
-        let _before = std::mem::replace(&mut *self.inner.write(), fresh);
-        self.relay.begin(revision);
-        self.advanced.notify_waiters();
-        self.confirm();
-        Ok(())
-    }
-
-    /// Lists everything while the view follows the store, brings that up to date, and replaces the state with it.
-    async fn load(&self) -> Result<(), ReadError> {
-        let mut fresh = self.snapshot().await?;
-        self.reach(fresh.revision()).await?;
-        // Most of the commits since then are applied without the lock, so that readers need not wait.
-        let missed = self.missed_by(&fresh);
-        missed.iter().for_each(|batch| fresh.apply(batch));
-        let _before = {
-            let mut inner = self.inner.write();
-            let Some(pages) = inner.pages() else { return Ok(()) };
-            let rest = pages
-                .since(fresh.revision())
-                .expect("the listing began after the view, which retains all later commits");
-            rest.iter().for_each(|batch| fresh.apply(batch));
-            std::mem::replace(&mut *inner, fresh)
-        };
-        self.advanced.notify_waiters();
-        Ok(())
-    }
-
-    fn missed_by(&self, fresh: &State) -> Vec<Arc<Batch>> {
-        let inner = self.inner.read();
-        inner.pages().and_then(|pages| pages.since(fresh.revision())).unwrap_or_default().to_vec()
-    }
-
-    async fn snapshot(&self) -> Result<State, ReadError> {
         let seen = self.revision();
         let mut snapshot = self.plain.snapshot().await?;
         check_continuity(seen, snapshot.revision())?;
-        let mut fresh = State::empty(Arc::clone(&self.indexes), snapshot.revision());
+        let mut fresh = State::empty(&self.schema, snapshot.revision());
         self.loaded_entries.store(0, Ordering::Relaxed);
         loop {
             let page = snapshot.next().await?;
             if page.is_empty() {
-                fresh.settle();
-                return Ok(fresh);
+                break;
             }
             self.loaded_entries.fetch_add(page.len(), Ordering::Relaxed);
-            let is_read = !self.is_complete();
-            for (number, (key, entry)) in page.into_iter().enumerate() {
-                fresh.set_entry(key, Some(entry));
-                if is_read && number % YIELD_INTERVAL == 0 {
-                    // Lets other tasks run: a store in this process never makes this one wait.
-                    tokio::task::yield_now().await;
-                }
+            fresh.set_all(prepare(&self.schema, page));
+            if !self.is_complete() {
+                // Lets other tasks run: a store in this process never makes this one wait.
+                tokio::task::yield_now().await;
             }
+        }
+        self.replace(fresh);
+        self.confirm();
+        Ok(())
+    }
+
+    /// Adds all other entries to the incomplete state, while the view follows the store.
+    async fn load(&self) -> Result<(), ReadError> {
+        let seen = self.revision();
+        let mut snapshot = self.plain.snapshot().await?;
+        let revision = snapshot.revision();
+        check_continuity(seen, revision)?;
+        self.reach(revision).await?;
+        self.loaded_entries.store(0, Ordering::Relaxed);
+        let mut page = snapshot.next().await?;
+        while !page.is_empty() && !self.is_complete() {
+            self.loaded_entries.fetch_add(page.len(), Ordering::Relaxed);
+            let start = KeyRange::all().start;
+            let listed = KeyRange { end: end_of(&page, &start), start };
+            let (next, admitted) = join(snapshot.next(), self.admit_range(listed, page, revision)).await;
+            admitted?;
+            page = next?;
             self.yield_to_reads().await;
         }
+        let mut inner = self.inner.write();
+        let _freed_without_the_lock = inner.pages.take();
+        self.is_complete.store(true, Ordering::SeqCst);
+        drop(inner);
+        self.range_requested.notify_one();
+        self.advanced.notify_waiters();
+        Ok(())
     }
 
     /// Starts the view at the newest revision, without any entries.
     async fn start_at_head(&self) -> Result<(), ReadError> {
         let head = self.plain.head().await?;
-        *self.inner.write() = State::unknown(Arc::clone(&self.indexes), head);
-        self.relay.begin(head);
-        self.advanced.notify_waiters();
+        self.replace(State::unknown(&self.schema, head));
         Ok(())
     }
+}
+
+fn prepare(schema: &Schema, entries: Vec<(Key, Entry)>) -> Vec<PreparedChange> {
+    entries.into_iter().map(|(key, entry)| schema.prepare(key, Some(entry), Caching::Bypass)).collect()
+}
+
+/// The end of the range from `start` that a page with these entries covers.
+fn end_of(entries: &[(Key, Entry)], start: &Key) -> Option<Key> {
+    entries.last().map_or_else(|| Some(start.clone()), |(last, _)| KeyRange::one(last).end)
 }
 
 /// Loads an empty view, once a caller waits for that, and keeps it up to date.
 pub(super) fn begin(view: &Arc<View>) {
     let (world, weak, wanted) = (view.world.clone(), Arc::downgrade(view), Arc::clone(&view.load_requested));
+    let ranges = Arc::clone(&view.range_requested);
     view.world.spawn("view", async move {
         if retry(&world, &weak, async |view: Arc<View>| view.start_at_head().await).await {
             let (own, loaded) = (world.clone(), weak.clone());
             world.spawn("load of the view", async move {
                 wanted.notified().await;
                 retry(&own, &loaded, async |view: Arc<View>| view.load().await).await;
+            });
+            let (own, loaded) = (world.clone(), weak.clone());
+            world.spawn("large ranges of the view", async move {
+                while loaded.upgrade().is_some_and(|view| !view.is_complete()) {
+                    ranges.notified().await;
+                    retry(&own, &loaded, async |view: Arc<View>| view.load_large().await).await;
+                }
             });
             keep_up(weak).await;
         }

@@ -1,31 +1,29 @@
-//! A partly known state: ranges, each fetched when a read first asked for it.
+//! A partly known state: ranges, each fetched when a read first asked for it, or by the load. Pure.
 //!
-//! A fetched range is as old as its response, and other ranges are older or newer. All commits since the state was
-//! begun are retained. A range is brought from its own revision to that of the state by omitting the entries that these
-//! commits have changed. So all parts always belong to one revision, and a read of them is as correct as one of a
-//! complete state.
-//!
-//! The retained commits need as much memory as is written during a load. Pure logic.
+//! A fetched range is as old as its response, and other ranges are older or newer. The state applies every commit since it
+//! was begun, so each entry in it is current, and the keys that were deleted meanwhile are remembered. A fetched entry is
+//! added only if its key is in neither set: then no commit has changed it. So all parts always belong to one revision, and
+//! a read of them is as correct as one of a complete state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use crate::port::{Batch, Entry, Key, KeyRange, Page, Revision};
+use crate::port::{Key, KeyRange, Revision};
 
-/// Entries of a range that are fetched for a read; larger ranges are left to the load.
+/// Entries of a range that a read fetches itself; larger ranges are loaded for it, ahead of the rest.
 pub(super) const RANGE_ENTRIES_MAX: usize = 1000;
 /// Ranges that are fetched for a read at the same time; a read that needs more of them waits for the load.
-pub(super) const RANGES_MAX: usize = 512;
+pub(super) const RANGES_MAX: usize = 2048;
 
 /// The known part of a state.
 pub(super) struct Pages {
-    /// All commits after this one are in `log`.
+    /// The state has applied all commits after this one.
     from: Revision,
-    log: Vec<Arc<Batch>>,
-    /// Known ranges, by start and end.
+    /// The keys that these commits deleted.
+    deleted: BTreeSet<Key>,
+    /// Known ranges, by start and end. They neither overlap nor touch.
     known: BTreeMap<Key, Option<Key>>,
-    /// Ranges that hold too many entries.
-    large: BTreeSet<(Key, Option<Key>)>,
+    /// Ranges that reads need, and that hold too many entries for one fetch.
+    large: Vec<KeyRange>,
 }
 
 /// The keys and ranges that a read looked for and that are not known.
@@ -40,10 +38,9 @@ impl MissingRanges {
         if pages.knows(&range) {
             return;
         }
-        let range = (range.start, range.end);
-        self.too_much |= pages.large.contains(&range) || self.ranges.len() == RANGES_MAX;
+        self.too_much |= self.ranges.len() == RANGES_MAX;
         if !self.too_much {
-            self.ranges.insert(range);
+            self.ranges.insert((range.start, range.end));
         }
     }
 
@@ -53,61 +50,95 @@ impl MissingRanges {
     }
 
     /// The ranges to fetch; `None`: only a complete state can answer.
-    pub(super) fn ranges(self) -> Option<impl Iterator<Item = KeyRange>> {
-        (!self.too_much).then(|| self.ranges.into_iter().map(|(start, end)| KeyRange { start, end }))
+    pub(super) fn ranges(self) -> Option<Vec<KeyRange>> {
+        (!self.too_much).then(|| self.ranges.into_iter().map(|(start, end)| KeyRange { start, end }).collect())
     }
 }
 
 impl Pages {
     /// A state at `revision` of which nothing is known yet.
     pub(super) fn new(revision: Revision) -> Pages {
-        Pages { from: revision, log: Vec::new(), known: BTreeMap::new(), large: BTreeSet::new() }
+        Pages { from: revision, deleted: BTreeSet::new(), known: BTreeMap::new(), large: Vec::new() }
     }
 
-    /// Records the next commit, which the state has applied.
-    pub(super) fn note(&mut self, batch: &Arc<Batch>) {
-        self.log.push(Arc::clone(batch));
+    pub(super) fn note_deleted(&mut self, key: &Key) {
+        self.deleted.insert(key.clone());
     }
 
-    /// The commits after `revision`; `None`: not all of them are here.
-    pub(super) fn since(&self, revision: Revision) -> Option<&[Arc<Batch>]> {
-        let later = self.log.partition_point(|batch| batch.revision <= revision);
-        (revision >= self.from).then(|| &self.log[later..])
+    pub(super) fn was_deleted(&self, key: &Key) -> bool {
+        self.deleted.contains(key)
     }
 
-    /// The entries of `page`, which has everything that `range` held at its revision, that are unchanged at `now`; the range is
-    /// known from then on. `None` if that cannot be determined, or if the range holds too much.
-    pub(super) fn admit(&mut self, range: KeyRange, page: Page, now: Revision) -> Option<Vec<(Key, Entry)>> {
-        if page.more {
-            self.large.insert((range.start, range.end));
-            return None;
+    /// Whether the state has applied all commits after `revision`.
+    pub(super) fn follows_from(&self, revision: Revision) -> bool {
+        revision >= self.from
+    }
+
+    pub(super) fn note_large(&mut self, range: KeyRange) {
+        if !self.is_large(&range) {
+            self.large.push(range);
         }
-        let later = self.since(page.revision).filter(|_| page.revision <= now)?;
-        let changed: BTreeSet<&Key> = later.iter().flat_map(|batch| &batch.events).map(|event| &event.key).collect();
-        let still = page.entries.into_iter().filter(|(key, _)| !changed.contains(key)).collect();
-        self.know(range);
-        Some(still)
     }
 
-    fn know(&mut self, range: KeyRange) {
+    pub(super) fn is_large(&self, range: &KeyRange) -> bool {
+        self.large.contains(range)
+    }
+
+    /// The unknown part of the large range that was needed first.
+    pub(super) fn next_large(&self) -> Option<KeyRange> {
+        self.large.iter().find_map(|range| self.unknown_part(range))
+    }
+
+    /// Notes that the state has all entries of `range`.
+    pub(super) fn know(&mut self, range: KeyRange) {
         if self.knows(&range) {
             return;
         }
-        // Only the last start before a key is checked, so a narrow range must not hide a wider one around it.
-        let behind = self.known.range(range.start.clone()..).map(|(start, _)| start);
-        let within: Vec<Key> = behind.take_while(|start| range.contains(start)).cloned().collect();
-        within.iter().for_each(|start| drop(self.known.remove(start)));
-        self.known.insert(range.start, range.end);
+        let start = self.around(&range.start).map_or(&range.start, |(start, _)| start).clone();
+        let mut end = range.end;
+        while let Some(next) = self.known.range::<Key, _>(&start..).next().map(|(next, _)| next.clone())
+            && end.as_ref().is_none_or(|end| next <= *end)
+        {
+            // `None` is the greatest end.
+            end = end.zip(self.known.remove(&next).flatten()).map(|(end, other)| end.max(other));
+        }
+        self.known.insert(start, end);
     }
 
-    fn knows(&self, range: &KeyRange) -> bool {
-        let is_empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
-        let around = self.known.range::<Key, _>(..=&range.start).next_back();
-        is_empty
-            || around.is_some_and(|(_, known_end)| match (known_end, &range.end) {
-                (None, _) => true,
-                (Some(_), None) => false,
-                (Some(known_end), Some(end)) => end <= known_end,
-            })
+    pub(super) fn knows(&self, range: &KeyRange) -> bool {
+        self.unknown_part(range).is_none()
+    }
+
+    /// `range` from its first unknown key on.
+    fn unknown_part(&self, range: &KeyRange) -> Option<KeyRange> {
+        let start = self.around(&range.start).map_or(Some(&range.start), |(_, end)| end.as_ref())?;
+        let is_open = range.end.as_ref().is_none_or(|end| start < end);
+        is_open.then(|| KeyRange { start: start.clone(), end: range.end.clone() })
+    }
+
+    /// The known range that contains `key` or ends at it.
+    fn around(&self, key: &Key) -> Option<(&Key, &Option<Key>)> {
+        let last = self.known.range::<Key, _>(..=key).next_back();
+        last.filter(|(_, end)| end.as_ref().is_none_or(|end| key <= end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_ranges_merge() {
+        let range = |start: &str, end: &str| KeyRange { start: start.into(), end: (end != "*").then(|| end.into()) };
+        let mut pages = Pages::new(Revision::ZERO);
+        pages.note_large(range("a", "x"));
+        for (start, end) in [("d", "h"), ("a", "b"), ("b", "e"), ("k", "*")] {
+            pages.know(range(start, end));
+        }
+        assert!(pages.knows(&range("a", "h")) && pages.knows(&range("m", "*")) && pages.knows(&range("j", "i")));
+        assert!(!pages.knows(&range("a", "ha")) && !pages.knows(&range("", "b")));
+        assert_eq!(pages.next_large(), Some(range("h", "x")));
+        pages.know(range("h", "k"));
+        assert_eq!((pages.next_large(), pages.known.len()), (None, 1));
     }
 }

@@ -1,116 +1,170 @@
-//! The terms of all indexes, each with its keys, in order.
+//! The terms of all indexes, each with the ids of its entries in key order, and the records' Bloom filters. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::ops::Bound;
 
-use bytes::Bytes;
+use foldhash::fast::FixedState;
 
-use super::state::Index;
+use super::dictionary::Dictionary;
+use super::index::Terms;
+use super::order::{Id, Ids, Order, Texts};
 use crate::port::Key;
 
-/// Index, term and key, so that all keys of a term are adjacent.
-type Posting = (&'static str, String, Key);
-
-/// The maximum number of postings in a run.
-const RUN_MAX: usize = 512;
+/// By the number of the index's name.
+pub(super) struct Postings(Vec<IndexPostings>);
 
 #[derive(Default)]
-pub(super) struct Postings {
-    all: BTreeSet<Posting>,
-    /// A second copy of the postings of numbered indexes, in order, in non-empty runs. Seeking to an offset skips whole
-    /// runs.
-    numbered: Vec<Vec<Posting>>,
+struct IndexPostings {
+    terms: Dictionary<Box<str>, Members>,
+    /// Two halves, which need less padding than a `u128`.
+    filters: Vec<([u64; 2], Id)>,
+    filter_positions: HashMap<Id, u32, FixedState>,
+}
+
+/// The entries of a term. Most terms have one.
+enum Members {
+    One(Id),
+    Many(Box<Order>),
 }
 
 impl Postings {
-    /// Replaces a key's old terms in an index with its new ones.
-    pub(super) fn change(&mut self, index: &Index, key: &Key, [old, new]: [Vec<String>; 2]) {
-        if old == new {
-            return;
+    pub(super) fn new(names: usize) -> Postings {
+        Postings((0..names).map(|_| IndexPostings::default()).collect())
+    }
+
+    /// Replaces an entry's old terms with its new ones.
+    pub(super) fn change(&mut self, id: Id, old: &Terms, new: &Terms, keys: &impl Texts) {
+        if old.filters != new.filters {
+            old.filters.iter().for_each(|(name, _)| self.0[*name].remove_filter(id));
+            new.filters.iter().for_each(|(name, bits)| self.0[*name].set_filter(id, *bits));
         }
-        for posting in old.into_iter().map(|term| (index.name, term, key.clone())) {
-            if index.is_numbered {
-                self.remove_numbered(&posting);
+        if old.is_empty() || new.is_empty() {
+            old.all().for_each(|(name, term)| self.0[name].remove(term, id, keys));
+            new.all().for_each(|(name, term)| self.0[name].insert(term, id, keys));
+        } else if !old.has_terms_of(new) {
+            let (mut old, mut new) = (Vec::from_iter(old.all()), Vec::from_iter(new.all()));
+            old.sort_unstable();
+            new.sort_unstable();
+            for (name, term) in old.iter().filter(|term| new.binary_search(term).is_err()) {
+                self.0[*name].remove(term, id, keys);
             }
-            self.all.remove(&posting);
-        }
-        for posting in new.into_iter().map(|term| (index.name, term, key.clone())) {
-            if index.is_numbered {
-                self.insert_numbered(&posting);
+            for (name, term) in new.iter().filter(|term| old.binary_search(term).is_err()) {
+                self.0[*name].insert(term, id, keys);
             }
-            self.all.insert(posting);
         }
     }
 
-    /// The keys of a term strictly between two keys.
-    pub(super) fn between(
-        &self,
-        index: &'static str,
-        term: &str,
-        (after, before): (Option<&Key>, Option<&Key>),
-    ) -> impl DoubleEndedIterator<Item = &Key> + use<'_> {
-        let from = match after {
-            Some(after) => Bound::Excluded((index, term.to_owned(), after.clone())),
-            None => Bound::Included((index, term.to_owned(), Key::new(Bytes::new()))),
-        };
-        let to = match before {
-            Some(before) => (index, term.to_owned(), before.clone()),
-            // The smallest possible next term.
-            None => (index, format!("{term}\0"), Key::new(Bytes::new())),
-        };
-        let is_empty = matches!(&from, Bound::Excluded(from) | Bound::Included(from) if *from >= to);
-        let range = (!is_empty).then(|| self.all.range((from, Bound::Excluded(to))));
-        range.into_iter().flatten().map(|(_, _, key)| key)
-    }
-
-    /// The terms of an index in `from..to`, with their keys.
-    pub(super) fn terms(
-        &self,
-        index: &'static str,
-        from: String,
-        to: String,
-    ) -> impl DoubleEndedIterator<Item = (&str, &Key)> + use<'_> {
-        let none = || Key::new(Bytes::new());
-        let range = (from < to).then(|| self.all.range((index, from, none())..(index, to, none())));
-        range.into_iter().flatten().map(|(_, term, key)| (term.as_str(), key))
-    }
-
-    /// The keys of a term of a numbered index, without the first `passed`.
-    pub(super) fn numbered<'p>(
+    /// The entries of a term strictly between two keys.
+    pub(super) fn between<'p>(
         &'p self,
-        index: &'static str,
-        term: &'p str,
-        passed: usize,
-    ) -> impl Iterator<Item = &'p Key> + use<'p> {
-        let (run, Ok(position) | Err(position)) = self.find_number(&(index, term.to_owned(), Key::new(Bytes::new())));
-        let behind = self.numbered.iter().skip(run).flatten().skip(position.saturating_add(passed));
-        behind.take_while(move |(name, other, _)| (*name, other.as_str()) == (index, term)).map(|(_, _, key)| key)
-    }
-
-    /// The run that a posting is in or belongs in, and its position there.
-    fn find_number(&self, posting: &Posting) -> (usize, Result<usize, usize>) {
-        let run = self.numbered.partition_point(|run| run[0] <= *posting).saturating_sub(1);
-        (run, self.numbered.get(run).map_or(Err(0), |run| run.binary_search(posting)))
-    }
-
-    fn insert_numbered(&mut self, posting: &Posting) {
-        let (at, Err(position)) = self.find_number(posting) else { return };
-        if self.numbered.is_empty() {
-            self.numbered.push(Vec::new());
-        }
-        let run = &mut self.numbered[at];
-        run.insert(position, posting.clone());
-        if run.len() > RUN_MAX {
-            let rest = run.split_off(RUN_MAX / 2);
-            self.numbered.insert(at + 1, rest);
+        name: Option<usize>,
+        term: &[u8],
+        (after, before): (Option<&Key>, Option<&Key>),
+        keys: &impl Texts,
+    ) -> MemberIds<'p> {
+        let (after, before) = (after.map(Key::as_bytes), before.map(Key::as_bytes));
+        let is_between = |id: &Id| {
+            after.is_none_or(|after| keys.text(*id) > after) && before.is_none_or(|before| keys.text(*id) < before)
+        };
+        match name.and_then(|name| self.0[name].terms.get(term)) {
+            None => member_ids(None, Ids::default()),
+            Some(Members::One(id)) => member_ids(Some(*id).filter(is_between), Ids::default()),
+            Some(Members::Many(order)) => {
+                member_ids(None, order.range(after.map_or(Bound::Unbounded, Bound::Excluded), before, keys))
+            }
         }
     }
 
-    fn remove_numbered(&mut self, posting: &Posting) {
-        let (at, Ok(position)) = self.find_number(posting) else { return };
-        self.numbered[at].remove(position);
-        if self.numbered[at].is_empty() {
-            self.numbered.remove(at);
+    /// The entries of a term, without the first `passed`.
+    pub(super) fn skipping<'p>(&'p self, name: Option<usize>, term: &str, passed: usize) -> MemberIds<'p> {
+        let members = name.and_then(|name| self.0[name].terms.get(term.as_bytes()));
+        members.map_or_else(|| member_ids(None, Ids::default()), |members| members.skipping(passed))
+    }
+
+    /// The terms of an index in `from..to`, with their entries.
+    pub(super) fn terms<'p>(
+        &'p self,
+        name: Option<usize>,
+        from: &str,
+        to: &str,
+    ) -> impl DoubleEndedIterator<Item = (&'p str, Id)> + use<'p> {
+        let terms = name.map(|name| &self.0[name].terms);
+        let found = terms.map(|terms| terms.range(from.as_bytes(), Some(to.as_bytes())).map(move |id| terms.item(id)));
+        found.into_iter().flatten().flat_map(|(term, members)| members.skipping(0).map(move |id| (&**term, id)))
+    }
+
+    /// The entries whose filters have all of `bits`.
+    pub(super) fn with_bits(&self, name: Option<usize>, bits: u128) -> impl Iterator<Item = Id> {
+        let [low, high] = halves(bits);
+        let filters = name.map_or(&[][..], |name| &self.0[name].filters[..]);
+        filters.iter().filter(move |(set, _)| (low & !set[0]) | (high & !set[1]) == 0).map(|(_, id)| *id)
+    }
+}
+
+/// Some entries of a term, in key order.
+pub(super) type MemberIds<'p> = std::iter::Chain<std::option::IntoIter<Id>, Ids<'p>>;
+
+fn member_ids(one: Option<Id>, many: Ids<'_>) -> MemberIds<'_> {
+    one.into_iter().chain(many)
+}
+
+fn halves(bits: u128) -> [u64; 2] {
+    [bits as u64, (bits >> 64) as u64]
+}
+
+impl Members {
+    fn skipping(&self, passed: usize) -> MemberIds<'_> {
+        match self {
+            Members::One(id) => member_ids((passed == 0).then_some(*id), Ids::default()),
+            Members::Many(order) => member_ids(None, order.skipping(passed)),
+        }
+    }
+}
+
+impl IndexPostings {
+    fn insert(&mut self, term: &str, id: Id, keys: &impl Texts) {
+        let Some(found) = self.terms.find(term.as_bytes()) else {
+            self.terms.insert(term.into(), Members::One(id));
+            return;
+        };
+        let members = self.terms.value_mut(found);
+        match members {
+            Members::Many(order) => order.insert(id, keys),
+            Members::One(only) if *only == id => {}
+            Members::One(only) => {
+                let mut order = Box::<Order>::default();
+                order.insert(*only, keys);
+                order.insert(id, keys);
+                *members = Members::Many(order);
+            }
+        }
+    }
+
+    fn remove(&mut self, term: &str, id: Id, keys: &impl Texts) {
+        let Some(found) = self.terms.find(term.as_bytes()) else { return };
+        let is_empty = match self.terms.value_mut(found) {
+            Members::One(only) => *only == id,
+            Members::Many(order) => {
+                order.remove(id, keys);
+                order.is_empty()
+            }
+        };
+        if is_empty {
+            self.terms.remove(found);
+        }
+    }
+
+    fn set_filter(&mut self, id: Id, bits: u128) {
+        self.remove_filter(id);
+        self.filter_positions.insert(id, self.filters.len() as u32);
+        self.filters.push((halves(bits), id));
+    }
+
+    fn remove_filter(&mut self, id: Id) {
+        let Some(position) = self.filter_positions.remove(&id) else { return };
+        self.filters.swap_remove(position as usize);
+        if let Some((_, moved)) = self.filters.get(position as usize) {
+            self.filter_positions.insert(*moved, position);
         }
     }
 }

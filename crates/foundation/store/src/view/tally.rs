@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::dictionary::Dictionary;
 use crate::about::Table;
 use crate::about::limit::RecordLimit;
 use crate::port::{Entry, Key};
@@ -163,7 +164,7 @@ impl Domains {
 #[derive(Default)]
 pub struct Tally {
     total: Usage,
-    members: BTreeMap<Box<str>, DomainMember>,
+    members: Dictionary<Box<str>, DomainMember>,
     domains: Domains,
 }
 
@@ -181,7 +182,9 @@ impl Tally {
     /// The account of an owner. Projects and users share one namespace of ids.
     pub fn account(&self, kind: OwnerKind, id: &str) -> &Account {
         match kind {
-            OwnerKind::Project | OwnerKind::User => self.members.get(id).map_or(&EMPTY, |member| &member.account),
+            OwnerKind::Project | OwnerKind::User => {
+                self.members.get(id.as_bytes()).map_or(&EMPTY, |member| &member.account)
+            }
             OwnerKind::Domain => self.domains.0.get(id).unwrap_or(&EMPTY),
         }
     }
@@ -189,7 +192,9 @@ impl Tally {
     /// The id of an owner's domain.
     pub fn domain_of<'a>(&'a self, kind: OwnerKind, id: &'a str) -> &'a str {
         match kind {
-            OwnerKind::Project | OwnerKind::User => self.members.get(id).map_or(ORPHANS, |member| &member.domain),
+            OwnerKind::Project | OwnerKind::User => {
+                self.members.get(id.as_bytes()).map_or(ORPHANS, |member| &member.domain)
+            }
             OwnerKind::Domain => id,
         }
     }
@@ -201,7 +206,7 @@ impl Tally {
 
     /// The `count` owners of one kind that have the most bytes, the largest first.
     pub fn largest(&self, kind: OwnerKind, count: usize) -> Vec<(Owner, Usage)> {
-        let members = self.members.iter().filter(|(_, member)| member.kind == kind);
+        let members = self.members.items().filter(|(_, member)| member.kind == kind);
         let domains = self.domains.0.iter().filter(|(id, _)| kind == OwnerKind::Domain && &***id != ORPHANS);
         let accounts = members.map(|(id, member)| (id, &member.account)).chain(domains);
         let mut all: Vec<_> = accounts.map(|(id, account)| (id, account.total())).collect();
@@ -256,16 +261,13 @@ impl Tally {
     }
 
     fn update_member(&mut self, kind: OwnerKind, id: &str, update: impl FnOnce(&mut DomainMember, &mut Domains)) {
-        let member = match self.members.get_mut(id) {
-            Some(member) => member,
-            None => {
-                let new = DomainMember { kind, domain: ORPHANS.into(), account: Account::default() };
-                self.members.entry(id.into()).or_insert(new)
-            }
-        };
+        let found = self.members.find(id.as_bytes()).unwrap_or_else(|| {
+            self.members.insert(id.into(), DomainMember { kind, domain: ORPHANS.into(), account: Account::default() })
+        });
+        let member = self.members.value_mut(found);
         update(member, &mut self.domains);
         if member.account.tables.is_empty() && &*member.domain == ORPHANS {
-            self.members.remove(id);
+            self.members.remove(found);
         }
     }
 }
@@ -359,7 +361,7 @@ mod tests {
             for key in last.keys() {
                 followed.set(key, None);
             }
-            prop_assert!(followed.1.members.is_empty() && followed.1.domains.0.is_empty());
+            prop_assert!(followed.1.members.items().next().is_none() && followed.1.domains.0.is_empty());
             prop_assert_eq!(followed.1.total(), Usage::default());
         }
     }

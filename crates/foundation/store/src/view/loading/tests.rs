@@ -9,9 +9,10 @@ use futures_util::FutureExt;
 use tokio::sync::{Mutex, Semaphore};
 use world::World;
 
-use super::RANGE_ENTRIES_MAX;
+use super::LARGE_PAGE_ENTRIES;
 use crate::engine::Engine;
 use crate::port::Snapshot;
+use crate::view::pages::RANGES_MAX;
 use crate::view::{Index, Reader, View};
 use crate::{Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError, memory};
 
@@ -165,19 +166,62 @@ async fn fetched_keys_stay_up_to_date() {
 }
 
 #[tokio::test]
-async fn large_read_waits_for_the_load() {
+async fn large_table_is_loaded_ahead_of_the_listing() {
+    let world = world();
+    let (store, _) = opening(&world, 0);
+    for first in (0..=LARGE_PAGE_ENTRIES).step_by(40) {
+        let mut txn = Txn::new();
+        for number in first..first + 40 {
+            txn.create(Key::from(format!("pet/{number}")), if number % 1000 == 7 { "dog" } else { "cat" });
+        }
+        store.commit(txn).await.unwrap();
+    }
+    put(&*store, "toy/ball", "round").await;
+    let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
+    let dogs = |reader: &Reader<'_>| tagged(reader, "dog").len();
+    assert_eq!(view.read(dogs).await, Ok(9));
+    assert!(!view.is_complete());
+
+    // The listing is older than these changes, and must not undo them.
+    put(&*store, "pet/7", "cat").await;
+    let mut txn = Txn::new();
+    txn.exists(Key::from("pet/1007")).delete(Key::from("pet/1007")).delete(Key::from("toy/ball"));
+    store.commit(txn).await.unwrap();
+    assert_eq!(view.read(dogs).await, Ok(7));
+    store.listings.add_permits(1);
+    view.complete().await;
+    assert_eq!(view.peek(|reader| (dogs(reader), text(reader, "toy/ball"))), (7, None));
+}
+
+#[tokio::test]
+async fn read_of_too_many_keys_waits_for_the_load() {
     let world = world();
     let (store, view) = opening(&world, 0);
-    for number in 0..=RANGE_ENTRIES_MAX {
-        put(&*store, &format!("pet/{number}"), if number == 7 { "dog" } else { "cat" }).await;
-    }
-    let mut waiting = Box::pin(view.read(|reader| tagged(reader, "dog")));
-    // This read was refused because the range is too large, before a later read gets its answer.
+    put(&*store, "pet/7", "dog").await;
+    let all = |reader: &Reader<'_>| (0..=RANGES_MAX).filter_map(|it| text(reader, &format!("pet/{it}"))).count();
+    assert_eq!(view.read(|reader| text(reader, "a")).await, Ok(None));
+    let mut waiting = Box::pin(view.read(all));
     assert!(waiting.as_mut().now_or_never().is_none());
     assert_eq!(view.read(|reader| text(reader, "pet/7")).await.unwrap().as_deref(), Some("dog"));
     assert!(waiting.as_mut().now_or_never().is_none());
     store.listings.add_permits(1);
-    assert_eq!(waiting.await.unwrap(), ["pet/7"]);
+    assert_eq!(waiting.await, Ok(1));
+}
+
+#[tokio::test]
+async fn waiter_is_woken_only_by_its_prefixes() {
+    let world = world();
+    let store: Arc<dyn Store> = Arc::new(memory::open(&world));
+    let view = View::open(&world, Arc::clone(&store), indexes()).await.unwrap();
+    let mut waiting = Box::pin(view.changed(&["pet/", "toy/"], view.revision()));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    put(&*store, "pen/1", "blue").await;
+    let seen = view.read(|reader| reader.revision()).await.unwrap();
+    assert!(waiting.as_mut().now_or_never().is_none());
+    put(&*store, "toy/ball", "round").await;
+    let now = waiting.await;
+    assert!(now > seen);
+    assert_eq!(view.changed(&["pet/", "toy/"], seen).now_or_never(), Some(now));
 }
 
 #[tokio::test]

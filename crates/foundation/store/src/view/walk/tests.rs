@@ -130,8 +130,8 @@ fn joined_terms_follow_both_records() {
 }
 
 #[test]
-fn numbered_index_is_read_from_any_number() {
-    let index = Index::new("word", Pet::TABLE, |_, pet| words(pet)).numbered();
+fn index_is_read_from_any_offset() {
+    let index = Index::new("word", Pet::TABLE, |_, pet| words(pet));
     let mut state = State::new(vec![index]);
     let key = |number: usize| Pet::key_of(&format!("{number:04}"));
     // Every number once, shuffled.
@@ -150,4 +150,28 @@ fn numbered_index_is_read_from_any_number() {
             assert_eq!(found, keys(all.iter().skip(passed)), "{term} from {passed}");
         }
     }
+}
+
+#[test]
+fn typed_indexes_and_shared_reads_decode_once() {
+    let by_word = Index::of::<Pet>("word", |pet, terms| terms.extend(pet.0.split(' ').skip(1)));
+    let by_length = Index::of::<Pet>("length", |pet, terms| terms.set_filter(1 << pet.0.len()));
+    let mut state = State::new(vec![by_word, by_length]);
+    DECODED.set(0);
+    for pet in ["a red red", "b red", "c big"].map(|pet| Pet(pet.to_owned())) {
+        set(&mut state, pet.key(), Some(pet.encode()));
+    }
+    assert_eq!(DECODED.get(), 3);
+    let shared = |state: &State| state.read(|reader| reader.shared::<Pet>(&"a").unwrap().unwrap().0.0.clone());
+    assert_eq!([shared(&state), shared(&state)], ["a red red"; 2]);
+    assert_eq!(DECODED.get(), 4);
+
+    set(&mut state, Pet::key_of(&"a"), Some(Pet("a big".to_owned()).encode()));
+    set(&mut state, Pet::key_of(&"b"), None);
+    assert_eq!(shared(&state), "a big");
+    state.read(|reader| {
+        assert_eq!(reader.shared_by::<Pet>("word", "red").count(), 0);
+        assert_eq!(keys(reader.keys_by("word", "big")), ["pet/a", "pet/c"]);
+        assert_eq!([5, 9].map(|length| reader.keys_with_bits("length", 1 << length).count()), [2, 0]);
+    });
 }
