@@ -1,7 +1,7 @@
 //! The record indexes: the terms under which each record is found. [`crate::keys`] defines the terms.
 
 use bytes::Bytes;
-use store::{Index, IndexJoin, Key, Record};
+use store::{Index, IndexJoin, Key, Record, Terms};
 
 use crate::keys::{
     EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm, PortTerm,
@@ -15,7 +15,7 @@ use crate::{
 /// The indexes that this crate reads. Pass them when opening a view.
 pub fn indexes() -> Vec<Index> {
     vec![
-        Index::new(PORTS, Port::TABLE, port_terms),
+        Index::of(PORTS, port_terms),
         Index::new(NETWORKS, Network::TABLE, |_, bytes| {
             let Ok(network) = Network::decode(bytes) else { return Vec::new() };
             let external = network.external.then(|| EXTERNAL.to_owned());
@@ -79,31 +79,29 @@ fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
     seen.chain([named(&standard.name)]).chain(subnet_pool.map(from_pool)).collect()
 }
 
-fn port_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(port) = Port::decode(bytes) else { return Vec::new() };
-    let mut terms = vec![PortTerm::Project(&port.standard.project).text(), PortTerm::Network(port.network).text()];
+fn port_terms(port: &Port, terms: &mut Terms) {
+    terms.extend([PortTerm::Project(&port.standard.project), PortTerm::Network(port.network)]);
     // Most ports have no name, and are never looked up by the empty one.
-    terms.extend(Some(names(&port.standard)).filter(|_| !port.standard.name.is_empty()).into_iter().flatten());
-    terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet).text()));
-    terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group).text()));
+    terms.extend((!port.standard.name.is_empty()).then(|| names(&port.standard)).into_iter().flatten());
+    terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet)));
+    terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group)));
     let device = port.device_id();
     if !device.is_empty() {
-        terms.push(PortTerm::Device(&device).text());
+        terms.add(PortTerm::Device(&device));
     }
     match &port.holder {
         Holder::Free { .. } => {}
         Holder::Server { server, node, .. } => {
-            terms.push(PortTerm::Server(*server).text());
-            terms.extend(node.iter().map(|node| PortTerm::At(port.network, node).text()));
+            terms.add(PortTerm::Server(*server));
+            terms.extend(node.iter().map(|node| PortTerm::At(port.network, node)));
         }
         Holder::Router(router) => {
-            terms.push(PortTerm::Router(*router).text());
-            terms.push(PortTerm::Interfaces(port.network).text());
+            terms.add(PortTerm::Router(*router));
+            terms.add(PortTerm::Interfaces(port.network));
         }
-        Holder::Gateway(router) => terms.push(PortTerm::Gateway(*router).text()),
+        Holder::Gateway(router) => terms.add(PortTerm::Gateway(*router)),
         Holder::Floating(_) => {}
     }
-    terms
 }
 
 fn group_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {

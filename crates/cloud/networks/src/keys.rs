@@ -184,17 +184,23 @@ pub enum PortTerm<'a> {
 impl PortTerm<'_> {
     /// The term's text.
     pub fn text(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Display for PortTerm<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            PortTerm::Project(project) => format!("p:{project}"),
-            PortTerm::Network(network) => format!("n:{network}"),
-            PortTerm::Subnet(subnet) => format!("u:{subnet}"),
-            PortTerm::Group(group) => format!("g:{group}"),
-            PortTerm::Server(server) => format!("s:{server}"),
-            PortTerm::Router(router) => format!("r:{router}"),
-            PortTerm::Gateway(router) => format!("o:{router}"),
-            PortTerm::Interfaces(network) => format!("l:{network}"),
-            PortTerm::At(network, node) => format!("{LOCATIONS}{network}@{node}"),
-            PortTerm::Device(device) => format!("d:{device}"),
+            PortTerm::Project(project) => write!(f, "p:{project}"),
+            PortTerm::Network(network) => write!(f, "n:{network}"),
+            PortTerm::Subnet(subnet) => write!(f, "u:{subnet}"),
+            PortTerm::Group(group) => write!(f, "g:{group}"),
+            PortTerm::Server(server) => write!(f, "s:{server}"),
+            PortTerm::Router(router) => write!(f, "r:{router}"),
+            PortTerm::Gateway(router) => write!(f, "o:{router}"),
+            PortTerm::Interfaces(network) => write!(f, "l:{network}"),
+            PortTerm::At(network, node) => write!(f, "{LOCATIONS}{network}@{node}"),
+            PortTerm::Device(device) => write!(f, "d:{device}"),
         }
     }
 }

@@ -122,17 +122,22 @@ pub enum ClaimTerm<'a> {
 impl ClaimTerm<'_> {
     /// The term.
     pub fn text(self) -> String {
+        self.to_string()
+    }
+}
+
+impl std::fmt::Display for ClaimTerm<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            ClaimTerm::Provider(provider) => provider.to_string(),
-            ClaimTerm::Project(project) => format!("project {project}"),
+            ClaimTerm::Provider(provider) => write!(f, "{provider}"),
+            ClaimTerm::Project(project) => write!(f, "project {project}"),
         }
     }
 }
 
-pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
-    let Ok(claim) = Claim::decode(bytes) else { return Vec::new() };
-    let providers = claim.allocations.keys().map(|provider| ClaimTerm::Provider(*provider).text());
-    providers.chain([ClaimTerm::Project(&claim.project).text()]).collect()
+pub(crate) fn terms(claim: &Claim, terms: &mut store::Terms) {
+    terms.extend(claim.allocations.keys().map(|provider| ClaimTerm::Provider(*provider)));
+    terms.add(ClaimTerm::Project(&claim.project));
 }
 
 impl Record for Claim {

@@ -6,16 +6,19 @@
 //!
 //! - [`provider`]: providers and their generations. [`mod@tree`]: their hierarchy. [`inventory`]: their capacity.
 //! - [`node`]: the machines behind them. - [`claim`]: claiming and releasing capacity. - [`quota`]: project limits.
+//! - [`fit`]: the number of equal claims that a node can take. [`batch`]: changes that exceed one transaction.
 //!
 //! Changes through the placement API: [`catalog`] (names of classes and traits), [`register`] (providers),
 //! [`inventory_update`] (inventories), [`allocate`] (allocations), [`mod@reshape`] (both at once). [`managed`] protects
 //! providers that the cell manages. [`mod@find`] filters providers; [`Placement`] commits the changes.
 
 pub mod allocate;
+pub mod batch;
 pub mod catalog;
 pub mod claim;
 mod draft;
 pub mod find;
+pub mod fit;
 pub mod inventory;
 pub mod inventory_update;
 pub mod managed;
@@ -47,9 +50,10 @@ pub fn is_change_counter(key: &Key) -> bool {
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
     vec![
+        Index::of::<node::Node>(node::BY_ZONE, |node, terms| terms.add(&node.zone)),
         Index::new(tree::BY_PARENT, Provider::TABLE, |_, bytes| tree::terms(bytes)),
         Index::new(provider::BY_TERM, Provider::TABLE, |_, bytes| provider::terms(bytes)),
-        Index::new(claim::BY_PROVIDER_OR_PROJECT, Claim::TABLE, |_, bytes| claim::terms(bytes)),
+        Index::of::<Claim>(claim::BY_PROVIDER_OR_PROJECT, claim::terms),
     ]
 }
 

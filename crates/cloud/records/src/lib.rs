@@ -11,7 +11,7 @@ mod unreadable_tests;
 
 use std::sync::LazyLock;
 
-use store::{Index, Table, WrittenBy};
+use store::{Index, Prefixes, Table, WrittenBy};
 
 pub use format::required_format;
 
@@ -46,14 +46,9 @@ pub fn tables() -> impl Iterator<Item = &'static Table> {
 
 /// The table that a key belongs to; other keys are counters and claims.
 pub fn table_of(key: &[u8]) -> Option<&'static Table> {
-    static SORTED: LazyLock<Vec<&'static Table>> = LazyLock::new(|| {
-        let mut all: Vec<_> = tables().collect();
-        all.sort_by_key(|table| table.prefix);
-        all
-    });
-    // No prefix starts with another, so only the last one that sorts before the key can match.
-    let candidates = &SORTED[..SORTED.partition_point(|table| table.prefix.as_bytes() <= key)];
-    candidates.last().copied().filter(|table| key.starts_with(table.prefix.as_bytes()))
+    static BY_PREFIX: LazyLock<Prefixes<&'static Table>> =
+        LazyLock::new(|| tables().map(|table| (table.prefix, table)).collect());
+    BY_PREFIX.find(key).copied()
 }
 
 /// The sorted key prefixes that only processes of one kind write.

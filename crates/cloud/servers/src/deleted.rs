@@ -73,17 +73,16 @@ impl Record for DeletedServer {
 /// The indexes over deleted servers.
 pub(crate) fn indexes() -> [Index; 3] {
     [
-        Index::new(list::DELETED_BY_AGE, DeletedServer::TABLE, list::deleted_terms),
-        Index::new(BY_DELETION_TIME, DeletedServer::TABLE, |_, bytes| {
-            let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
+        Index::of(list::DELETED_BY_AGE, list::deleted_terms),
+        Index::of::<DeletedServer>(BY_DELETION_TIME, |DeletedServer(server, _), terms| {
             let end = server.terminated.map_or(0, Wall::as_micros);
-            vec![format!("{}/{end:016x}", server.project), format!("{}/{end:016x}", list::ALL)]
+            for scope in [server.project.as_str(), list::ALL] {
+                terms.add(format_args!("{scope}/{end:016x}"));
+            }
         }),
-        Index::new(COUNTED, DeletedServer::TABLE, |_, bytes| {
-            let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
-            vec![server.project.to_string(), list::ALL.to_owned()]
-        })
-        .numbered(),
+        Index::of::<DeletedServer>(COUNTED, |DeletedServer(server, _), terms| {
+            terms.extend([server.project.as_str(), list::ALL]);
+        }),
     ]
 }
 

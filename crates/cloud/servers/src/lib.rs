@@ -43,6 +43,7 @@ pub mod location;
 mod lookup;
 pub mod metadata;
 pub mod migration;
+pub mod name_filter;
 pub mod needs;
 pub mod operation;
 pub mod password;
@@ -80,7 +81,7 @@ pub use migration::Migration;
 pub use needs::Needs;
 pub use port::accept::{NewNic, is_attaching};
 pub use power::accept::ServerAction;
-pub use reservation::{Reservation, ReservationId};
+pub use reservation::{Reservation, ReservationId, ReservationState};
 pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};
 pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
@@ -91,15 +92,6 @@ use store::{Index, Key, Record};
 
 /// The indexes that a view needs for this crate and for `nodes`.
 pub fn indexes() -> Vec<Index> {
-    fn server(bytes: &Bytes, term: impl Fn(Server) -> Option<String>) -> Vec<String> {
-        Server::decode(bytes).ok().and_then(term).into_iter().collect()
-    }
-    fn node(_: &Key, bytes: &Bytes) -> Vec<String> {
-        server(bytes, |server| server.node)
-    }
-    fn group(_: &Key, bytes: &Bytes) -> Vec<String> {
-        server(bytes, |server| server.group)
-    }
     fn project(_: &Key, bytes: &Bytes) -> Vec<String> {
         let project = ServerGroup::decode(bytes).map(|group| group.project.to_string());
         project.map_or_else(|_| Vec::new(), |project| vec![project, list::ALL.to_owned()])
@@ -107,27 +99,18 @@ pub fn indexes() -> Vec<Index> {
     fn request(key: &Key, _: &Bytes) -> Vec<String> {
         key.to_text().rsplit_once('/').map(|(_, request)| request.to_owned()).into_iter().collect()
     }
-    fn traits(_: &Key, bytes: &Bytes) -> Vec<String> {
-        Server::decode(bytes).map(|server| server.needs().required.into_iter().collect()).unwrap_or_default()
-    }
-    fn stall(_: &Key, bytes: &Bytes) -> Vec<String> {
-        server(bytes, |server| server.stall().map(str::to_owned))
-    }
-    fn shelved_image(_: &Key, bytes: &Bytes) -> Vec<String> {
-        server(bytes, |server| server.shelved_image.map(|image| image.to_string()))
-    }
     let present = [
-        Index::new(images::needed::NEEDED, Server::TABLE, shelved_image),
+        Index::of::<Server>(images::needed::NEEDED, |server, terms| terms.extend(server.shelved_image)),
         Index::new(migration::BY_STALE_COPY, Migration::TABLE, migration::stale_copy_terms),
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
-        Index::new(reports::BY_STALL, Server::TABLE, stall),
-        Index::new(needs::BY_TRAIT, Server::TABLE, traits),
-        Index::new(list::BY_AGE, Server::TABLE, list::terms),
-        Index::new(list::BY_STATUS, Server::TABLE, list::status_terms),
-        Index::new(BY_NODE, Server::TABLE, node),
+        Index::of::<Server>(reports::BY_STALL, |server, terms| terms.extend(server.stall())),
+        Index::of::<Server>(needs::BY_TRAIT, |server, terms| terms.extend(server.needs().required)),
+        Index::of(list::BY_AGE, list::terms),
+        Index::of(list::BY_STATUS, list::status_terms),
+        Index::of::<Server>(BY_NODE, |server, terms| terms.extend(&server.node)),
         nodes::BY_ID,
-        Index::new(BY_GROUP, Server::TABLE, group),
-        Index::new(group::BY_PROJECT, ServerGroup::TABLE, project).numbered(),
+        Index::of::<Server>(BY_GROUP, |server, terms| terms.extend(&server.group)),
+        Index::new(group::BY_PROJECT, ServerGroup::TABLE, project),
         Index::new(BY_REQUEST, Action::TABLE, request),
     ];
     present.into_iter().chain(deleted::indexes()).collect()

@@ -3,13 +3,17 @@
 //! One index has them in that order with their names, per project and overall. A page therefore decodes only its own
 //! entries, regardless of the number of servers, and a name filter decodes only the matches. Deleted servers have a
 //! separate index in the same order, and the two are merged when both are requested. A third index has the servers that
-//! are not `ACTIVE`, by status, so the few failed ones are found without reading the rest.
+//! are not `ACTIVE`, by status, so the few failed ones are found without reading the rest. A search for a rare name
+//! reads only the servers whose [filters](crate::name_filter) match.
 
-use bytes::Bytes;
-use store::{DecodeError, Key, Reader, Record};
+use std::cmp::Reverse;
+use std::fmt::{self, Display};
+
+use store::{DecodeError, Key, Reader, Record, Terms};
 use world::Wall;
 
 use crate::deleted::{self, DeletedServer};
+use crate::name_filter::{name_bits, project_bits};
 use crate::server::{Server, ServerId};
 
 pub(crate) const BY_AGE: &str = "server by age";
@@ -20,34 +24,43 @@ const UNINDEXED_STATUS: &str = "ACTIVE";
 /// Stands for all projects in indexes. No project has this id, and all project ids sort after it.
 pub const ALL: &str = "*";
 
-/// The terms of [`BY_AGE`]: the project, the inverted creation time, and the name.
-pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(server) = Server::decode(bytes) else { return Vec::new() };
-    vec![term(server.project.as_str(), &server), term(ALL, &server)]
+/// A search by name that leaves more candidates reads the index in order instead, where matches are frequent.
+const CANDIDATES_MAX: usize = 1024;
+/// A scope with at most this many servers is read in order, which costs less than a scan of the whole cell's filters.
+const FEW_SERVERS: usize = 64;
+
+/// The terms of [`BY_AGE`]: the project, the inverted creation time, and the name. Its filter is that of the name and
+/// the project.
+pub(crate) fn terms(server: &Server, terms: &mut Terms) {
+    terms.extend([server.project.as_str(), ALL].map(|scope| term(scope, server)));
+    terms.set_filter(name_bits(&server.name) | project_bits(server.project.as_str()));
 }
 
 /// The terms of [`BY_STATUS`]: the same, with the status before the project.
-pub(crate) fn status_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Some(server) = Server::decode(bytes).ok().filter(|server| server.status() != UNINDEXED_STATUS) else {
-        return Vec::new();
-    };
-    [server.project.as_str(), ALL].map(|scope| term(&format!("{}:{scope}", server.status()), &server)).into()
+pub(crate) fn status_terms(server: &Server, terms: &mut Terms) {
+    let status = server.status();
+    if status != UNINDEXED_STATUS {
+        for scope in [server.project.as_str(), ALL] {
+            terms.add(format_args!("{status}:{}", term(scope, server)));
+        }
+    }
 }
 
 /// The terms of [`DELETED_BY_AGE`]: the same, plus the deletion time after a NUL, which no name contains.
-pub(crate) fn deleted_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(DeletedServer(server, _)) = DeletedServer::decode(bytes) else { return Vec::new() };
+pub(crate) fn deleted_terms(DeletedServer(server, _): &DeletedServer, terms: &mut Terms) {
     let end = server.terminated.map_or(0, Wall::as_micros);
-    [server.project.as_str(), ALL].map(|scope| format!("{}\0{end:x}", term(scope, &server))).into()
+    for scope in [server.project.as_str(), ALL] {
+        terms.add(format_args!("{}\0{end:x}", term(scope, server)));
+    }
 }
 
-fn term(project: &str, server: &Server) -> String {
-    format!("{}/{}", time_prefix(project, server.created), server.name)
+fn term(project: &str, server: &Server) -> impl Display {
+    fmt::from_fn(move |f| write!(f, "{}/{}", time_prefix(project, server.created), server.name))
 }
 
 /// The common term prefix of all servers created at one instant.
-fn time_prefix(project: &str, created: Wall) -> String {
-    format!("{project}/{:016x}", u64::MAX - created.as_micros())
+fn time_prefix(project: &str, created: Wall) -> impl Display {
+    fmt::from_fn(move |f| write!(f, "{project}/{:016x}", u64::MAX - created.as_micros()))
 }
 
 /// Whether a list includes existing or deleted servers.
@@ -137,6 +150,35 @@ pub fn with_status<'r>(
     Some(all.filter_map(|listed| reader.entry(listed.key)).map(|entry| Ok(Server::decode_entry(entry)?.0)))
 }
 
+/// The existing servers of `project`, or of all projects, whose names may match a pattern with these
+/// [bits](crate::name_filter::pattern_bits): in the order of [`in_order`], starting after `after` if given. `None` if
+/// [`in_order`] is the cheaper way to the matches.
+pub fn named(reader: &Reader<'_>, bits: u128, project: Option<&str>, after: Option<&Server>) -> Option<Vec<Server>> {
+    // An unreadable candidate of another project must not fail this list.
+    if bits == 0 || reader.has_unreadable() {
+        return None;
+    }
+    reader.terms_under(BY_AGE, &format!("{}/", project.unwrap_or(ALL)), (None, None)).nth(FEW_SERVERS)?;
+    let candidates = reader.keys_with_bits(BY_AGE, bits | project.map_or(0, project_bits));
+    let candidates = Vec::from_iter(candidates.take(CANDIDATES_MAX + 1));
+    if candidates.len() > CANDIDATES_MAX {
+        return None;
+    }
+    let decode = |key: &Key| Some(Server::decode_entry(reader.entry(key)?).ok()?.0);
+    let mut found = candidates.into_iter().map(decode).collect::<Option<Vec<_>>>()?;
+    found.retain(|server| {
+        project.is_none_or(|project| server.project.as_str() == project)
+            && after.is_none_or(|after| position(server) > position(after))
+    });
+    found.sort_unstable_by(|one, other| position(one).cmp(&position(other)));
+    Some(found)
+}
+
+/// Sorts like the terms and keys of [`BY_AGE`].
+fn position(server: &Server) -> (Reverse<u64>, &str, ServerId) {
+    (Reverse(server.created.as_micros()), &server.name, server.id)
+}
+
 /// The entries of an index over the table of `R`, starting after the server `after`.
 fn listed<'r, R: Record>(
     reader: &'r Reader<'_>,
@@ -152,13 +194,15 @@ fn listed<'r, R: Record>(
     let (prefix, from) = match (scope, after) {
         // Skip the all-projects terms: `0` is the character after `/`.
         (ListScope::EachProject, None) => (String::new(), Some(format!("{ALL}0"))),
-        (ListScope::EachProject, Some(server)) => (String::new(), Some(time_prefix(project, server.created))),
+        (ListScope::EachProject, Some(server)) => {
+            (String::new(), Some(time_prefix(project, server.created).to_string()))
+        }
         (ListScope::Project(_) | ListScope::All, after) => {
-            (format!("{project}/"), after.map(|server| time_prefix(project, server.created)))
+            (format!("{project}/"), after.map(|server| time_prefix(project, server.created).to_string()))
         }
     };
     // Other servers may have the same creation time, and sort before or after this one.
-    let last = after.map(|server| (term(project, server), server.id.to_string()));
+    let last = after.map(|server| (term(project, server).to_string(), server.id.to_string()));
     let terms = reader.terms_under(index, &prefix, (from.as_deref(), None));
     let all = terms.map(|(term, key)| {
         let (term, end) = term.split_once('\0').map_or((term, None), |(term, end)| (term, Some(end)));

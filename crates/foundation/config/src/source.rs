@@ -58,6 +58,9 @@ pub fn reaches(reader: &Reader<'_>) -> Result<Revision, DecodeError> {
     Ok(reader.get::<Head>(&Head::ID)?.map_or(Revision::ZERO, |(head, _)| head.forgotten))
 }
 
+/// The tables that [`revision`] reads.
+const SOURCES: &[&str] = &[Head::TABLE, members::REFUSED_REVISION_TABLE, store_format::Mark::TABLE];
+
 fn revision(reader: &Reader<'_>) -> Revision {
     let values = reader.entry(&Head::key_of(&Head::ID)).map_or(Revision::ZERO, |entry| entry.modified);
     values.max(members::refused_revision(reader)).max(store_format::mark::level(reader).1)
@@ -86,7 +89,7 @@ impl Source {
                 self.last_returned = Some(Revision::from_u64(document.revision));
                 return document;
             }
-            self.view.advanced(seen).await;
+            self.view.changed(SOURCES, seen).await;
         }
     }
 }

@@ -23,7 +23,7 @@ mod stored;
 
 pub use decide::{Holdings, Join, Removal};
 pub use invite::{Invite, NoInvite};
-pub use record::{JoinToken, Member, RemovedMember, TokenHash, Use, refused, refused_revision};
+pub use record::{JoinToken, Member, REFUSED_REVISION_TABLE, RemovedMember, TokenHash, Use, refused, refused_revision};
 pub use refusal::Refusal;
 pub use registry::{Error, MemberRegistry};
 

@@ -134,6 +134,9 @@ pub fn refused(reader: &Reader<'_>) -> BTreeSet<KeyHash> {
     reader.range(RemovedMember::all()).filter_map(|(key, _)| named(key)).collect()
 }
 
+/// The table that [`refused_revision`] reads.
+pub const REFUSED_REVISION_TABLE: &str = RemovedHead::TABLE;
+
 /// The revision of the newest removal; zero: there was none.
 pub fn refused_revision(reader: &Reader<'_>) -> Revision {
     reader.entry(&RemovedHead::key_of(&RemovedHead::ID)).map_or(Revision::ZERO, |entry| entry.modified)

@@ -191,7 +191,7 @@ pub async fn wait_until_unusable(view: &View) -> NotACell {
         if let Err(why) = mark.map_err(NotACell::from).and_then(|mark| check_mark(mark.as_ref(), Format::CURRENT)) {
             return why;
         }
-        view.advanced(seen).await;
+        view.changed(&[Mark::TABLE], seen).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The catalog's records: regions, services and endpoints.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, RecordLimit, WrittenBy};
+use store::{About, Record, RecordLimit, WrittenBy};
 
 use super::{Extra, long};
 
@@ -38,8 +38,8 @@ impl Record for Region {
     fn id(&self) -> String {
         self.id.clone()
     }
-    fn key_of(id: &impl std::fmt::Display) -> Key {
-        Key::from(format!("{}{}", Region::TABLE, long::part(&id.to_string(), ID_KEY_BYTES_MAX)))
+    fn write_key(id: &dyn std::fmt::Display, out: &mut dyn std::fmt::Write) -> std::fmt::Result {
+        write!(out, "{}{}", Region::TABLE, long::part(&id.to_string(), ID_KEY_BYTES_MAX))
     }
     fn to_stored(&self) -> stored::Region {
         let Region { id, description, parent, extra } = self.clone();

@@ -232,6 +232,12 @@ impl ServerQuery {
         })
     }
 
+    /// The filter bits that the name of every matching server has.
+    pub(super) fn name_bits(&self) -> u128 {
+        let names = self.filters.iter().filter_map(|it| if let Filter::Name(name) = it { Some(name) } else { None });
+        names.fold(0, |bits, name| bits | servers::name_filter::pattern_bits(name.as_str()))
+    }
+
     /// Whether a server can match, judging by its index entry alone.
     pub(super) fn may_match(&self, listed: &ListEntry<'_>) -> bool {
         !self.filters.iter().any(|filter| match filter {
@@ -351,4 +357,27 @@ fn parse_time(name: &str, text: &str) -> Result<Wall, Fault> {
 
 fn parse_bool(name: &str, text: &str) -> Result<bool, Fault> {
     common::parse_flag(text).ok_or_else(|| Fault::bad_request(format!("Unrecognized value '{text}' for {name}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use servers::name_filter::{name_bits, pattern_bits};
+
+    use super::*;
+
+    #[test]
+    fn name_filter_never_hides_a_match() {
+        let names =
+            ["web-1", "WEB-12", "web.1", "we", "wb-1", "weeb-1", "web", "a web b", "Kiſs", "ΟΔΟΣ", "ẞßẞ", "网站一"];
+        let patterns = r"web-1 ^web-1$ ^WEB web\.1 web.1 we?b-1 we*b-1 we+b-1 we+*b-1 we{0}b-1 web-1{0} web-1? web|we
+            ^^web web$$ ^*web web$* (web)? web[-.]1 web-\d \bweb\b \<web\> (?-i)WEB kiss οδος οδοσ ßẞß ^网站一$ ^we$ w.*b-1";
+        for text in patterns.split_whitespace() {
+            let (compiled, bits) = (pattern(text).unwrap(), pattern_bits(text));
+            let matching = Vec::from_iter(names.into_iter().filter(|name| compiled.is_match(name)));
+            assert!(!matching.is_empty(), "{text}");
+            for name in matching {
+                assert_eq!(name_bits(name) & bits, bits, "{text} matches {name}");
+            }
+        }
+    }
 }

@@ -102,6 +102,11 @@ fn newest_first<'r>(
     after: Option<&Server>,
     now: Wall,
 ) -> Box<dyn Iterator<Item = Result<Server, DecodeError>> + 'r> {
+    if query.existence == Existence::Present
+        && let Some(candidates) = list::named(reader, query.name_bits(), query.project.as_deref(), after)
+    {
+        return Box::new(candidates.into_iter().map(Ok));
+    }
     if let Some(status) = query.status().filter(|_| query.existence == Existence::Present)
         && let Some(few) =
             list::with_status(reader, (status, query.project.as_deref()), after, |it| query.may_match(it))

@@ -1,6 +1,7 @@
 //! Pagination: the links traverse the whole list, and no entry is lost or repeated.
 
 use serde_json::{Value, json};
+use store::Record;
 
 use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
@@ -109,5 +110,32 @@ async fn repeated_filters_count_once_and_patterns_are_few() {
         (query(201, |number| format!("not-tags={number}&")), "more than 200 filters"),
     ] {
         assert!(cloud.get(BLUE, "2.53", &path).await.is(400).to_string().contains(text), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn search_among_many_servers_pages_like_a_scan() {
+    let cloud = Cloud::new().await;
+    let id: servers::ServerId = cloud.server(BLUE, "first", json!({})).await.parse().unwrap();
+    let (first, _) = cloud.view.read(|reader| reader.get::<servers::Server>(&id)).await.unwrap().unwrap().unwrap();
+    for number in 1..=120_u64 {
+        let server = servers::Server {
+            id: servers::ServerId::from_uuid(world::ids::uuid::Uuid::from_u64_pair(number * 37 % 127, 1)),
+            name: format!("Web-{}", number % 30),
+            created: world::Wall::from_micros(number % 2),
+            project: if number > 90 { "red".parse().unwrap() } else { first.project.clone() },
+            ..first.clone()
+        };
+        let mut txn = store::Txn::new();
+        txn.create(server.key(), server.encode());
+        cloud.view.store().commit(txn).await.unwrap();
+    }
+    for (token, list, copies) in [(BLUE, "/servers?", 3), (ADMIN, "/servers?all_tenants=1&", 4)] {
+        for (pattern, distinct) in [("web-1", 11), ("%5Eweb-1$", 1), ("web-29", 1), ("web-30", 0)] {
+            // A group has no literals to look up, so its search reads every name.
+            let scanned = names(&cloud, token, &format!("{list}name=({pattern})"), false).await;
+            assert_eq!(scanned.len(), copies * distinct, "{pattern}");
+            assert_eq!(names(&cloud, token, &format!("{list}name={pattern}&limit=2"), true).await, scanned);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use networks::keys::{EXTERNAL, NETWORKS};
-use store::View;
+use store::{Record, View};
 
 use super::Process;
 
@@ -15,7 +15,7 @@ pub(super) fn maintain(process: &Process, url: String, cacert: PathBuf) -> anyho
     home.write_client_files(&url, &cacert, written)?;
     process.base.world.spawn("client files", async move {
         loop {
-            seen = view.advanced(seen).await;
+            seen = view.changed(&[networks::Network::TABLE], seen).await;
             let now = has_floating_ips(&view);
             if now == written {
                 continue;
