@@ -1,16 +1,28 @@
-//! Each node knows where the remote ports of its networks are: a port with a wrong location is unreachable.
+//! Each node knows where the remote ports of its networks are, and the current endpoints of their nodes: a port with a wrong
+//! location is unreachable. It also has the current members of the groups that its rules refer to.
 
 use std::collections::BTreeMap;
 
-use driver::{NetworkId, PortId};
+use driver::{MemberSet, NetworkId, PortId};
 use driver_fake::FakeMachine;
 use networks::Port;
+use networks::affected::Tracker;
 
 use super::{Scene, all};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let Ok(ports) = all::<Port>(scene.reader) else { return vec!["ports cannot be read".to_owned()] };
-    wrong(&ports, scene.machine)
+    let Ok(tracker) = Tracker::open(scene.reader) else { return vec!["networks cannot be read".to_owned()] };
+    let mut complaints = wrong(&ports, scene.machine);
+    for (port, node) in ports.iter().filter_map(|port| Some((port, port.node()?))) {
+        for known in port.groups.iter().filter_map(|group| scene.machine.group(node, port.network, *group)) {
+            let members: MemberSet = tracker.members(known.id).into_iter().collect();
+            if known.members != members {
+                complaints.push(format!("{node} has {known:?}, instead of the members {members:?}"));
+            }
+        }
+    }
+    complaints
 }
 
 /// The differences between the nodes' knowledge and `ports`.
@@ -26,6 +38,7 @@ pub(crate) fn wrong(ports: &[Port], machine: &FakeMachine) -> Vec<String> {
         for node in ports.values().copied().collect::<std::collections::BTreeSet<_>>() {
             let remote: BTreeMap<PortId, String> =
                 ports.iter().filter(|(_, at)| **at != node).map(|(port, at)| (*port, (*at).to_owned())).collect();
+            complaints.extend(remote.values().find_map(|peer| wrong_peer(machine, node, peer)));
             let known = machine.remote_ports(node, *network);
             if known.as_ref() != Some(&remote) {
                 complaints.push(format!(
@@ -35,4 +48,12 @@ pub(crate) fn wrong(ports: &[Port], machine: &FakeMachine) -> Vec<String> {
         }
     }
     complaints
+}
+
+/// The address inside the tunnel derives from the key, so it also shows a key from before a boot.
+fn wrong_peer(machine: &FakeMachine, node: &str, peer: &str) -> Option<String> {
+    let known = machine.underlay(node).and_then(|underlay| Some(underlay.peers.get(peer)?.vxlan_endpoint));
+    let actual = machine.underlay(peer).and_then(|underlay| underlay.own);
+    (known.is_none() || known != actual)
+        .then(|| format!("{node} has {known:?} as the endpoint of {peer}, instead of {actual:?}"))
 }

@@ -169,9 +169,8 @@ impl Core {
             networks: command.networks.into_iter().filter(|network| self.must_log(network)).collect(),
             ports: command.ports.into_iter().filter(|port| self.state.described.port_changed(port)).collect(),
         };
-        let entry = Entry::Begun(begun.clone());
-        self.actions.insert(subject, RunningAction::new(begun, tickets));
-        self.append(vec![entry], Continuation::Begun(subject), out);
+        self.actions.insert(subject, RunningAction::new(begun.without_descriptions(), tickets));
+        self.append(vec![Entry::Begun(begun)], Continuation::Begun(subject), out);
     }
 
     /// Logs and sends the outcome of a command that needs no driver call.

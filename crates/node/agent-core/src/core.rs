@@ -80,7 +80,11 @@ impl Core {
         state.forget_ended(|operation| unfinished.contains(&operation));
         state.described.forget_unnamed();
         // Within one boot, the driver's setup may be newer than the saved snapshot.
-        let is_new_boot = state.boot != boot;
+        let remote = if state.boot == boot {
+            RemoteCache::default()
+        } else {
+            RemoteCache::from_snapshot(snapshot, |network| state.described.needs_locations_of(network))
+        };
         let mut core = Core {
             now,
             boot: boot.to_owned(),
@@ -92,7 +96,7 @@ impl Core {
             actions: BTreeMap::new(),
             queues: BTreeMap::new(),
             nets: BTreeMap::new(),
-            remote: if is_new_boot { RemoteCache::from_snapshot(snapshot) } else { RemoteCache::default() },
+            remote,
             network_calls: BTreeMap::new(),
             unknown_guests: BTreeMap::new(),
             stalled: BTreeMap::new(),
@@ -107,6 +111,11 @@ impl Core {
         core.apply_known_networks(out);
         out.push(Effect::Find);
         core
+    }
+
+    /// Whether [`Core::open`] uses a snapshot for this state and boot.
+    pub fn needs_snapshot(state: &State, boot: &str) -> bool {
+        state.boot != boot
     }
 
     /// Feeds one input, and appends the resulting effects to `out`.
@@ -195,6 +204,11 @@ impl Core {
     /// A snapshot of the state of other nodes, to be saved for the next boot.
     pub fn remote_snapshot(&self) -> RemoteSnapshot {
         self.remote.snapshot()
+    }
+
+    /// An estimate of the saved size of that snapshot.
+    pub fn remote_snapshot_bytes(&self) -> usize {
+        self.remote.snapshot_bytes()
     }
 
     /// The other node that has `port` of `network`, as far as this node knows.
@@ -312,7 +326,7 @@ impl Core {
             Continuation::Ended(subject) | Continuation::Resumed(subject) => self.recorded(subject, out),
             Continuation::RunEnded(guest) => self.report_end(guest, out),
             Continuation::Answer(tickets, answer) => self.answer(tickets, &answer, out),
-            Continuation::Networks(ticket, networks, unknown) => self.networks_logged(ticket, networks, unknown, out),
+            Continuation::Networks(ticket, networks, skipped) => self.networks_logged(ticket, networks, skipped, out),
         }
     }
 

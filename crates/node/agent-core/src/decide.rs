@@ -60,7 +60,7 @@ impl Core {
     /// Why `subject` cannot claim `volume`, if another guest of this node has it.
     fn in_use(&self, volume: VolumeId, subject: SubjectId) -> Option<String> {
         let is_local = |volumes: &[Volume]| volumes.iter().find(|it| it.id == volume).is_some_and(Volume::is_local);
-        let mut others = self.state.guests.iter().filter(|(id, _)| SubjectId::from(**id) != subject);
+        let mut others = self.state.users_of(*volume.as_uuid()).filter(|(id, _)| SubjectId::from(*id) != subject);
         let (id, holder) = others.find(|(_, other)| is_local(&other.spec.volumes))?;
         Some(format!("the volume {volume} is in use by the guest {id} ({}) of this node", holder.spec.name))
     }

@@ -7,15 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driver::{
-    GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState, Remote,
-};
-
-use node_spec::{PortLocations, RouterState, Underlay, VersionedState};
+use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState};
+use node_spec::{GroupChange, RouterState, VersionedState};
 
 use crate::entry::Entry;
 use crate::ids::Generation;
-use crate::remote::RemoteCache;
+use crate::local_ports::LocalPorts;
+use crate::relation::Relation;
+use crate::remote::{RemoteCache, RemoteUpdate};
 
 /// Descriptions received outside a command. Resources not named are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,16 +23,16 @@ pub struct Descriptions {
     pub networks: Vec<VersionedState<NetworkSpec>>,
     /// Ports of guests of this node.
     pub ports: Vec<VersionedState<PortState>>,
-    /// Members of groups.
+    /// All members of groups.
     pub groups: Vec<VersionedState<GroupState>>,
+    /// Differences in the members of groups.
+    pub group_changes: Vec<GroupChange>,
     /// Groups that no rule here refers to, as of these revisions.
     pub groups_gone: Vec<(GroupId, u64)>,
     /// Routers that connect networks on this node.
     pub routers: Vec<VersionedState<RouterState>>,
-    /// The VXLAN endpoints of the nodes, if included.
-    pub underlay: Option<Underlay>,
-    /// Updates of ports on other nodes.
-    pub locations: Vec<PortLocations>,
+    /// The state of other nodes.
+    pub remote: RemoteUpdate,
 }
 
 impl Descriptions {
@@ -44,13 +43,30 @@ impl Descriptions {
         let groups = self.groups.iter().map(|update| update.revision);
         let gone = self.groups_gone.iter().map(|(_, revision)| *revision);
         let routers = self.routers.iter().map(|update| update.revision);
-        let others = self
-            .underlay
-            .iter()
-            .map(|update| update.revision)
-            .chain(self.locations.iter().map(|update| update.revision));
-        networks.chain(ports).chain(groups).chain(gone).chain(routers).chain(others).max().map(Generation::of)
+        let changes = self.group_changes.iter().map(|change| change.revision);
+        let underlay = self.remote.underlay.iter().map(|update| update.revision);
+        let others = underlay.chain(self.remote.locations.iter().map(|update| update.revision));
+        networks
+            .chain(ports)
+            .chain(groups)
+            .chain(changes)
+            .chain(gone)
+            .chain(routers)
+            .chain(others)
+            .max()
+            .map(Generation::of)
     }
+}
+
+/// The handling of a [`GroupChange`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupDecision {
+    /// The members already reflect it.
+    Known,
+    /// It starts after the known revision, or the group is unknown.
+    Behind,
+    /// It changes the members.
+    Log,
 }
 
 /// Whether `update` changes `known`. If only its revision is newer, that revision is stored.
@@ -77,9 +93,13 @@ fn update_if_newer<T>(known: &mut VersionedState<T>, update: &VersionedState<T>)
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkStore {
     pub(crate) networks: BTreeMap<NetworkId, VersionedState<NetworkSpec>>,
-    ports: BTreeMap<NetworkId, BTreeMap<PortId, VersionedState<PortState>>>,
+    ports: LocalPorts,
     groups: BTreeMap<GroupId, VersionedState<GroupState>>,
     routers: BTreeMap<String, VersionedState<RouterState>>,
+    /// The local networks with an interface of each router.
+    interfaces: Relation<String, NetworkId>,
+    /// The routers that connect each network, local or not.
+    routed_by: Relation<NetworkId, String>,
 }
 
 impl NetworkStore {
@@ -88,12 +108,34 @@ impl NetworkStore {
     }
 
     pub(crate) fn port_changed(&mut self, update: &VersionedState<PortState>) -> bool {
-        let known = self.ports.get_mut(&update.value.network).and_then(|ports| ports.get_mut(&update.value.id));
-        is_change(known, update)
+        self.ports.is_changed_by(update)
     }
 
     pub(crate) fn group_changed(&mut self, update: &VersionedState<GroupState>) -> bool {
         is_change(self.groups.get_mut(&update.value.id), update)
+    }
+
+    /// Decides a difference. If the members already reflect it, its revision is stored.
+    pub(crate) fn decide_group_change(&mut self, change: &GroupChange) -> GroupDecision {
+        match self.groups.get_mut(&change.group) {
+            Some(known) if known.revision >= change.revision => GroupDecision::Known,
+            Some(known) if known.revision >= change.since => {
+                if !change.is_reflected_in(&known.value.members) {
+                    return GroupDecision::Log;
+                }
+                known.revision = change.revision;
+                GroupDecision::Known
+            }
+            Some(_) | None => GroupDecision::Behind,
+        }
+    }
+
+    /// Applies a logged difference. Its start is not checked again: the log lacks revisions that changed nothing.
+    pub(crate) fn change_group(&mut self, change: &GroupChange) {
+        if let Some(known) = self.groups.get_mut(&change.group).filter(|known| known.revision < change.revision) {
+            known.revision = change.revision;
+            change.apply_to(&mut Arc::make_mut(&mut known.value).members);
+        }
     }
 
     pub(crate) fn group_is_removable(&self, group: GroupId, revision: u64) -> bool {
@@ -101,7 +143,7 @@ impl NetworkStore {
     }
 
     pub(crate) fn has_port(&self, network: NetworkId, port: PortId) -> bool {
-        self.ports.get(&network).is_some_and(|ports| ports.contains_key(&port))
+        self.ports.get(network, port).is_some()
     }
 
     /// Finds an IP or MAC address of `guest`'s new `ports` that another guest here has on the same network: the
@@ -112,25 +154,29 @@ impl NetworkStore {
         guest: GuestId,
         ports: &[VersionedState<PortState>],
     ) -> Option<(NetworkId, String, GuestId)> {
-        ports.iter().map(|port| &port.value).find_map(|wanted| {
-            let others = self.ports.get(&wanted.network)?.values().map(|port| &port.value);
-            others.filter(|other| other.guest != guest).find_map(|other| {
-                let address =
-                    other.addresses.iter().find(|net| wanted.addresses.iter().any(|own| own.addr() == net.addr()));
-                let mac = (other.mac == wanted.mac).then(|| other.mac.clone());
-                let conflict = address.map(|net| net.addr().to_string()).or(mac)?;
-                Some((wanted.network, conflict, other.guest))
-            })
+        ports.iter().find_map(|wanted| {
+            let (address, other) = self.ports.conflict(guest, &wanted.value)?;
+            Some((wanted.value.network, address, other))
         })
     }
 
     pub(crate) fn network(&mut self, update: &VersionedState<NetworkSpec>) {
-        update_if_newer(self.networks.entry(update.value.id).or_insert_with(|| update.clone()), update);
+        let id = update.value.id;
+        if self.networks.get(&id).is_none_or(|known| known.revision < update.revision) {
+            self.remove_network_spec(id);
+            update.value.routers.iter().for_each(|interface| self.interfaces.insert(interface.router.clone(), id));
+            self.networks.insert(id, update.clone());
+        }
+    }
+
+    fn remove_network_spec(&mut self, network: NetworkId) {
+        if let Some(known) = self.networks.remove(&network) {
+            known.value.routers.iter().for_each(|interface| self.interfaces.remove(&interface.router, &network));
+        }
     }
 
     pub(crate) fn port(&mut self, update: &VersionedState<PortState>) {
-        let ports = self.ports.entry(update.value.network).or_default();
-        update_if_newer(ports.entry(update.value.id).or_insert_with(|| update.clone()), update);
+        self.ports.set(update);
     }
 
     pub(crate) fn group(&mut self, update: &VersionedState<GroupState>) {
@@ -142,27 +188,46 @@ impl NetworkStore {
     }
 
     pub(crate) fn router(&mut self, update: &VersionedState<RouterState>) {
-        update_if_newer(self.routers.entry(update.value.id.clone()).or_insert_with(|| update.clone()), update);
+        let id = &update.value.id;
+        if self.routers.get(id).is_none_or(|known| known.revision < update.revision) {
+            self.remove_router(id);
+            update.value.networks.iter().for_each(|network| self.routed_by.insert(*network, id.clone()));
+            self.routers.insert(id.clone(), update.clone());
+        }
+    }
+
+    fn remove_router(&mut self, id: &str) {
+        if let Some(known) = self.routers.remove(id) {
+            known.value.networks.iter().for_each(|network| self.routed_by.remove(network, &known.value.id));
+        }
     }
 
     /// The local networks that the router connects.
     pub(crate) fn joined_by(&self, router: &str) -> BTreeSet<NetworkId> {
-        self.networks
-            .values()
-            .filter(|network| has_interface(&network.value, router))
-            .map(|network| network.value.id)
-            .collect()
+        self.interfaces.get(router).iter().copied().collect()
     }
 
     /// The local networks affected by the port locations of `network`: itself, and those that share a router with it.
-    pub(crate) fn concerned_by(&self, network: NetworkId) -> BTreeSet<NetworkId> {
-        let routers = self.routers.values().filter(|router| router.value.networks.contains(&network));
-        routers.flat_map(|router| self.joined_by(&router.value.id)).chain([network]).collect()
+    pub(crate) fn concerned_by(&self, network: NetworkId) -> impl Iterator<Item = NetworkId> {
+        let routed = self.routed_by.get(&network).iter().flat_map(move |router| self.interfaces.get(router.as_str()));
+        routed.copied().chain(self.networks.contains_key(&network).then_some(network))
+    }
+
+    /// Whether the port locations of `network` affect any local network.
+    pub(crate) fn needs_locations_of(&self, network: NetworkId) -> bool {
+        self.concerned_by(network).next().is_some()
+    }
+
+    /// All networks whose port locations affect a local network, some of them repeatedly.
+    pub(crate) fn located_networks(&self) -> impl Iterator<Item = NetworkId> {
+        let local =
+            self.routers.values().filter(move |router| !self.interfaces.get(router.value.id.as_str()).is_empty());
+        self.networks.keys().chain(local.flat_map(|router| &router.value.networks)).copied()
     }
 
     /// `network` and all networks that share a router with it.
     pub(crate) fn behind_routers_of(&self, network: NetworkId) -> BTreeSet<NetworkId> {
-        let routers = self.routers.values().filter(|router| router.value.networks.contains(&network));
+        let routers = self.routed_by.get(&network).iter().filter_map(|router| self.routers.get(router));
         routers.flat_map(|router| router.value.networks.iter().copied()).chain([network]).collect()
     }
 
@@ -171,8 +236,8 @@ impl NetworkStore {
     }
 
     pub(crate) fn network_gone(&mut self, network: NetworkId) {
-        self.networks.remove(&network);
-        self.ports.remove(&network);
+        self.remove_network_spec(network);
+        self.ports.remove_network(network);
     }
 
     /// Forgets the ports of a removed guest.
@@ -182,34 +247,30 @@ impl NetworkStore {
 
     /// Forgets the port of a removed NIC.
     pub(crate) fn nic_gone(&mut self, nic: &Nic) {
-        let Some(ports) = self.ports.get_mut(&nic.network) else { return };
-        ports.remove(&nic.port);
-        if ports.is_empty() {
-            self.ports.remove(&nic.network);
-        }
+        self.ports.remove(nic.network, nic.port);
     }
 
     /// Forgets groups that no port refers to, because their removal notice may have been lost, and routers that connect
     /// no local network.
     pub(crate) fn forget_unnamed(&mut self) {
-        let networks = &self.networks;
-        self.routers.retain(|id, _| networks.values().any(|network| has_interface(&network.value, id)));
-        let named: BTreeSet<GroupId> = self.all_ports().flat_map(|port| groups_named(&port.value)).collect();
-        self.groups.retain(|group, _| named.contains(group));
+        let unused = self.routers.keys().filter(|id| self.interfaces.get(id.as_str()).is_empty());
+        for id in unused.cloned().collect::<Vec<_>>() {
+            self.remove_router(&id);
+        }
+        self.groups.retain(|group, _| !self.ports.networks_naming(*group).is_empty());
     }
 
     /// The networks with ports whose rules refer to `group`.
     pub(crate) fn networks_naming(&self, group: GroupId) -> BTreeSet<NetworkId> {
-        let names = |port: &VersionedState<PortState>| groups_named(&port.value).any(|named| named == group);
-        self.ports.iter().filter(|(_, ports)| ports.values().any(names)).map(|(network, _)| *network).collect()
+        self.ports.networks_naming(group).iter().copied().collect()
     }
 
     /// A network assembled for the driver, if the node has its description.
     pub(crate) fn assemble(&self, network: NetworkId, version: u64, cache: &RemoteCache) -> Option<NetworkState> {
         let spec = Arc::clone(&self.networks.get(&network)?.value);
-        let ports = self.ports.get(&network).into_iter().flat_map(BTreeMap::values);
-        let ports = ports.map(|port| Arc::clone(&port.value)).collect();
-        let groups = self.groups.iter().map(|(id, group)| (*id, Arc::clone(&group.value))).collect();
+        let ports = self.ports.of_network(network);
+        let named = self.ports.groups_named_in(network);
+        let groups = named.filter_map(|id| Some((id, Arc::clone(&self.groups.get(&id)?.value)))).collect();
         let interfaces: BTreeSet<&str> = spec.routers.iter().map(|interface| &*interface.router).collect();
         let remote = cache.of(network, interfaces.into_iter().filter_map(|router| self.routers.get(router)));
         Some(NetworkState { version, spec, ports, groups, remote })
@@ -224,26 +285,11 @@ impl NetworkStore {
 
     /// The entries of the network and the port of `nic`, as far as they are known.
     pub(crate) fn nic_entries(&self, nic: &Nic) -> impl Iterator<Item = Entry> + use<> {
-        let port = self.ports.get(&nic.network).and_then(|ports| ports.get(&nic.port));
+        let port = self.ports.get(nic.network, nic.port);
         self.networks.get(&nic.network).cloned().map(Entry::Network).into_iter().chain(port.cloned().map(Entry::Port))
     }
 
     pub(crate) fn live_ports(&self) -> impl Iterator<Item = Entry> {
-        self.all_ports().cloned().map(Entry::Port)
+        self.ports.iter().cloned().map(Entry::Port)
     }
-
-    fn all_ports(&self) -> impl Iterator<Item = &VersionedState<PortState>> {
-        self.ports.values().flat_map(BTreeMap::values)
-    }
-}
-
-fn has_interface(network: &NetworkSpec, router: &str) -> bool {
-    network.routers.iter().any(|interface| interface.router == router)
-}
-
-fn groups_named(port: &PortState) -> impl Iterator<Item = GroupId> {
-    port.rules.iter().filter_map(|rule| match rule.remote {
-        Remote::Group(group) => Some(group),
-        Remote::Any | Remote::Prefix(_) => None,
-    })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use driver::{
-    DriverError, FoundGuest, GuestId, NetworkId, ObservedState, Op, OutgoingMigration, PortId, Run, StopCause,
+    DriverError, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op, OutgoingMigration, PortId, Run, StopCause,
 };
 use world::Mono;
 
@@ -24,6 +24,24 @@ pub struct CallId(pub u64);
 /// Identifies a waiting caller; assigned by the shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
+
+/// The parts of a network call that were skipped. All others are applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NetworksApplied {
+    /// Ports whose guest is not known here.
+    pub ports_unknown: Vec<PortId>,
+    /// Networks whose differences start after the node's copy, so that it needs all their ports.
+    pub networks_behind: Vec<NetworkId>,
+    /// The same for the members of groups.
+    pub groups_behind: Vec<GroupId>,
+}
+
+impl NetworksApplied {
+    /// Whether nothing was skipped.
+    pub fn is_complete(&self) -> bool {
+        *self == NetworksApplied::default()
+    }
+}
 
 /// An input of the core.
 #[derive(Clone, Debug)]
@@ -69,8 +87,8 @@ pub enum Effect {
     Observe(CallId, GuestId),
     /// Answer a command.
     Reply(Ticket, Answer),
-    /// Answer a network call, with the ports that were skipped because their guest is not known here.
-    ReplyNetworks(Ticket, Result<Vec<PortId>, Refusal>),
+    /// Answer a network call.
+    ReplyNetworks(Ticket, Result<NetworksApplied, Refusal>),
     /// Report to the cell until it acknowledges ([`Input::Reported`]). Replaces any pending report on the guest.
     Report(StatusReport),
     /// Notify the destination that a guest has departed, until it answers or [`crate::Core::has_left`] becomes false.
@@ -92,7 +110,7 @@ pub(crate) enum Continuation {
     Resumed(SubjectId),
     RunEnded(GuestId),
     Answer(Vec<Ticket>, Answer),
-    Networks(Ticket, BTreeSet<NetworkId>, Vec<PortId>),
+    Networks(Ticket, BTreeSet<NetworkId>, NetworksApplied),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

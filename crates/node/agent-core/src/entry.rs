@@ -6,6 +6,7 @@ use bytes::Bytes;
 use driver::{
     GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, VersionedState,
 };
+use node_spec::GroupChange;
 
 use crate::action::Action;
 use crate::ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
@@ -37,6 +38,13 @@ pub struct ActionBegun {
     pub ports: Vec<VersionedState<PortState>>,
 }
 
+impl ActionBegun {
+    /// A copy without its networks and ports.
+    pub(crate) fn without_descriptions(&self) -> ActionBegun {
+        ActionBegun { action: self.action.clone(), networks: Vec::new(), ports: Vec::new(), ..*self }
+    }
+}
+
 /// One record of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -63,6 +71,8 @@ pub enum Entry {
     Port(VersionedState<PortState>),
     /// The members of a group that rules refer to.
     Group(VersionedState<GroupState>),
+    /// Members that a group has gained and lost. Ignored if the group is gone or newer.
+    GroupChange(GroupChange),
     /// A router that connects networks on this node.
     Router(VersionedState<RouterState>),
     /// No rule here refers to the group any more.

@@ -334,9 +334,8 @@ impl Core {
                 matches!(running.stage, Stage::RemoveNetworks | Stage::Recording) && running.releases(nic)
             })
         };
-        let mut all_nics =
-            self.state.guests.iter().flat_map(|(id, guest)| guest.spec.nics.iter().map(move |nic| (id, nic)));
-        all_nics.any(|(id, nic)| nic.network == network && !leaves(id, nic))
+        let mut users = self.state.users_of(*network.as_uuid());
+        users.any(|(id, guest)| guest.spec.nics.iter().any(|nic| nic.network == network && !leaves(&id, nic)))
             || self.actions.values().any(|running| running.stage == Stage::Logging && running.joins(network))
     }
 

@@ -21,7 +21,8 @@
 //! - It also determines whether the guest may run here: not while it is incoming, nor after it has departed. After a
 //!   host boot nothing is started until a coordinator has listed the guests that were placed on other nodes.
 //! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
-//!   per network; actions wait until their networks are new enough.
+//!   per network; actions wait until their networks are new enough. Successive states share their unchanged parts, so
+//!   the cost of a change does not depend on the size of the network.
 //! - The inputs and decisions of each subject are recorded, and can be replayed elsewhere ([`recording`]).
 //!
 //! Out of scope: I/O, clocks and tasks.
@@ -40,9 +41,11 @@ mod execute;
 mod hand_over;
 mod ids;
 mod legacy;
+mod local_ports;
 mod nets;
 pub mod recording;
 mod recover;
+mod relation;
 mod remote;
 mod reports;
 mod running;
@@ -57,9 +60,9 @@ pub use command::Command;
 pub use compact::rewrite_due;
 pub use core::Core;
 pub use described::Descriptions;
-pub use effect::{AppendId, CallId, Effect, Input, Ticket};
+pub use effect::{AppendId, CallId, Effect, Input, NetworksApplied, Ticket};
 pub use entry::{ActionBegun, Entry};
 pub use ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
-pub use remote::RemoteSnapshot;
+pub use remote::{RemoteSnapshot, RemoteUpdate};
 pub use state::State;
 pub use status::{Answer, GuestStatus, Outcome, PowerState, Refusal, StatusReport};

@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{DriverError, NetworkId, NetworkSpec, Op, PortId};
-use node_spec::{PortLocations, Underlay, VersionedState};
+use driver::{DriverError, NetworkId, NetworkSpec, Op};
+use node_spec::VersionedState;
 
 use crate::core::Core;
-use crate::described::Descriptions;
-use crate::effect::{CallFor, Continuation, Effect, Ticket, Timer};
+use crate::described::{Descriptions, GroupDecision};
+use crate::effect::{CallFor, Continuation, Effect, NetworksApplied, Ticket, Timer};
 use crate::entry::Entry;
 use crate::ids::SubjectId;
 use crate::recording::RawEvent;
+use crate::remote::RemoteUpdate;
 use crate::running::backoff;
 use crate::status::Refusal;
 
@@ -39,8 +40,7 @@ pub(crate) enum Waiter {
 pub(crate) struct NetworkCall {
     /// The network versions that it still waits for.
     pending: Vec<(NetworkId, u64)>,
-    /// Ports that were skipped.
-    unknown: Vec<PortId>,
+    skipped: NetworksApplied,
 }
 
 /// One network on this node.
@@ -118,7 +118,7 @@ impl Core {
     /// need them.
     fn forget_remote_ports(&mut self, gone: NetworkId) {
         let described = &self.state.described;
-        let needed = |network| described.concerned_by(network).iter().any(|it| described.networks.contains_key(it));
+        let needed = |network| described.needs_locations_of(network);
         for network in described.behind_routers_of(gone).into_iter().filter(|network| !needed(*network)) {
             self.remote.leave(network, needed);
         }
@@ -139,12 +139,13 @@ impl Core {
             return out.push(Effect::ReplyNetworks(ticket, Err(refusal)));
         }
         let of_ports = update.ports.iter().map(|port| port.value.network);
-        let touched = self.apply_remote_updates(update.underlay, &update.locations, out);
+        let (touched, networks_behind) = self.apply_remote_update(update.remote, out);
         let mut networks: BTreeSet<_> =
             update.networks.iter().map(|network| network.value.id).chain(of_ports).collect();
         let known = |port: &VersionedState<driver::PortState>| self.state.has_nic(&port.value);
         let (ports, orphans): (Vec<_>, Vec<_>) = update.ports.into_iter().partition(known);
-        let unknown = orphans.iter().map(|port| port.value.id).collect();
+        let ports_unknown = orphans.iter().map(|port| port.value.id).collect();
+        let mut skipped = NetworksApplied { ports_unknown, networks_behind, groups_behind: Vec::new() };
 
         // A network without guests would never be removed again: the description may have overtaken a removal.
         let used: Vec<_> = update.networks.into_iter().filter(|one| self.is_used(one.value.id)).collect();
@@ -153,6 +154,16 @@ impl Core {
         let groups = update.groups.into_iter().filter(|group| described.group_changed(group)).collect::<Vec<_>>();
         networks.extend(groups.iter().flat_map(|group| described.networks_naming(group.value.id)));
         entries.extend(groups.into_iter().map(Entry::Group));
+        for change in update.group_changes {
+            match described.decide_group_change(&change) {
+                GroupDecision::Known => {}
+                GroupDecision::Behind => skipped.groups_behind.push(change.group),
+                GroupDecision::Log => {
+                    networks.extend(described.networks_naming(change.group));
+                    entries.push(Entry::GroupChange(change));
+                }
+            }
+        }
         entries.extend(ports.into_iter().filter(|port| described.port_changed(port)).map(Entry::Port));
         let routers = update.routers.into_iter().filter(|router| described.router_changed(router)).collect::<Vec<_>>();
         networks.extend(routers.iter().flat_map(|router| described.joined_by(&router.value.id)));
@@ -162,30 +173,33 @@ impl Core {
         entries.extend(gone.map(|(group, _)| Entry::GroupGone(group)));
         networks.extend(touched);
         if entries.is_empty() {
-            self.networks_logged(ticket, networks, unknown, out);
+            self.networks_logged(ticket, networks, skipped, out);
         } else {
-            self.append(entries, Continuation::Networks(ticket, networks, unknown), out);
+            self.append(entries, Continuation::Networks(ticket, networks, skipped), out);
         }
     }
 
-    /// Applies updates about other nodes, and returns the networks that they change.
-    fn apply_remote_updates(
+    /// Applies an update about other nodes. Returns the local networks that it changes, and the networks that need a
+    /// complete update.
+    fn apply_remote_update(
         &mut self,
-        underlay: Option<Underlay>,
-        locations: &[PortLocations],
+        update: RemoteUpdate,
         out: &mut Vec<Effect>,
-    ) -> BTreeSet<NetworkId> {
+    ) -> (BTreeSet<NetworkId>, Vec<NetworkId>) {
         let described = &self.state.described;
-        let mut touched = BTreeSet::new();
-        if underlay.is_some_and(|underlay| self.remote.underlay(underlay)) {
+        let changes = self.remote.apply(update.underlay, &update.locations);
+        let is_completed = self.remote.note_completion(described.located_networks());
+        let mut touched: BTreeSet<NetworkId> =
+            changes.changed.iter().flat_map(|network| described.concerned_by(*network)).collect();
+        if changes.peers.transport || !changes.peers.endpoints.is_empty() {
             touched.extend(described.networks.keys().copied());
+        } else if touched.is_empty() && (changes.peers.membership || is_completed) {
+            // Any network carries the peers to the tunnel.
+            let stays = |network: &NetworkId| self.nets.get(network).is_some_and(|net| !net.leaving);
+            touched.extend(described.networks.keys().copied().find(stays));
         }
-        for update in locations.iter().filter(|update| self.remote.locations(update)) {
-            touched.extend(described.concerned_by(update.network));
-        }
-        touched.retain(|network| described.networks.contains_key(network));
         self.networks_touched(&touched, out);
-        touched
+        (touched, changes.behind)
     }
 
     /// The descriptions of a call are durable in the log.
@@ -193,18 +207,18 @@ impl Core {
         &mut self,
         ticket: Ticket,
         networks: BTreeSet<NetworkId>,
-        unknown: Vec<PortId>,
+        skipped: NetworksApplied,
         out: &mut Vec<Effect>,
     ) {
         let pending = networks.into_iter().map(|network| (network, self.version_of(network))).collect();
-        self.await_networks(ticket, NetworkCall { pending, unknown }, out);
+        self.await_networks(ticket, NetworkCall { pending, skipped }, out);
     }
 
     /// Answers `ticket` once all its networks are applied, or with the first failure.
     fn await_networks(&mut self, ticket: Ticket, mut call: NetworkCall, out: &mut Vec<Effect>) {
         call.pending.retain(|(network, version)| !self.is_applied(*network, *version));
         let Some((first, _)) = call.pending.first().copied() else {
-            return out.push(Effect::ReplyNetworks(ticket, Ok(call.unknown)));
+            return out.push(Effect::ReplyNetworks(ticket, Ok(call.skipped)));
         };
         // All are applied concurrently; the answer waits for them one by one.
         call.pending.iter().for_each(|(network, _)| self.drive(*network, out));

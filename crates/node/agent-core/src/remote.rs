@@ -2,141 +2,153 @@
 //!
 //! It is not in the log. After an agent restart the coordinators send it again; until then the driver leaves its
 //! existing setup in place. After a host boot that setup is gone, and the last saved snapshot must suffice.
+//!
+//! Each network has one revision. A difference applies only to a copy that has reached its start; otherwise the node
+//! reports that it is behind, and receives all ports.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use driver::{NetworkId, PortId, RemoteRouter};
-use node_spec::{PortLocation, PortLocations, RemoteState, RouterState, Underlay, VersionedState};
-
-/// The number of tombstones stored per network, so that late updates of removed ports are recognized as stale.
-const TOMBSTONES_MAX: usize = 256;
+use node_spec::underlay::{PeerChanges, PeerTable};
+use node_spec::{
+    LocationTable, LocationUpdate, PortCount, PortLocation, RemoteState, RouterState, Underlay, UpdateBase,
+    VersionedState,
+};
 
 /// The number of networks that this node has left whose port locations it retains. A port may be added while the last
 /// previous one is being removed. The coordinators then consider the node to have had the network throughout, and send
 /// only changes.
 const LEFT_MAX: usize = 64;
 
+/// The usual sizes of a saved port, and of a saved peer or empty network.
+const PORT_BYTES: usize = 64;
+const ITEM_BYTES: usize = 128;
+
 /// The ports of one network on other nodes.
 #[derive(Clone, Debug, Default)]
 struct RemotePorts {
-    /// The revision of the newest complete update; 0: none yet.
-    complete_revision: u64,
-    locations: Arc<BTreeMap<PortId, Arc<PortLocation>>>,
-    /// The revision of the newest update of each port, including removed ones.
-    revisions: BTreeMap<PortId, u64>,
+    revision: u64,
+    table: LocationTable,
 }
 
-impl RemotePorts {
-    /// Applies the newer parts of an update. Returns whether anything changed.
-    fn apply(&mut self, update: &PortLocations) -> bool {
-        let mut locations = (*self.locations).clone();
-        let newer = |seen_revision: &BTreeMap<PortId, u64>, port: &PortId| {
-            update.revision > seen_revision.get(port).copied().unwrap_or_default()
-                && update.revision >= self.complete_revision
-        };
-        for location in update.ports.iter().filter(|location| newer(&self.revisions, &location.port)) {
-            locations.insert(location.port, Arc::clone(location));
-        }
-        for port in update.removed.iter().filter(|port| newer(&self.revisions, port)) {
-            locations.remove(port);
-        }
-        if update.is_complete && update.revision > self.complete_revision {
-            let named: BTreeSet<PortId> = update.ports.iter().map(|location| location.port).collect();
-            locations.retain(|port, _| named.contains(port) || !newer(&self.revisions, port));
-            self.revisions.retain(|_, revision| *revision > update.revision);
-        }
-        for port in update.ports.iter().map(|location| &location.port).chain(&update.removed) {
-            let seen_revision = self.revisions.entry(*port).or_default();
-            *seen_revision = update.revision.max(*seen_revision);
-        }
-        let first = update.is_complete && self.complete_revision == 0;
-        if update.is_complete {
-            self.complete_revision = self.complete_revision.max(update.revision);
-        }
-        self.forget_oldest(&locations);
-        let changed = locations != *self.locations;
-        if changed {
-            self.locations = Arc::new(locations);
-        }
-        changed || first
-    }
-
-    fn forget_oldest(&mut self, locations: &BTreeMap<PortId, Arc<PortLocation>>) {
-        // The search visits every port, so it waits until there are too many tombstones.
-        if self.revisions.len() <= locations.len() + TOMBSTONES_MAX {
-            return;
-        }
-        let gone = self.revisions.iter().filter(|(port, _)| !locations.contains_key(port));
-        let mut revisions: Vec<u64> = gone.map(|(_, revision)| *revision).collect();
-        if revisions.len() > TOMBSTONES_MAX {
-            revisions.sort_unstable();
-            let oldest = revisions[revisions.len() - TOMBSTONES_MAX];
-            self.revisions.retain(|port, revision| locations.contains_key(port) || *revision >= oldest);
-        }
-    }
+/// The remote state in one call of a coordinator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteUpdate {
+    /// The node's own endpoints and, below format 3, those of all other nodes.
+    pub underlay: Option<Underlay>,
+    /// Updates of ports on other nodes.
+    pub locations: Vec<LocationUpdate>,
 }
 
 /// A snapshot of the cache, in the form in which coordinators send it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemoteSnapshot {
-    /// The endpoints of the other nodes.
+    /// The endpoints of the nodes.
     pub underlay: Underlay,
     /// All ports that this node's networks have on other nodes.
-    pub locations: Vec<PortLocations>,
+    pub locations: Vec<LocationUpdate>,
+    /// The updates that were received afterwards, in order.
+    pub later: Vec<RemoteUpdate>,
+}
+
+/// The effect of a [`RemoteUpdate`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct RemoteChanges {
+    /// Networks whose remote ports have changed.
+    pub(crate) changed: Vec<NetworkId>,
+    /// Networks whose differences start after the cached revision.
+    pub(crate) behind: Vec<NetworkId>,
+    pub(crate) peers: PeerChanges,
 }
 
 /// The cached state of other nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemoteCache {
-    underlay: Arc<Underlay>,
+    peers: PeerTable,
+    /// The networks of which a complete update has arrived.
     networks: BTreeMap<NetworkId, RemotePorts>,
     /// Oldest first.
     left: VecDeque<NetworkId>,
 }
 
 impl RemoteCache {
-    /// Restores the cache from a snapshot.
-    pub(crate) fn from_snapshot(snapshot: &RemoteSnapshot) -> RemoteCache {
-        let mut cache = RemoteCache { underlay: Arc::new(snapshot.underlay.clone()), ..RemoteCache::default() };
-        for locations in &snapshot.locations {
-            cache.locations(locations);
+    /// Restores the cache from a snapshot, for the networks that are still `needed`.
+    pub(crate) fn from_snapshot(snapshot: &RemoteSnapshot, needed: impl Fn(NetworkId) -> bool) -> RemoteCache {
+        let mut cache = RemoteCache { peers: PeerTable::new(snapshot.underlay.clone()), ..RemoteCache::default() };
+        let later = snapshot.later.iter().map(|update| (&update.underlay, &update.locations));
+        for (underlay, locations) in [(&None, &snapshot.locations)].into_iter().chain(later) {
+            let locations = locations.iter().filter(|update| needed(update.network));
+            cache.apply(underlay.clone(), locations);
         }
         cache
     }
 
     /// A snapshot of the whole cache, for persisting.
     pub(crate) fn snapshot(&self) -> RemoteSnapshot {
-        let whole = |(network, known): (&NetworkId, &RemotePorts)| PortLocations {
-            network: *network,
-            revision: known.complete_revision,
-            is_complete: true,
-            ports: known.locations.values().cloned().collect(),
-            removed: Vec::new(),
+        let whole = |(network, known): (&NetworkId, &RemotePorts)| {
+            LocationUpdate::of_table(*network, known.revision, known.table.ports())
         };
-        let known = self.networks.iter().filter(|(_, known)| known.complete_revision > 0);
-        RemoteSnapshot { underlay: (*self.underlay).clone(), locations: known.map(whole).collect() }
+        let (underlay, locations) = ((**self.peers.underlay()).clone(), self.networks.iter().map(whole).collect());
+        RemoteSnapshot { underlay, locations, later: Vec::new() }
     }
 
-    /// Applies the nodes' endpoints. Returns whether they changed.
-    pub(crate) fn underlay(&mut self, update: Underlay) -> bool {
-        // At the same revision the later update wins: the configuration may have changed in between.
-        let is_current = update.revision >= self.underlay.revision;
-        let changed = is_current && Underlay { revision: update.revision, ..(*self.underlay).clone() } != update;
-        if is_current {
-            self.underlay = Arc::new(update);
+    /// An estimate of the size of a saved snapshot.
+    pub(crate) fn snapshot_bytes(&self) -> usize {
+        let ports: usize = self.networks.values().map(|known| known.table.ports().len()).sum();
+        ports * PORT_BYTES + (self.networks.len() + self.peers.underlay().peers.iter().count()) * ITEM_BYTES
+    }
+
+    /// Applies the newer parts of an update.
+    pub(crate) fn apply<'u>(
+        &mut self,
+        underlay: Option<Underlay>,
+        locations: impl IntoIterator<Item = &'u LocationUpdate>,
+    ) -> RemoteChanges {
+        if let Some(underlay) = underlay {
+            self.peers.set_underlay(underlay);
         }
-        changed
+        let mut changes = RemoteChanges::default();
+        for update in locations {
+            update.peers.iter().for_each(|peer| self.peers.describe(peer));
+            let cached = self.networks.get(&update.network).map(|known| known.revision);
+            match (update.base, cached) {
+                (UpdateBase::Since(_), Some(cached)) if cached >= update.revision => continue,
+                (UpdateBase::Complete | UpdateBase::Any, Some(cached)) if cached > update.revision => continue,
+                (UpdateBase::Any, None) => continue,
+                (UpdateBase::Since(since), cached) if cached.is_none_or(|cached| cached < since) => {
+                    changes.behind.push(update.network);
+                    continue;
+                }
+                (UpdateBase::Complete | UpdateBase::Any | UpdateBase::Since(_), _) => {}
+            }
+            let (known, peers) = (self.networks.entry(update.network).or_default(), &mut self.peers);
+            known.revision = update.revision;
+            let has_changed = known.table.apply(update, |node, count| match count {
+                PortCount::Raised => peers.acquire(node),
+                PortCount::Lowered => peers.release(node),
+            });
+            if has_changed || cached.is_none() {
+                changes.changed.push(update.network);
+            }
+        }
+        changes.peers = self.peers.finish();
+        changes
     }
 
-    /// Applies port locations. Returns whether anything changed.
-    pub(crate) fn locations(&mut self, update: &PortLocations) -> bool {
-        self.networks.entry(update.network).or_default().apply(update)
+    /// Notes the moment at which all `needed` networks have arrived, and so all peers. Returns whether that affects the
+    /// tunnel.
+    pub(crate) fn note_completion(&mut self, mut needed: impl Iterator<Item = NetworkId>) -> bool {
+        if self.peers.is_complete() || !needed.all(|network| self.networks.contains_key(&network)) {
+            return false;
+        }
+        self.peers.mark_complete();
+        self.peers.finish().membership
     }
 
     /// The location of `port` of `network`, if known.
-    pub(crate) fn location(&self, network: NetworkId, port: PortId) -> Option<&PortLocation> {
-        self.networks.get(&network)?.locations.get(&port).map(|location| &**location)
+    pub(crate) fn location(&self, network: NetworkId, port: PortId) -> Option<PortLocation> {
+        self.networks.get(&network)?.table.get(port)
     }
 
     /// Notes that this node has left `network`. The oldest such networks are forgotten, unless they are `needed` again.
@@ -146,8 +158,11 @@ impl RemoteCache {
         while self.left.len() > LEFT_MAX
             && let Some(oldest) = self.left.pop_front()
         {
-            if !needed(oldest) {
-                self.networks.remove(&oldest);
+            if !needed(oldest)
+                && let Some(known) = self.networks.remove(&oldest)
+            {
+                // The next update drops the peers that are left without a port.
+                known.table.ports().iter().for_each(|location| self.peers.release(&location.node));
             }
         }
     }
@@ -158,16 +173,14 @@ impl RemoteCache {
         network: NetworkId,
         routers: impl Iterator<Item = &'r VersionedState<RouterState>>,
     ) -> RemoteState {
-        let known = |network: &NetworkId| self.networks.get(network).filter(|known| known.complete_revision > 0);
+        let ports = |network: &NetworkId| self.networks.get(network).map(|known| known.table.ports().clone());
         let remote_router = |router: &VersionedState<RouterState>| {
-            let locations =
-                router.value.networks.iter().map(|network| Some(known(network)?.locations.values().cloned()));
-            let locations = locations.collect::<Option<Vec<_>>>().map(|all| all.into_iter().flatten().collect());
+            let locations = router.value.networks.iter().map(ports).collect();
             (router.value.id.clone(), RemoteRouter { state: router.clone(), locations })
         };
         RemoteState {
-            underlay: Arc::clone(&self.underlay),
-            locations: known(&network).map(|known| Arc::clone(&known.locations)),
+            underlay: Arc::clone(self.peers.underlay()),
+            locations: ports(&network),
             routers: routers.map(remote_router).collect(),
         }
     }
@@ -175,6 +188,7 @@ impl RemoteCache {
 
 #[cfg(test)]
 mod tests {
+    use node_spec::UpdateBase::{Any, Complete, Since};
     use world::ids::uuid::Uuid;
 
     use super::*;
@@ -183,93 +197,87 @@ mod tests {
         PortId::from_uuid(Uuid::from_u128(number))
     }
 
-    fn location(number: u128, node: &str) -> Arc<PortLocation> {
-        Arc::new(PortLocation {
-            port: port(number),
-            node: node.into(),
+    fn network(number: u128) -> NetworkId {
+        NetworkId::from_uuid(Uuid::from_u128(number))
+    }
+
+    fn update(base: UpdateBase, revision: u64, ports: &[(u128, &str)], gone: &[u128]) -> LocationUpdate {
+        let location = |(number, node): &(u128, &str)| PortLocation {
+            port: port(*number),
+            node: (*node).into(),
             mac: [2; 6],
             addresses: Vec::new(),
             host_name: String::new(),
             domain: String::new(),
             project: String::new(),
-        })
+        };
+        let ports: Vec<_> = ports.iter().map(location).collect();
+        LocationUpdate::new(network(1), base, revision, &ports, &gone.iter().copied().map(port).collect::<Vec<_>>())
     }
 
-    fn update(revision: u64, whole: bool, ports: Vec<Arc<PortLocation>>, gone: &[u128]) -> PortLocations {
-        let network = NetworkId::from_uuid(Uuid::from_u128(1));
-        PortLocations {
-            network,
-            revision,
-            is_complete: whole,
-            ports,
-            removed: gone.iter().copied().map(port).collect(),
+    fn apply(cache: &mut RemoteCache, update: LocationUpdate) -> &'static str {
+        let changes = cache.apply(None, [&update]);
+        match (changes.changed.len(), changes.behind.len()) {
+            (0, 0) => "same",
+            (0, _) => "behind",
+            _ => "changed",
         }
     }
 
-    fn nodes(known: &RemotePorts) -> Vec<String> {
-        known.locations.values().map(|location| location.node.to_string()).collect()
+    /// The nodes of the ports 1 to 3.
+    fn nodes(cache: &RemoteCache) -> String {
+        let node = |number| cache.location(network(1), port(number)).map_or("-".into(), |it| it.node.to_string());
+        (1..=3).map(node).collect()
     }
 
     #[test]
-    fn snapshot_is_restored_and_overridden_by_updates() {
+    fn difference_needs_a_copy_that_has_reached_its_start() {
         let mut cache = RemoteCache::default();
-        cache.locations(&update(5, true, vec![location(1, "a"), location(2, "a")], &[]));
-        cache.locations(&update(9, false, vec![location(1, "b")], &[]));
-        let mut later = RemoteCache::from_snapshot(&cache.snapshot());
-        assert_eq!(later.snapshot(), cache.snapshot());
-        assert!(later.locations(&update(12, true, vec![location(2, "c")], &[])));
-        assert_eq!(nodes(&later.networks[&update(1, true, vec![], &[]).network]), ["c"]);
+        assert_eq!(apply(&mut cache, update(Since(3), 4, &[(1, "a")], &[])), "behind");
+        assert_eq!(apply(&mut cache, update(Complete, 5, &[], &[])), "changed", "even without ports");
+        assert_eq!(apply(&mut cache, update(Since(6), 7, &[(1, "a")], &[])), "behind");
+        assert_eq!(apply(&mut cache, update(Since(5), 6, &[], &[])), "same");
+        assert_eq!(apply(&mut cache, update(Since(6), 7, &[(1, "a")], &[])), "changed");
+        assert_eq!(apply(&mut cache, update(Since(4), 9, &[(1, "a"), (2, "b")], &[3])), "changed");
+        assert_eq!(nodes(&cache), "ab-");
+    }
+
+    #[test]
+    fn stale_updates_are_ignored() {
+        let mut cache = RemoteCache::default();
+        assert_eq!(apply(&mut cache, update(Any, 4, &[(3, "c")], &[])), "same");
+        apply(&mut cache, update(Complete, 5, &[(1, "a"), (2, "a")], &[]));
+        assert_eq!(apply(&mut cache, update(Any, 9, &[(1, "b")], &[2])), "changed");
+        for base in [Any, Since(5), Complete] {
+            assert_eq!(apply(&mut cache, update(base, 7, &[(1, "a"), (2, "a")], &[])), "same");
+        }
+        assert_eq!(nodes(&cache), "b--");
+        assert_eq!(apply(&mut cache, update(Complete, 10, &[(3, "c")], &[])), "changed");
+        assert_eq!(nodes(&cache), "--c");
+    }
+
+    #[test]
+    fn snapshot_is_restored_with_later_updates() {
+        let mut cache = RemoteCache::default();
+        apply(&mut cache, update(Complete, 5, &[(1, "a"), (2, "a")], &[]));
+        apply(&mut cache, update(Since(5), 9, &[(1, "b")], &[]));
+        let mut snapshot = cache.snapshot();
+        snapshot.later.push(RemoteUpdate { underlay: None, locations: vec![update(Since(9), 10, &[(3, "c")], &[2])] });
+        assert_eq!(nodes(&RemoteCache::from_snapshot(&snapshot, |_| true)), "b-c");
+        assert_eq!(nodes(&RemoteCache::from_snapshot(&snapshot, |_| false)), "---");
     }
 
     #[test]
     fn locations_are_retained_after_leaving_a_network() {
         let mut cache = RemoteCache::default();
-        let networks: Vec<NetworkId> =
-            (0..=LEFT_MAX as u128 + 1).map(|it| NetworkId::from_uuid(Uuid::from_u128(it))).collect();
+        let networks: Vec<NetworkId> = (0..=LEFT_MAX as u128 + 1).map(network).collect();
         for network in &networks {
-            cache.locations(&PortLocations { network: *network, ..update(5, true, vec![location(1, "a")], &[]) });
+            let mut whole = update(Complete, 5, &[(1, "a")], &[]);
+            whole.network = *network;
+            apply(&mut cache, whole);
             cache.leave(*network, |network| network == networks[1]);
         }
         let known = networks.iter().filter(|network| cache.location(**network, port(1)).is_some()).count();
         assert_eq!((known, cache.location(networks[0], port(1))), (networks.len() - 1, None), "one is needed again");
-    }
-
-    #[test]
-    fn stale_port_update_is_ignored() {
-        let mut known = RemotePorts::default();
-        assert!(known.apply(&update(5, true, vec![location(1, "a"), location(2, "a")], &[])));
-        assert!(known.apply(&update(9, false, vec![location(1, "b")], &[2])));
-        assert!(!known.apply(&update(7, false, vec![location(1, "a"), location(2, "a")], &[])));
-        assert_eq!(nodes(&known), ["b"]);
-    }
-
-    #[test]
-    fn complete_update_removes_unlisted_ports() {
-        let mut known = RemotePorts::default();
-        known.apply(&update(5, true, vec![location(1, "a"), location(2, "a")], &[]));
-        known.apply(&update(9, false, vec![location(3, "c")], &[]));
-        assert!(known.apply(&update(8, true, vec![location(2, "a")], &[])), "port 1 is removed, port 3 is newer");
-        assert_eq!(nodes(&known), ["a", "c"]);
-        assert!(!known.apply(&update(6, false, vec![location(1, "a")], &[])), "older than the complete update");
-        assert!(!known.apply(&update(6, true, vec![], &[])));
-        assert_eq!(nodes(&known), ["a", "c"]);
-    }
-
-    #[test]
-    fn first_empty_update_counts_as_a_change() {
-        let mut known = RemotePorts::default();
-        assert!(known.apply(&update(5, true, vec![], &[])));
-        assert!(!known.apply(&update(6, true, vec![], &[])));
-    }
-
-    #[test]
-    fn tombstones_are_bounded() {
-        let mut known = RemotePorts::default();
-        for number in 1..5000 {
-            let revision = u64::try_from(number).unwrap();
-            known.apply(&update(2 * revision, false, vec![location(number, "a")], &[]));
-            known.apply(&update(2 * revision + 1, false, vec![], &[number]));
-        }
-        assert!(known.revisions.len() <= TOMBSTONES_MAX && known.locations.is_empty());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
+use world::ids::uuid::Uuid;
 
 use crate::described::NetworkStore;
 use crate::entry::{ActionBegun, Entry};
@@ -22,6 +23,12 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
+    /// The ids of its networks and volumes.
+    fn resources(&self) -> impl Iterator<Item = Uuid> {
+        let networks = self.spec.nics.iter().map(|nic| *nic.network.as_uuid());
+        networks.chain(self.spec.volumes.iter().map(|volume| *volume.id.as_uuid()))
+    }
+
     /// The entry that reproduces it.
     pub(crate) fn entry(&self) -> Entry {
         let Guest { spec, run, power_state, unreported_end } = self.clone();
@@ -54,6 +61,8 @@ pub struct State {
     /// The operations by age, so that the floor passes them in order.
     ages: BTreeSet<(u64, OperationId)>,
     pub(crate) guests: BTreeMap<GuestId, Guest>,
+    /// The networks and volumes in the guests' specifications, each with its guest.
+    users: BTreeSet<(Uuid, GuestId)>,
     pub(crate) unfinished: BTreeMap<SubjectId, ActionBegun>,
     /// The reasons of the unfinished actions that are being undone.
     pub(crate) undoing: BTreeMap<SubjectId, String>,
@@ -81,16 +90,20 @@ impl State {
                 self.served(group.revision);
                 self.described.group(group);
             }
+            Entry::GroupChange(change) => {
+                self.served(change.revision);
+                self.described.change_group(change);
+            }
             Entry::Router(router) => {
                 self.served(router.revision);
                 self.described.router(router);
             }
             Entry::GroupGone(group) => self.described.group_gone(*group),
-            Entry::Begun(begun) => self.begun(begun),
+            Entry::Begun(begun) => self.change_guest(guest_key(begun.subject.id()), |state| state.begun(begun)),
             Entry::Undoing { subject, reason } => drop(self.undoing.insert(*subject, reason.clone())),
             Entry::Ended { operation, step, subject, outcome, networks_gone } => {
                 networks_gone.iter().for_each(|network| self.described.network_gone(*network));
-                self.ended(*operation, *step, *subject, outcome);
+                self.change_guest(guest_key(*subject), |state| state.ended(*operation, *step, *subject, outcome));
             }
             Entry::Seen { operation, epoch, created, floor } => {
                 self.counters(*floor, Run(0));
@@ -126,7 +139,7 @@ impl State {
                     power_state: *power_state,
                     unreported_end: unreported_end.clone(),
                 };
-                self.guests.insert(spec.id, guest);
+                self.change_guest(spec.id, |state| drop(state.guests.insert(spec.id, guest)));
             }
             Entry::Operation { operation, created, epoch, step, ended } => {
                 let known = self.operation(*operation, *created, *epoch);
@@ -134,6 +147,21 @@ impl State {
                 known.ended.extend(ended.iter().cloned());
             }
         }
+    }
+
+    /// Runs `change`, which may add, remove or respecify the guest `id`.
+    fn change_guest(&mut self, id: GuestId, change: impl FnOnce(&mut State)) {
+        for resource in self.guests.get(&id).into_iter().flat_map(Guest::resources) {
+            self.users.remove(&(resource, id));
+        }
+        change(self);
+        self.users.extend(self.guests.get(&id).into_iter().flat_map(Guest::resources).map(|resource| (resource, id)));
+    }
+
+    /// The guests whose specification has the network or volume with this id.
+    pub(crate) fn users_of(&self, resource: Uuid) -> impl Iterator<Item = (GuestId, &Guest)> {
+        let all = (resource, GuestId::from_uuid(Uuid::nil()))..=(resource, GuestId::from_uuid(Uuid::max()));
+        self.users.range(all).filter_map(|(_, id)| Some((*id, self.guests.get(id)?)))
     }
 
     /// A port described just as its guest or NIC was removed stays forgotten.
@@ -204,8 +232,7 @@ impl State {
         }
         begun.networks.iter().for_each(|network| self.described.network(network));
         begun.ports.iter().for_each(|port| self.port(port));
-        self.unfinished
-            .insert(begun.subject.id(), ActionBegun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
+        self.unfinished.insert(begun.subject.id(), begun.without_descriptions());
     }
 
     fn ended(&mut self, operation: OperationId, step: Step, subject: SubjectId, outcome: &Outcome) {
@@ -257,6 +284,7 @@ impl State {
             Entry::Network(network) => BTreeSet::from([network.value.id]),
             Entry::Port(port) => BTreeSet::from([port.value.network]),
             Entry::Group(group) => self.described.networks_naming(group.value.id),
+            Entry::GroupChange(change) => self.described.networks_naming(change.group),
             Entry::Router(router) => self.described.joined_by(&router.value.id),
             Entry::Begun(begun) => {
                 let ports = begun.ports.iter().map(|port| port.value.network);
@@ -297,8 +325,7 @@ impl State {
 
     /// Forgets operations below the floor, except those that `busy` still needs.
     pub(crate) fn forget_ended(&mut self, busy: impl Fn(OperationId) -> bool) {
-        let below: Vec<_> =
-            self.ages.range(..(self.floor, OperationId::from_uuid(world::ids::uuid::Uuid::nil()))).copied().collect();
+        let below: Vec<_> = self.ages.range(..(self.floor, OperationId::from_uuid(Uuid::nil()))).copied().collect();
         for (created, operation) in below {
             if !busy(operation) {
                 self.ages.remove(&(created, operation));

@@ -4,10 +4,13 @@
 //! writes it compacts the log if that has grown; the nodes have then applied exactly the log's content, so their states
 //! can replace it.
 //!
+//! Under load the syncs are spaced, so that their cost does not grow with the speed of the disk.
+//!
 //! The log also records the format level of the cell. Older releases cannot read that record, and refuse to start.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use agent_core::{AppendId, CodecError, Entry, Input, State};
 use bytes::Bytes;
@@ -17,7 +20,7 @@ use proto::release::Format;
 use signing::command::SignedCommand;
 use telemetry::Span;
 use tokio::sync::{Notify, Semaphore, watch};
-use world::{DiskError, Log, World};
+use world::{DiskError, Log, Mono, World};
 
 use crate::log_history::LogHistory;
 use crate::neighbours::NeighbourStore;
@@ -27,6 +30,9 @@ use crate::signature_log::SignatureLog;
 
 /// The log of the process.
 pub(crate) const LOG: &str = "agent.wal";
+/// After a batch of this many appends, the next one begins no sooner than [`BUSY_INTERVAL`] after it began.
+const BUSY_APPENDS: usize = 3;
+const BUSY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -177,15 +183,21 @@ impl Journal {
     async fn write(self: Arc<Self>) {
         // The log's size after the last compaction; 0: not known yet.
         let mut live_bytes = 0;
+        let mut not_before: Option<Mono> = None;
         loop {
             if let Err(error) = self.write_format().await {
                 return self.fail(error);
             }
-            let batch = std::mem::take(&mut *self.waiting.lock());
-            if batch.is_empty() && !self.signatures.lock().is_due() {
+            if self.waiting.lock().is_empty() && !self.signatures.lock().is_due() {
                 self.wake.notified().await;
                 continue;
             }
+            if let Some(when) = not_before.take().filter(|when| *when > self.world.now()) {
+                self.world.sleep_until(when).await;
+                continue;
+            }
+            let batch = std::mem::take(&mut *self.waiting.lock());
+            not_before = (batch.len() >= BUSY_APPENDS).then(|| self.world.now() + BUSY_INTERVAL);
             if !self.write_batch(batch).await {
                 return;
             }
@@ -220,6 +232,7 @@ impl Journal {
     async fn write_batch(&self, batch: Vec<Write>) -> bool {
         let mut records = self.signatures.lock().take_unwritten();
         let signature_count = records.len();
+        records.reserve(batch.len());
         let mut waiters = Vec::with_capacity(batch.len());
         for mut write in batch {
             records.append(&mut write.records);

@@ -1,99 +1,206 @@
 //! Saves each node's view of other nodes for the next host boot, so that its networks reach other hosts before any
 //! coordinator is available.
 //!
-//! Coordinators resend this state whenever a node connects, so it is written rarely, and may be slightly stale or
-//! missing.
+//! Updates are appended to a log as they were received, and replaced by snapshots once most of the log is outdated.
+//! The previous release reads only snapshots, so below format 3 every write is one.
+//!
+//! Coordinators resend this state whenever a node connects, so it is written late, and may be slightly stale or missing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use agent_core::RemoteSnapshot;
+use agent_core::{RemoteSnapshot, RemoteUpdate};
 use bytes::Bytes;
-use node_spec::message::{self, all};
+use node_spec::message::{self, all, decode_error};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::agent::state::v1::Neighbours;
+use proto::agent::v1::{ApplyNetworksRequest, SharedUpdate, shared_update::Subject};
 use tokio::sync::Notify;
 use world::{DiskError, Log, World};
 
-use crate::node::Node;
+use crate::wire;
 
-/// The log that holds one record per node.
+/// The log of all nodes of the process.
 const LOG: &str = "neighbours.wal";
 /// Changes are batched for this long; otherwise creating hundreds of servers would cause hundreds of writes.
 const DEBOUNCE: Duration = Duration::from_secs(10);
+/// Updates of this size are written without waiting.
+const BATCH_BYTES: usize = 2 << 20;
+/// More updates than this are dropped in favour of snapshots: the disk does not keep up.
+const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// The record of each node of the process.
+/// A node whose view is saved.
+pub(crate) trait RemoteView: Send + Sync {
+    /// Its whole view.
+    fn snapshot(&self) -> RemoteSnapshot;
+    /// An estimate of the saved size of that.
+    fn snapshot_bytes(&self) -> usize;
+}
+
+/// The way in which a call's remote state is saved.
+pub(crate) enum SavedUpdate {
+    /// Format 2: as part of a snapshot.
+    Snapshot,
+    /// As this record.
+    Record(Bytes),
+}
+
+impl SavedUpdate {
+    /// The remote state in `request`, whose encoded location updates are `updates`; `None`: it has none.
+    pub(crate) fn of(node: &str, request: &ApplyNetworksRequest, updates: Vec<Bytes>) -> Option<SavedUpdate> {
+        let underlay = request.underlay.as_ref();
+        if !request.locations.is_empty() || underlay.is_some_and(|underlay| !underlay.has_network_peers) {
+            return Some(SavedUpdate::Snapshot);
+        }
+        (underlay.is_some() || !updates.is_empty()).then(|| {
+            let (node, underlay) = (node.to_owned(), underlay.cloned());
+            let record = Neighbours { node, underlay, locations: Vec::new(), updates, is_update: true };
+            SavedUpdate::Record(record.encode_to_vec().into())
+        })
+    }
+}
+
+type NamedView = (String, Arc<dyn RemoteView>);
+
+enum Member {
+    /// In the log but not started in this process.
+    Inactive(Vec<Bytes>),
+    Active(Weak<dyn RemoteView>),
+}
+
+#[derive(Default)]
+struct Pending {
+    records: Vec<Bytes>,
+    bytes: usize,
+    /// Whether the log lacks changes that are not among `records`.
+    needs_snapshots: bool,
+    /// Whether this process has received an update of format 3.
+    is_packed: bool,
+}
+
+/// The saved view of each node of the process.
 pub(crate) struct NeighbourStore {
     log: Arc<dyn Log>,
-    nodes: Mutex<BTreeMap<String, Bytes>>,
-    /// Nodes whose view has changed since the last write.
-    dirty: Mutex<BTreeMap<String, Weak<Node>>>,
+    members: Mutex<BTreeMap<String, Member>>,
+    pending: Mutex<Pending>,
     changed: Notify,
+    batch_full: Notify,
 }
 
 impl NeighbourStore {
     pub(crate) async fn open(world: &World) -> Result<Arc<NeighbourStore>, DiskError> {
         let (log, records) = world.disk().open_log(LOG).await?;
-        let nodes = records.into_iter().filter_map(|record| {
-            let read = Neighbours::decode(record.clone());
-            let read =
-                read.inspect_err(|error| tracing::warn!(%error, "the saved state of other nodes cannot be read"));
-            read.ok().map(|known| (known.node, record))
-        });
+        let mut saved: BTreeMap<String, Vec<Bytes>> = BTreeMap::new();
+        for record in records {
+            match Neighbours::decode(record.clone()) {
+                Ok(known) if known.is_update => saved.entry(known.node).or_default().push(record),
+                Ok(known) => drop(saved.insert(known.node, vec![record])),
+                Err(error) => tracing::warn!(%error, "the saved state of other nodes cannot be read"),
+            }
+        }
         let store = Arc::new(NeighbourStore {
             log,
-            nodes: Mutex::new(nodes.collect()),
-            dirty: Mutex::default(),
+            members: Mutex::new(saved.into_iter().map(|(node, records)| (node, Member::Inactive(records))).collect()),
+            pending: Mutex::default(),
             changed: Notify::new(),
+            batch_full: Notify::new(),
         });
         let (writer, world) = (Arc::clone(&store), world.clone());
         world.clone().spawn("agent neighbours", async move { writer.write(&world).await });
         Ok(store)
     }
 
-    /// The last saved view of `node`.
+    /// The last saved view of `node`, which has not joined yet.
     pub(crate) fn load(&self, node: &str) -> RemoteSnapshot {
-        let record = self.nodes.lock().get(node).cloned().unwrap_or_default();
-        let known = Neighbours::decode(record).unwrap_or_default();
-        decode_snapshot(known).unwrap_or_else(|error| {
+        let records = match self.members.lock().get(node) {
+            Some(Member::Inactive(records)) => records.clone(),
+            Some(Member::Active(_)) | None => Vec::new(),
+        };
+        decode_snapshot(node, records).unwrap_or_else(|error| {
             tracing::warn!(node, %error, "this release cannot decode the saved state of other nodes");
             RemoteSnapshot::default()
         })
     }
 
-    /// Schedules saving the view of `node`.
-    pub(crate) fn save_soon(&self, node: &Arc<Node>) {
-        self.dirty.lock().insert(node.name().to_owned(), Arc::downgrade(node));
+    /// Takes the snapshots of `node` from `view` from here on.
+    pub(crate) fn join(&self, node: &str, view: Weak<dyn RemoteView>) {
+        self.members.lock().insert(node.to_owned(), Member::Active(view));
+    }
+
+    /// Schedules saving an update. A node's updates must be passed in the order in which it applies them.
+    pub(crate) fn save_soon(&self, update: SavedUpdate) {
+        let mut pending = self.pending.lock();
+        match update {
+            SavedUpdate::Snapshot => pending.needs_snapshots = true,
+            SavedUpdate::Record(_) if pending.bytes > PENDING_BYTES_MAX => pending.needs_snapshots = true,
+            SavedUpdate::Record(record) => {
+                let was_full = pending.bytes >= BATCH_BYTES;
+                pending.is_packed = true;
+                pending.bytes += record.len();
+                pending.records.push(record);
+                if !was_full && pending.bytes >= BATCH_BYTES {
+                    self.batch_full.notify_one();
+                }
+            }
+        }
         self.changed.notify_one();
     }
 
-    fn gather(&self) -> Vec<Bytes> {
-        let dirty = std::mem::take(&mut *self.dirty.lock());
-        let mut nodes = self.nodes.lock();
-        for (name, node) in dirty.into_iter().filter_map(|(name, node)| Some((name, node.upgrade()?))) {
-            let RemoteSnapshot { underlay, locations } = node.remote_snapshot();
-            let locations = locations.iter().map(Into::into).collect();
-            let known = Neighbours { node: name.clone(), underlay: Some((&underlay).into()), locations };
-            nodes.insert(name, known.encode_to_vec().into());
+    /// The started nodes, and the records of the others.
+    fn members(&self) -> (Vec<NamedView>, Vec<Bytes>) {
+        let (mut active, mut retained) = (Vec::new(), Vec::new());
+        for (node, member) in self.members.lock().iter() {
+            match member {
+                Member::Inactive(records) => retained.extend(records.iter().cloned()),
+                Member::Active(view) => active.extend(view.upgrade().map(|view| (node.clone(), view))),
+            }
         }
-        nodes.values().cloned().collect()
+        (active, retained)
+    }
+
+    fn snapshots(&self, is_packed: bool) -> Vec<Bytes> {
+        let (active, mut records) = self.members();
+        records.extend(active.into_iter().map(|(node, view)| encode_snapshot(node, view.snapshot(), is_packed)));
+        records
+    }
+
+    fn snapshots_bytes(&self) -> u64 {
+        let (active, retained) = self.members();
+        let sizes = active.iter().map(|(_, view)| view.snapshot_bytes()).chain(retained.iter().map(Bytes::len));
+        sizes.sum::<usize>() as u64
     }
 
     async fn write(&self, world: &World) {
-        let mut written: Vec<Bytes> = self.nodes.lock().values().cloned().collect();
+        let mut live_bytes = 0;
         loop {
             self.changed.notified().await;
-            world.sleep(DEBOUNCE).await;
-            let known = self.gather();
-            if known == written {
+            let _elapsed = world.timeout(DEBOUNCE, self.batch_full.notified()).await;
+            let Pending { records, needs_snapshots, is_packed, .. } = {
+                let mut pending = self.pending.lock();
+                let next = Pending { is_packed: pending.is_packed, ..Pending::default() };
+                std::mem::replace(&mut *pending, next)
+            };
+            if records.is_empty() && !needs_snapshots {
                 continue;
             }
-            match self.log.rewrite(known.clone()).await {
-                Ok(()) => written = known,
+            // A log that has grown with the networks holds nothing outdated.
+            if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
+                live_bytes = self.snapshots_bytes();
+            }
+            let written = if needs_snapshots || agent_core::rewrite_due(self.log.bytes(), live_bytes) {
+                drop(records);
+                let written = self.log.rewrite(self.snapshots(is_packed)).await;
+                live_bytes = live_bytes.max(self.log.bytes());
+                written
+            } else {
+                self.log.append(records).await
+            };
+            match written {
+                Ok(()) => {}
                 // On a full disk the old records remain until the next change.
-                Err(DiskError::Full { .. }) => {}
+                Err(DiskError::Full { .. }) => self.pending.lock().needs_snapshots = true,
                 Err(error @ DiskError::Failed { .. }) => {
                     tracing::warn!(%error, "the state of other nodes cannot be saved for the next boot");
                     return;
@@ -103,9 +210,97 @@ impl NeighbourStore {
     }
 }
 
-fn decode_snapshot(known: Neighbours) -> message::Result<RemoteSnapshot> {
-    Ok(RemoteSnapshot {
-        underlay: known.underlay.map(TryInto::try_into).transpose()?.unwrap_or_default(),
-        locations: all(known.locations)?,
-    })
+fn encode_snapshot(node: String, snapshot: RemoteSnapshot, is_packed: bool) -> Bytes {
+    let mut record = Neighbours { node, underlay: Some((&snapshot.underlay).into()), ..Neighbours::default() };
+    for update in snapshot.locations {
+        if is_packed {
+            let subject = Some(Subject::Locations(update.into_message()));
+            record.updates.push(SharedUpdate { subject }.encode_to_vec().into());
+        } else {
+            record.locations.push((&update).into());
+        }
+    }
+    record.encode_to_vec().into()
+}
+
+fn decode_snapshot(node: &str, records: Vec<Bytes>) -> message::Result<RemoteSnapshot> {
+    let mut snapshot = RemoteSnapshot::default();
+    for record in records {
+        let known = Neighbours::decode(record).map_err(|error| decode_error(error.to_string()))?;
+        let underlay = known.underlay.map(TryInto::try_into).transpose()?;
+        let mut locations = all(known.locations)?;
+        locations.extend(wire::shared_updates(node, known.updates)?.locations);
+        if known.is_update {
+            snapshot.later.push(RemoteUpdate { underlay, locations });
+        } else {
+            (snapshot.underlay, snapshot.locations) = (underlay.unwrap_or_default(), locations);
+        }
+    }
+    Ok(snapshot)
+}
+
+#[cfg(test)]
+mod tests {
+    use driver::{NetworkId, PortId, PortLocation};
+    use node_spec::{LocationUpdate, UpdateBase};
+    use world::ids::uuid::Uuid;
+
+    use super::*;
+
+    fn locations(base: UpdateBase, revision: u64, host_name_bytes: usize) -> LocationUpdate {
+        let location = PortLocation {
+            port: PortId::from_uuid(Uuid::from_u128(2)),
+            node: "n2".into(),
+            mac: [2; 6],
+            addresses: Vec::new(),
+            host_name: "h".repeat(host_name_bytes),
+            domain: String::new(),
+            project: String::new(),
+        };
+        LocationUpdate::new(NetworkId::from_uuid(Uuid::from_u128(1)), base, revision, &[location], &[])
+    }
+
+    struct FixedView;
+
+    impl RemoteView for FixedView {
+        fn snapshot(&self) -> RemoteSnapshot {
+            RemoteSnapshot { locations: vec![locations(UpdateBase::Complete, 50, 1)], ..RemoteSnapshot::default() }
+        }
+
+        fn snapshot_bytes(&self) -> usize {
+            100
+        }
+    }
+
+    fn difference(revision: u64, bytes: usize) -> SavedUpdate {
+        let subject = Some(Subject::Locations(locations(UpdateBase::Since(1), revision, bytes).into_message()));
+        let updates = vec![SharedUpdate { subject }.encode_to_vec().into()];
+        SavedUpdate::of("n1", &ApplyNetworksRequest::default(), updates).unwrap()
+    }
+
+    /// Saves `update`. Returns the log's records, and the revisions of the snapshot and the updates in them.
+    async fn save(world: &World, store: &NeighbourStore, update: SavedUpdate) -> (Vec<Neighbours>, Vec<u64>) {
+        store.save_soon(update);
+        world.sleep(DEBOUNCE * 2).await;
+        let (_, records) = world.disk().open_log(LOG).await.unwrap();
+        let saved = decode_snapshot("n1", records.clone()).unwrap();
+        let updates = saved.locations.iter().chain(saved.later.iter().flat_map(|update| &update.locations));
+        let records = records.into_iter().map(|record| Neighbours::decode(record).unwrap());
+        (records.collect(), updates.map(|update| update.revision).collect())
+    }
+
+    #[test]
+    fn updates_are_appended_until_the_log_is_outdated() {
+        world_sim::run(async {
+            let (world, view) = (world_sim::world(), Arc::new(FixedView));
+            let store = NeighbourStore::open(&world).await.unwrap();
+            store.join("n1", Arc::<FixedView>::downgrade(&view));
+            let (records, _) = save(&world, &store, SavedUpdate::Snapshot).await;
+            assert!(records[0].updates.is_empty() && records[0].locations.len() == 1, "the previous release reads it");
+            assert_eq!(save(&world, &store, difference(51, 1)).await.1, [50, 51]);
+            assert_eq!(save(&world, &store, difference(52, BATCH_BYTES)).await.1, [50, 51, 52]);
+            let (records, revisions) = save(&world, &store, difference(53, 1)).await;
+            assert_eq!((records.len(), records[0].updates.len(), revisions), (1, 1, vec![50]));
+        });
+    }
 }

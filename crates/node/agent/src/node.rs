@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 
 use agent_core::recording::RawRecording;
 use agent_core::{
-    Answer, Command, Core, Descriptions, Effect, Entry, Input, OperationId, Refusal, RemoteSnapshot, StatusReport,
-    Subject, SubjectId, Ticket,
+    Answer, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal, RemoteSnapshot,
+    StatusReport, Subject, SubjectId, Ticket,
 };
 use driver::{GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use world::{Mono, World};
 use crate::blobs::Blobs;
 use crate::config::Config;
 use crate::journal::Journal;
+use crate::neighbours::{RemoteView, SavedUpdate};
 use crate::offer::{Offer, OfferOverrides};
 use crate::ops::{self, Caller};
 use crate::outbox::Outbox;
@@ -51,7 +52,7 @@ struct Inner {
     core: Core,
     ticket: u64,
     commands: BTreeMap<Ticket, (SubjectId, oneshot::Sender<Answer>)>,
-    networks: BTreeMap<Ticket, oneshot::Sender<Result<Vec<PortId>, Refusal>>>,
+    networks: BTreeMap<Ticket, oneshot::Sender<Result<NetworksApplied, Refusal>>>,
     /// The request context of each subject's action, for tracing.
     contexts: BTreeMap<SubjectId, (Ticket, Cx)>,
 }
@@ -82,7 +83,8 @@ impl Node {
             tracing::warn!(node = config.name, %error, "the exports of an earlier run cannot be removed");
         }
         let state = journal.take(&config.name);
-        let snapshot = journal.neighbours.load(&config.name);
+        let is_new_boot = Core::needs_snapshot(&state, &config.boot_id);
+        let snapshot = if is_new_boot { journal.neighbours.load(&config.name) } else { RemoteSnapshot::default() };
         let mut effects = Vec::new();
         let core = Core::open(world.now(), state, &snapshot, (&config.boot_id, config.resume_after_boot), &mut effects);
         let inner =
@@ -104,6 +106,7 @@ impl Node {
             config,
         });
         journal.join(&node.config.name, &node);
+        journal.neighbours.join(&node.config.name, Arc::<Node>::downgrade(&node));
         node.config.driver.hypervisor.watch(Arc::new(DriverEvents(Arc::downgrade(&node))));
         node.run(&mut node.inner.lock(), effects);
         node
@@ -177,9 +180,12 @@ impl Node {
         }
     }
 
-    /// Applies the described networks, and answers on completion with the ports that were skipped because their guest
-    /// is not known here.
-    pub async fn apply_networks(self: &Arc<Self>, descriptions: Descriptions) -> Result<Vec<PortId>, Refusal> {
+    /// Applies the described networks, and answers on completion. `saved` is their remote state, for the next boot.
+    pub(crate) async fn apply_networks(
+        self: &Arc<Self>,
+        descriptions: Descriptions,
+        saved: Option<SavedUpdate>,
+    ) -> Result<NetworksApplied, Refusal> {
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
@@ -187,6 +193,9 @@ impl Node {
             let ticket = Ticket(inner.ticket);
             inner.networks.insert(ticket, sender);
             self.feed_locked(inner, Input::Networks(ticket, descriptions));
+            if let Some(saved) = saved {
+                self.journal.neighbours.save_soon(saved);
+            }
         }
         answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
     }
@@ -206,16 +215,6 @@ impl Node {
 
     pub(crate) fn has_left(&self, guest: GuestId, placement_epoch: u64) -> bool {
         self.inner.lock().core.has_left(guest, placement_epoch)
-    }
-
-    /// A snapshot of the state of other nodes.
-    pub(crate) fn remote_snapshot(&self) -> RemoteSnapshot {
-        self.inner.lock().core.remote_snapshot()
-    }
-
-    /// Saves that snapshot for the next boot.
-    pub(crate) fn save_remote_snapshot(self: &Arc<Self>) {
-        self.journal.neighbours.save_soon(self);
     }
 
     /// The revision up to which the network state is complete, including `now` if it was meant for this incarnation.
@@ -312,6 +311,16 @@ impl Node {
             node.world.sleep_until(when).await;
             node.feed(Input::Tick);
         });
+    }
+}
+
+impl RemoteView for Node {
+    fn snapshot(&self) -> RemoteSnapshot {
+        self.inner.lock().core.remote_snapshot()
+    }
+
+    fn snapshot_bytes(&self) -> usize {
+        self.inner.lock().core.remote_snapshot_bytes()
     }
 }
 

@@ -25,7 +25,8 @@ pub(crate) async fn call(config: &Config, blobs: &Blobs, caller: Caller, op: Op)
     let (cx, mut span) = cx.map(|cx| cx.span(call)).unzip();
     let result = if let Op::Snapshot(_, image) | Op::Upload(.., (image, _)) | Op::UploadUnallocated(_, (image, _)) = op
     {
-        upload(config, blobs, cx.as_ref(), image, op).await
+        // Boxed, so that the task of every other call is small.
+        Box::pin(upload(config, blobs, cx.as_ref(), image, op)).await
     } else {
         config.driver.execute(op, &blobs.traced(cx.as_ref()), Path::new("")).await
     };

@@ -19,6 +19,7 @@ use proto::agent::v1::{
 use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::neighbours::SavedUpdate;
 use crate::node::Node;
 use crate::signatures::SignedRequest;
 use crate::wire;
@@ -134,19 +135,28 @@ impl AgentService for Agent {
 
     async fn apply_networks(
         &self,
-        request: Request<ApplyNetworksRequest>,
+        mut request: Request<ApplyNetworksRequest>,
     ) -> Result<Response<ApplyNetworksResponse>, Status> {
+        let (node, peer) = (self.0.name(), rpc::peer_of(&request)?);
+        // The signature covers the digests of the updates.
+        let updates = std::mem::take(&mut request.get_mut().updates);
         let mut request = self.verified(request)?;
-        let known = request.known.take();
-        let has_remote_state = request.underlay.is_some() || !request.locations.is_empty();
-        let descriptions = wire::descriptions(request).map_err(bad)?;
-        let unknown = self.0.apply_networks(descriptions).await.map_err(refused)?;
-        if has_remote_state {
-            self.0.save_remote_snapshot();
+        if !updates.iter().flat_map(|update| signing::sha256(update)).eq(request.update_digests.iter().copied()) {
+            let description = format!("{} from {peer} to {node}", signing::command::method::<ApplyNetworksRequest>());
+            self.0.config.refusals.report("command", &description, &SignatureRefusal::Altered);
+            return Err(unverified(node, &SignatureRefusal::Altered));
         }
-        let known = self.0.synced_revision(known.filter(|_| unknown.is_empty()));
-        let ports_unknown = unknown.iter().map(|port| bytes(port.as_uuid())).collect();
-        Ok(Response::new(ApplyNetworksResponse { ports_unknown, known }))
+        let known = request.known.take();
+        let mut shared = wire::shared_updates(node, updates).map_err(bad)?;
+        let saved = SavedUpdate::of(node, &request, std::mem::take(&mut shared.encoded_locations));
+        let descriptions = wire::descriptions(request, shared).map_err(bad)?;
+        let applied = self.0.apply_networks(descriptions, saved).await.map_err(refused)?;
+        Ok(Response::new(ApplyNetworksResponse {
+            known: self.0.synced_revision(known.filter(|_| applied.is_complete())),
+            ports_unknown: applied.ports_unknown.iter().map(|port| bytes(port.as_uuid())).collect(),
+            networks_behind: applied.networks_behind.iter().map(|network| bytes(network.as_uuid())).collect(),
+            groups_behind: applied.groups_behind.iter().map(|group| bytes(group.as_uuid())).collect(),
+        }))
     }
 
     async fn read_console(

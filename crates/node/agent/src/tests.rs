@@ -5,6 +5,7 @@
 mod cell;
 mod recordings;
 mod signatures;
+mod updates;
 
 use std::sync::Arc;
 

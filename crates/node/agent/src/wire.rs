@@ -1,8 +1,11 @@
 //! Conversions between wire messages and domain types, except for commands, which `agent_core` decodes.
 
-use agent_core::{Descriptions, GuestStatus, PowerState, StatusReport};
+use agent_core::{Descriptions, GuestStatus, PowerState, RemoteUpdate, StatusReport};
+use bytes::Bytes;
 use driver::{ConsoleType, DriverError, FoundGuest, GroupId, GuestId, Inventory, ObservedState, VolumeId};
 use node_spec::message::{Result, all, bytes, decode_error, id};
+use node_spec::{GroupChange, GroupState, LocationUpdate, VersionedState};
+use prost::Message;
 use proto::agent::v1 as sent;
 use proto::coordinator::v1::NodePart;
 
@@ -78,15 +81,50 @@ fn state(power_state: PowerState) -> sent::GuestState {
     }
 }
 
-pub(crate) fn descriptions(request: sent::ApplyNetworksRequest) -> Result<Descriptions> {
+/// The decoded updates that many nodes share.
+#[derive(Default)]
+pub(crate) struct SharedUpdates {
+    pub(crate) locations: Vec<LocationUpdate>,
+    /// The same locations, still encoded.
+    pub(crate) encoded_locations: Vec<Bytes>,
+    groups: Vec<VersionedState<GroupState>>,
+    group_changes: Vec<GroupChange>,
+}
+
+/// Decodes shared updates for `node`.
+pub(crate) fn shared_updates(node: &str, updates: Vec<Bytes>) -> Result<SharedUpdates> {
+    let mut decoded = SharedUpdates::default();
+    for encoded in updates {
+        let update = sent::SharedUpdate::decode(encoded.clone()).map_err(|error| decode_error(error.to_string()))?;
+        match update.subject.ok_or_else(|| decode_error("a kind of update unknown to this release"))? {
+            sent::shared_update::Subject::Locations(locations) => {
+                decoded.locations.push(LocationUpdate::decode(locations, node)?);
+                decoded.encoded_locations.push(encoded);
+            }
+            sent::shared_update::Subject::Members(members) => {
+                let change = GroupChange::try_from(members)?;
+                match change.as_complete() {
+                    Some(group) => decoded.groups.push(group),
+                    None => decoded.group_changes.push(change),
+                }
+            }
+        }
+    }
+    Ok(decoded)
+}
+
+pub(crate) fn descriptions(request: sent::ApplyNetworksRequest, shared: SharedUpdates) -> Result<Descriptions> {
     let gone = |gone: &sent::GroupGone| Ok((GroupId::from_uuid(id(&gone.id)?), gone.revision));
+    let SharedUpdates { mut locations, mut groups, group_changes, .. } = shared;
+    locations.append(&mut all(request.locations)?);
+    groups.append(&mut all(request.groups)?);
     Ok(Descriptions {
         networks: all(request.networks)?,
         ports: all(request.ports)?,
-        groups: all(request.groups)?,
+        groups,
+        group_changes,
         groups_gone: request.groups_gone.iter().map(gone).collect::<Result<_>>()?,
         routers: all(request.routers)?,
-        underlay: request.underlay.map(TryInto::try_into).transpose()?,
-        locations: all(request.locations)?,
+        remote: RemoteUpdate { underlay: request.underlay.map(TryInto::try_into).transpose()?, locations },
     })
 }

@@ -12,6 +12,9 @@ use std::path::Path;
 
 use driver::{GuestId, ObservedState, Run};
 
+/// Enough for most lines.
+const LINE_BYTES: usize = 96;
+
 pub(crate) type Guests = BTreeMap<(String, GuestId), ObservedState>;
 
 pub(crate) struct StateFile {
@@ -47,7 +50,7 @@ impl StateFile {
         guest: GuestId,
         observed: Option<ObservedState>,
     ) -> std::io::Result<()> {
-        let mut text = String::new();
+        let mut text = String::with_capacity(LINE_BYTES);
         line(&mut text, node, guest, observed);
         self.append(&text)
     }

@@ -18,13 +18,16 @@
 
 mod faults;
 mod file;
+mod guests;
 mod machine;
 mod migrations;
+mod networks;
 mod node;
 mod qcow2;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod underlay;
 mod volumes;
 
 pub use faults::{CallHook, DriverCall, Fault, Faults, Latency};

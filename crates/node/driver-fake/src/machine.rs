@@ -5,14 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driver::{
-    DriverError, FoundGuest, GuestId, Inventory, NetworkId, ObservedState, PortId, PostFuture, Run, StopCause, Watcher,
+    DriverError, FoundGuest, GroupId, GroupState, GuestId, Inventory, NetworkId, ObservedState, PortId, PostFuture,
+    Run, StopCause, Underlay, Watcher,
 };
 use parking_lot::Mutex;
 use world::World;
 
 use crate::faults::{DriverCall, Faults, inject};
-use crate::file::{Guests, StateFile};
+use crate::file::StateFile;
+use crate::guests::GuestTable;
 use crate::migrations::Migrations;
+use crate::networks::Networks;
 use crate::node::FakeDriver;
 use crate::volumes::Volumes;
 
@@ -40,23 +43,22 @@ pub struct FakeMachine {
     pub(crate) volumes: Mutex<Volumes>,
     /// Never locked together with another mutex.
     pub(crate) migrations: Mutex<Migrations>,
+    /// Never locked together with another mutex.
+    pub(crate) networks: Mutex<Networks>,
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
     state_file: Option<StateFile>,
-    guests: Guests,
-    /// The nodes that have each guest, as recorded since this machine was opened.
-    locations: BTreeMap<GuestId, BTreeSet<String>>,
-    networks: BTreeMap<(String, NetworkId), Arc<[PortId]>>,
-    remote_ports: BTreeMap<(String, NetworkId), BTreeMap<PortId, String>>,
+    guests: GuestTable,
     watchers: BTreeMap<String, Arc<dyn Watcher>>,
+    /// The real host's boot id, and the number of simulated boots of each node.
+    boot_id: String,
+    boots: BTreeMap<String, u64>,
     /// Overridden traits, by node.
     traits: BTreeMap<String, BTreeSet<String>>,
     faults: Faults,
-    /// Runs that were started, of guests that exist.
-    started: BTreeMap<(String, GuestId), BTreeSet<Run>>,
     /// Nodes that have a driver here.
     nodes: BTreeSet<String>,
     ran_twice: Vec<(GuestId, Run)>,
@@ -77,9 +79,11 @@ impl FakeMachine {
     pub fn open(world: &World, dir: &Path, boot: &str) -> Result<Arc<FakeMachine>, OpenError> {
         let failed = |source| OpenError { dir: dir.display().to_string(), source };
         std::fs::create_dir_all(dir.join("images")).map_err(failed)?;
-        let (state_file, guests) = StateFile::open(&dir.join("guests"), boot).map_err(failed)?;
+        let (state_file, stored) = StateFile::open(&dir.join("guests"), boot).map_err(failed)?;
+        let mut guests = GuestTable::default();
+        stored.into_iter().for_each(|((node, guest), observed)| guests.set(&node, guest, observed));
         let volumes = Volumes::open(&dir.join("volumes")).map_err(failed)?;
-        let inner = Inner { state_file: Some(state_file), guests, ..Inner::default() };
+        let inner = Inner { state_file: Some(state_file), guests, boot_id: boot.to_owned(), ..Inner::default() };
         Ok(FakeMachine::from_parts(world, Some(dir.to_path_buf()), inner, volumes))
     }
 
@@ -91,6 +95,7 @@ impl FakeMachine {
             images: tokio::sync::Mutex::default(),
             volumes: Mutex::new(volumes),
             migrations: Mutex::default(),
+            networks: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -118,15 +123,12 @@ impl FakeMachine {
 
     /// The guests on `node`.
     pub fn guests(&self, node: &str) -> BTreeMap<GuestId, ObservedState> {
-        let inner = self.inner.lock();
-        inner.guests.iter().filter(|((of, _), _)| of == node).map(|((_, guest), seen)| (*guest, *seen)).collect()
+        self.inner.lock().guests.on_node(node)
     }
 
     /// The networks on `node`, with the ports that each has there.
     pub fn networks(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {
-        let inner = self.inner.lock();
-        let on_node = inner.networks.iter().filter(|((of, _), _)| of == node);
-        on_node.map(|((_, id), ports)| (*id, Arc::clone(ports))).collect()
+        self.networks.lock().ports(node)
     }
 
     /// The inventory of `node`, as an audit requests it.
@@ -157,8 +159,7 @@ impl FakeMachine {
     pub fn end(&self, node: &str, guest: GuestId, cause: StopCause) -> bool {
         let (run, watcher) = {
             let mut inner = self.inner.lock();
-            let key = (node.to_owned(), guest);
-            let Some(run) = inner.guests.get(&key).and_then(|seen| run_of(*seen)) else { return false };
+            let Some(run) = inner.guests.get(node, guest).and_then(run_of) else { return false };
             // If the stop were recorded only in memory, the guest would be found running after a kill: as harmful as a
             // lost process table, and as visible.
             if inner.set(node, guest, Some(ObservedState::Stopped)).is_err() {
@@ -175,8 +176,8 @@ impl FakeMachine {
     /// Makes a running guest post a password. `None`: it is not running, or its node has no watcher.
     pub fn post(&self, guest: GuestId, password: &str) -> Option<PostFuture> {
         let inner = self.inner.lock();
-        let runs = inner.guests.iter().find(|((_, id), seen)| *id == guest && run_of(**seen).is_some());
-        let watcher = inner.watchers.get(&runs?.0.0).cloned()?;
+        let (node, _) = inner.guests.copies_of(guest).find(|(_, seen)| run_of(*seen).is_some())?;
+        let watcher = inner.watchers.get(node).cloned()?;
         drop(inner);
         Some(watcher.posted(guest, password.to_owned()))
     }
@@ -199,12 +200,20 @@ impl FakeMachine {
 
     /// Reboots the host of `node`: stops all guests and removes all networks, without notifying the watcher.
     pub fn boot(&self, node: &str) {
+        self.networks.lock().boot(node);
         let mut inner = self.inner.lock();
-        inner.networks.retain(|(of, _), _| of != node);
         inner.watchers.remove(node);
-        for ((_, _), seen) in inner.guests.iter_mut().filter(|((of, _), _)| of == node) {
-            *seen = ObservedState::Stopped;
+        *inner.boots.entry(node.to_owned()).or_default() += 1;
+        for guest in inner.guests.on_node(node).into_keys() {
+            inner.guests.set(node, guest, ObservedState::Stopped);
         }
+    }
+
+    /// The fact with the underlay address and key of `node`.
+    pub(crate) fn underlay_fact(&self, node: &str) -> (String, String) {
+        let inner = self.inner.lock();
+        let boots = inner.boots.get(node).copied().unwrap_or_default();
+        crate::underlay::fact(node, &format!("{} {boots}", inner.boot_id))
     }
 
     /// The path of the image with this hash, if the machine has a directory.
@@ -228,6 +237,7 @@ impl FakeMachine {
     }
 
     pub(crate) fn watch(&self, node: &str, watcher: Arc<dyn Watcher>) {
+        self.networks.lock().forget_underlay(node);
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 
@@ -254,13 +264,12 @@ impl FakeMachine {
     }
 
     pub(crate) fn observed(&self, node: &str, guest: GuestId) -> Option<ObservedState> {
-        self.inner.lock().guests.get(&(node.to_owned(), guest)).copied()
+        self.inner.lock().guests.get(node, guest)
     }
 
     /// Whether a guest runs on any node.
     pub(crate) fn runs(&self, guest: GuestId) -> bool {
-        let inner = self.inner.lock();
-        inner.guests.iter().any(|((_, id), seen)| *id == guest && run_of(*seen).is_some())
+        self.inner.lock().guests.copies_of(guest).any(|(_, seen)| run_of(seen).is_some())
     }
 
     pub(crate) fn set(&self, node: &str, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
@@ -279,46 +288,32 @@ impl FakeMachine {
 
     /// The nodes that have any resource of `guest`.
     pub(crate) fn nodes_of(&self, guest: GuestId) -> Vec<(String, ObservedState)> {
-        let inner = self.inner.lock();
-        inner
-            .locations
-            .get(&guest)
-            .into_iter()
-            .flatten()
-            .filter_map(|node| Some((node.clone(), *inner.guests.get(&(node.clone(), guest))?)))
-            .collect()
-    }
-
-    pub(crate) fn set_network(&self, node: &str, network: NetworkId, ports: Option<Arc<[PortId]>>) {
-        let key = (node.to_owned(), network);
-        let networks = &mut self.inner.lock().networks;
-        match ports {
-            Some(ports) => drop(networks.insert(key, ports)),
-            None => drop(networks.remove(&key)),
-        }
+        self.inner.lock().guests.copies_of(guest).map(|(node, seen)| (node.to_owned(), seen)).collect()
     }
 
     /// The locations of a network's ports on other nodes, as sent to `node`; `None`: none were sent.
     pub fn remote_ports(&self, node: &str, network: NetworkId) -> Option<BTreeMap<PortId, String>> {
-        self.inner.lock().remote_ports.get(&(node.to_owned(), network)).cloned()
+        let locations = self.networks.lock().locations(node, network)?;
+        Some(locations.iter().map(|location| (location.port, location.node.to_string())).collect())
     }
 
-    pub(crate) fn set_remote_ports(&self, node: &str, network: NetworkId, locations: Option<BTreeMap<PortId, String>>) {
-        let key = (node.to_owned(), network);
-        let remote_ports = &mut self.inner.lock().remote_ports;
-        match locations {
-            Some(locations) => drop(remote_ports.insert(key, locations)),
-            None => drop(remote_ports.remove(&key)),
-        }
+    /// The members of `group` that the rules of `network` use on `node`; `None`: none were sent.
+    pub fn group(&self, node: &str, network: NetworkId, group: GroupId) -> Option<Arc<GroupState>> {
+        self.networks.lock().group(node, network, group)
+    }
+
+    /// The newest underlay that the agent of `node` has applied.
+    pub fn underlay(&self, node: &str) -> Option<Arc<Underlay>> {
+        self.networks.lock().underlay(node)
     }
 
     pub(crate) fn has_network(&self, node: &str, network: NetworkId) -> bool {
-        self.inner.lock().networks.contains_key(&(node.to_owned(), network))
+        self.networks.lock().has(node, network)
     }
 
     pub(crate) fn started(&self, node: &str, guest: GuestId, run: Run) {
         let inner = &mut *self.inner.lock();
-        if !inner.started.entry((node.to_owned(), guest)).or_default().insert(run) {
+        if inner.guests.start(node, guest, run) {
             inner.ran_twice.push((guest, run));
         }
     }
@@ -326,8 +321,7 @@ impl FakeMachine {
 
 impl Inner {
     fn set(&mut self, node: &str, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
-        let key = (node.to_owned(), guest);
-        if self.guests.get(&key).copied() == to {
+        if self.guests.get(node, guest) == to {
             return Ok(());
         }
         if let Some(state_file) = &mut self.state_file {
@@ -335,17 +329,8 @@ impl Inner {
             state_file.record(node, guest, to).map_err(failed)?;
         }
         match to {
-            Some(observed) => {
-                self.guests.insert(key, observed);
-                self.locations.entry(guest).or_default().insert(node.to_owned());
-            }
-            None => {
-                self.guests.remove(&key);
-                self.started.remove(&key);
-                if self.locations.get_mut(&guest).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
-                    self.locations.remove(&guest);
-                }
-            }
+            Some(observed) => self.guests.set(node, guest, observed),
+            None => self.guests.remove(node, guest),
         }
         Ok(())
     }

@@ -170,6 +170,7 @@ fn has_hash(path: &Path, sha256: &str) -> Result<bool, DriverError> {
 impl Hypervisor for FakeDriver {
     fn capacity(&self) -> Capacity {
         let mut capacity = self.capacity.clone();
+        capacity.facts.extend([self.machine.underlay_fact(&self.node)]);
         if let Some(traits) = self.machine.traits(&self.node) {
             capacity.traits = traits;
         }
@@ -488,13 +489,7 @@ impl Storage for FakeDriver {
 impl Network for FakeDriver {
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
         self.call("network", DriverCall::Network, async {
-            let ports = network.ports.iter().map(|port| port.id).collect();
-            self.machine.set_network(&self.node, network.spec.id, Some(ports));
-            // Keep the previous locations until new ones are received.
-            if let Some(locations) = &network.remote.locations {
-                let locations = locations.iter().map(|(port, location)| (*port, location.node.to_string())).collect();
-                self.machine.set_remote_ports(&self.node, network.spec.id, Some(locations));
-            }
+            self.machine.networks.lock().ensure(&self.node, network);
             Ok(())
         })
         .await
@@ -502,8 +497,7 @@ impl Network for FakeDriver {
 
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.call("no network", DriverCall::NoNetwork, async {
-            self.machine.set_network(&self.node, network, None);
-            self.machine.set_remote_ports(&self.node, network, None);
+            self.machine.networks.lock().remove(&self.node, network);
             Ok(())
         })
         .await

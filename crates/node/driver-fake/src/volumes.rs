@@ -51,6 +51,8 @@ fn location(node: &str, pool: Option<&String>) -> String {
 pub(crate) struct Volumes {
     state_file: Option<StateFile>,
     states: BTreeMap<VolumeId, BTreeMap<String, VolumeState>>,
+    /// The volumes that list each guest, with their locations.
+    attached: BTreeMap<GuestId, BTreeSet<(VolumeId, String)>>,
     /// The encryption keys received.
     keys: BTreeMap<VolumeId, String>,
     /// Volumes that two guests could write to at once, with those guests.
@@ -98,7 +100,15 @@ impl Volumes {
     }
 
     fn put(&mut self, node: &str, volume: VolumeId, state: VolumeState) {
-        let nodes = self.states.entry(volume).or_default();
+        let (nodes, key) = (self.states.entry(volume).or_default(), (volume, node.to_owned()));
+        for guest in nodes.get(node).into_iter().flat_map(|before| &before.guests) {
+            if self.attached.get_mut(guest).is_some_and(|volumes| volumes.remove(&key) && volumes.is_empty()) {
+                self.attached.remove(guest);
+            }
+        }
+        for guest in &state.guests {
+            self.attached.entry(*guest).or_default().insert(key.clone());
+        }
         if state == VolumeState::default() {
             nodes.remove(node);
         } else {
@@ -112,14 +122,10 @@ impl Volumes {
 
     /// The volumes attached to a guest on `node`, with their locations.
     fn of(&self, node: &str, guest: GuestId) -> Vec<(VolumeId, String)> {
-        let locations =
-            self.states.iter().flat_map(|(volume, locations)| locations.iter().map(move |it| (*volume, it)));
-        let is_reached = |location: &String, state: &VolumeState| {
-            location == node || location.starts_with(POOL) || !state.key.is_empty()
+        let is_reached = |(volume, location): &&(VolumeId, String)| {
+            location == node || location.starts_with(POOL) || !self.get(location, *volume).key.is_empty()
         };
-        let attached =
-            locations.filter(|(_, (location, state))| is_reached(location, state) && state.guests.contains(&guest));
-        attached.map(|(volume, (location, _))| (volume, location.clone())).collect()
+        self.attached.get(&guest).into_iter().flatten().filter(is_reached).cloned().collect()
     }
 }
 

@@ -247,7 +247,8 @@ pub trait Storage: Send + Sync {
 /// Applies networks: their devices, services and rules.
 #[async_trait]
 pub trait Network: Send + Sync {
-    /// Applies `network` on this node, removing anything that is no longer in the description.
+    /// Applies `network` on this node, removing anything that is no longer in the description. A driver may apply
+    /// only the differences from the last description, unless that call failed.
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError>;
 
     /// Removes a network's devices, services and rules from this node. No guest uses it any more.

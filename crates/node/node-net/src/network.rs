@@ -126,6 +126,7 @@ impl Network for NodeNetwork {
     }
 
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
+        self.paths.unregister(network);
         self.on("remove a network", move |node| node.remove(network)).await
     }
 

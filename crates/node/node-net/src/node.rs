@@ -16,10 +16,11 @@ use crate::guard::Guard;
 use crate::locks::Locks;
 use crate::metadata::Tree;
 use crate::names::{BRIDGE, OVERLAY, Tag};
+use crate::overlay::Fdb;
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
 use crate::router::{Agent, Routers, neighbours};
 use crate::rtnetlink::{self, RouteFilter, Vxlan};
-use crate::rules::members::{self, Members};
+use crate::rules::members::Members;
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
 use crate::zone::Zones;
 use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, tunnel};
@@ -51,6 +52,8 @@ struct Network {
     rules: Option<String>,
     /// The contents of their security group sets.
     members: Members,
+    /// The FDB of its overlay, if known.
+    fdb: Option<Fdb>,
     /// The data that its services answer from, while they run.
     current: Option<Arc<CurrentAnswers>>,
 }
@@ -111,28 +114,23 @@ impl NodeNet {
         if network.state.as_ref().is_some_and(|known| known.version > state.version) {
             return Ok(());
         }
+        // The kernel state counts as unknown until the call has succeeded.
+        let mut is_known = std::mem::take(&mut network.is_synced);
+        if let Some(before) = network.state.take_if(|before| is_known && remote::differs_only_remotely(before, state)) {
+            let Err(error) = self.apply_remote_changes(&mut network, &before, state) else {
+                network.is_synced = true;
+                network.state = Some(state.clone());
+                return Ok(());
+            };
+            tracing::warn!(network = %state.spec.id, %error, "incremental update failed, resyncing the whole network");
+            network.state = Some(before);
+            is_known = false;
+        }
         let mut next = network.next_number;
         let numbers = number_ports(&network.numbers, &mut next, &state.ports);
         // Even if the rest fails: rules with these numbers may already be active.
         network.next_number = next;
-        let plan = Plan::of(state, &numbers)?;
-        let before = network.state.take();
-        let mut known = before.as_ref().filter(|_| std::mem::take(&mut network.is_synced));
-        if let Some(before) = known.filter(|before| remote::differs_only_remotely(before, state)) {
-            match self.apply_remote_changes(&mut network, before, &plan) {
-                Ok(()) => network.is_synced = true,
-                Err(error) => {
-                    tracing::warn!(network = %plan.id(), %error, "incremental update failed, resyncing the whole network");
-                    known = None;
-                }
-            }
-        }
-        if !network.is_synced
-            && let Err(error) = self.apply(&mut network, known, &plan)
-        {
-            network.state = before;
-            return Err(error);
-        }
+        self.apply(&mut network, is_known, &Plan::of(state, &numbers)?)?;
         network.is_synced = true;
         network.state = Some(state.clone());
         network.numbers = numbers;
@@ -141,8 +139,8 @@ impl NodeNet {
 
     /// Services learn of new ports first and rules precede devices, so no traffic outside the description ever passes.
     ///
-    /// `known`: the last description, if the kernel state is known to match it.
-    fn apply(&self, network: &mut Network, known: Option<&NetworkState>, plan: &Plan<'_>) -> Result<(), NetError> {
+    /// `is_known`: whether the kernel state is known to match the last description.
+    fn apply(&self, network: &mut Network, is_known: bool, plan: &Plan<'_>) -> Result<(), NetError> {
         host::check_ranges(&self.tag, plan)?;
         let namespace = self.tag.network(plan.id());
         let created = netns::ensure(&namespace)?;
@@ -151,12 +149,14 @@ impl NodeNet {
             // The previous services have sockets in a namespace that no longer exists.
             network.current = None;
         }
-        let known = known.filter(|_| !created);
-        if known.is_none() {
+        if created || !is_known {
             network.rules = None;
+            network.fdb = None;
         }
         if let Some(current) = &network.current {
-            current.set(answers(plan));
+            let zones = Arc::clone(&current.get().zones);
+            zones.set(plan);
+            current.set(Answers { zones, ..answers(plan) });
         }
         netns::settings(&namespace, &settings(plan))?;
         let rules = rules::network_ruleset(plan);
@@ -164,7 +164,7 @@ impl NodeNet {
             // If this fails, or the process dies meanwhile, the old rules remain intact.
             nft::apply(Some(&namespace), &rules)?;
             network.rules = Some(rules);
-            network.members = members::all(plan);
+            network.members = Members::of(plan);
         }
         let found = rtnetlink::links(Some(&namespace))?;
         let bridge = devices::create_bridge(plan, &found);
@@ -182,7 +182,7 @@ impl NodeNet {
             changes.extend(devices::routes(plan, ipv6, &routes));
         }
         rtnetlink::apply(Some(&namespace), &changes)?;
-        self.ensure_overlay(known.map(|known| &known.remote), plan, &namespace, &found)?;
+        self.ensure_overlay(&mut network.fdb, plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)?;
         host::ensure(&self.tag, &namespace, plan)?;
         self.serve(network, plan, &namespace)

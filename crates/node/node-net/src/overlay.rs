@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use driver::{PortLocation, Underlay};
+use driver::{PortLocation, PortTable, Underlay};
 
 use crate::error::NetError;
+use crate::locations::Counts;
 use crate::names::{BRIDGE, Mac, OVERLAY};
 use crate::plan::Plan;
 use crate::rtnetlink::Setting::{Master, Mtu, Namespace, Up};
@@ -27,21 +28,72 @@ pub(crate) fn same_transport(one: &Underlay, other: &Underlay) -> bool {
     transport(one) == transport(other)
 }
 
-/// The FDB entries for these port locations.
-pub(crate) fn fdb_entries<'p>(
-    locations: impl IntoIterator<Item = &'p Arc<PortLocation>>,
-    underlay: &Underlay,
-) -> FdbEntries {
-    let mut entries = Vec::new();
-    for location in locations {
-        // A node on the other IP version is unreachable.
-        let peer = underlay.peers.get(&*location.node).map(|peer| peer.vxlan_endpoint);
-        let Some(at) = peer.filter(|peer| underlay.own.is_some_and(|own| own.is_ipv4() == peer.is_ipv4())) else {
-            continue;
-        };
-        entries.extend([(Mac(location.mac), at), (FLOOD_MAC, at)]);
+/// The FDB entries for one port.
+fn entries_of(location: &PortLocation, underlay: &Underlay) -> impl Iterator<Item = (Mac, SocketAddr)> + use<> {
+    let peer = underlay.peers.get(&location.node).map(|peer| peer.vxlan_endpoint);
+    // A node on the other IP version is unreachable.
+    let at = peer.filter(|peer| underlay.own.is_some_and(|own| own.is_ipv4() == peer.is_ipv4()));
+    at.map(|at| [(Mac(location.mac), at), (FLOOD_MAC, at)]).into_iter().flatten()
+}
+
+/// The FDB of a network, with the state that it derives from.
+pub(crate) struct Fdb {
+    locations: PortTable,
+    underlay: Arc<Underlay>,
+    nodes: Counts<Arc<str>>,
+    entries: Counts<(Mac, SocketAddr)>,
+}
+
+impl Fdb {
+    pub(crate) fn of(locations: &PortTable, underlay: &Arc<Underlay>) -> Fdb {
+        let (mut nodes, mut entries) = (Counts::default(), Counts::default());
+        for location in locations.iter() {
+            entries_of(&location, underlay).for_each(|entry| entries.add(entry));
+            nodes.add(location.node);
+        }
+        Fdb { locations: locations.clone(), underlay: Arc::clone(underlay), nodes, entries }
     }
-    entries.into_iter().collect()
+
+    pub(crate) fn entries(&self) -> FdbEntries {
+        self.entries.keys().copied().collect()
+    }
+
+    pub(crate) fn has_transport_of(&self, underlay: &Underlay) -> bool {
+        same_transport(&self.underlay, underlay)
+    }
+
+    /// Advances to a new state. Returns the affected entries before and after: those that share a MAC address with a
+    /// changed port, and the flood entries that share its host address.
+    pub(crate) fn update(&mut self, locations: &PortTable, underlay: &Arc<Underlay>) -> (FdbEntries, FdbEntries) {
+        let diff = locations.differences(&self.locations);
+        diff.removed.iter().for_each(|location| self.nodes.remove(Arc::clone(&location.node)));
+        if underlay.peers.differences(&self.underlay.peers).iter().any(|peer| self.nodes.contains(peer.name)) {
+            // Ports that stay have a new endpoint, as after a boot of their host.
+            let before = std::mem::replace(self, Fdb::of(locations, underlay));
+            return (before.entries(), self.entries());
+        }
+        let removed: Vec<_> = diff.removed.iter().flat_map(|location| entries_of(location, &self.underlay)).collect();
+        let added: Vec<_> = diff.added.iter().flat_map(|location| entries_of(location, underlay)).collect();
+        let changed: FdbEntries = removed.iter().chain(&added).copied().collect();
+        let before = self.related_to(&changed);
+        removed.into_iter().for_each(|entry| self.entries.remove(entry));
+        added.into_iter().for_each(|entry| self.entries.add(entry));
+        diff.added.into_iter().for_each(|location| self.nodes.add(location.node));
+        (self.locations, self.underlay) = (locations.clone(), Arc::clone(underlay));
+        (before, self.related_to(&changed))
+    }
+
+    fn related_to(&self, changed: &FdbEntries) -> FdbEntries {
+        let mut related = FdbEntries::new();
+        for &(mac, at) in changed {
+            let host = (mac == FLOOD_MAC).then(|| at.ip());
+            let lowest = SocketAddr::new(host.unwrap_or(IpAddr::from([0_u8; 4])), 0);
+            let following = self.entries.keys_from((mac, lowest)..).copied();
+            related
+                .extend(following.take_while(|(other, to)| *other == mac && host.is_none_or(|host| host == to.ip())));
+        }
+        related
+    }
 }
 
 /// Creates, updates or removes the device according to `plan`. Returns true if it was just created and its FDB is
@@ -109,4 +161,43 @@ pub(crate) fn update_fdb(namespace: &str, had: &FdbEntries, wanted: &FdbEntries)
 /// The addresses of the nodes that may send into the network, each with its ports' MAC addresses.
 pub(crate) fn senders(entries: &FdbEntries) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
     entries.iter().map(|(mac, at)| (at.ip(), Some(*mac).filter(|mac| *mac != FLOOD_MAC)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{hosts, samples};
+
+    /// Ports by number, each with its host and the last byte of its MAC address.
+    fn table(ports: &[(u8, usize, u8)]) -> PortTable {
+        let location = |(number, host, mac): &(u8, usize, u8)| PortLocation {
+            mac: [2, 0, 0, 0, 0, *mac],
+            ..hosts::port_location(&samples::port(1, *number), *host)
+        };
+        ports.iter().map(location).collect()
+    }
+
+    #[test]
+    fn fdb_differences_add_up_to_the_whole_fdb() {
+        let states = [
+            (table(&[(1, 1, 1), (2, 1, 2), (3, 2, 3)]), 3),
+            // A port takes the MAC address of one that has not been removed yet.
+            (table(&[(1, 1, 1), (2, 1, 2), (3, 2, 3), (4, 1, 3)]), 3),
+            // A host loses its last port, and is no longer a peer.
+            (table(&[(1, 1, 1), (2, 1, 2), (4, 1, 3)]), 2),
+            // A port migrates to a host that becomes a peer later.
+            (table(&[(1, 3, 1), (2, 1, 2), (4, 1, 3)]), 2),
+            (table(&[(1, 3, 1), (2, 1, 2), (4, 1, 3)]), 4),
+        ];
+        let (mut fdb, mut kernel) = (Fdb::of(&table(&[]), &hosts::underlay(0, 1)), FdbEntries::new());
+        let mut affected = Vec::new();
+        for (locations, peers) in states {
+            let underlay = hosts::underlay(0, peers);
+            let (before, now) = fdb.update(&locations, &underlay);
+            kernel = &(&kernel - &before) | &now;
+            assert_eq!(kernel, Fdb::of(&locations, &underlay).entries());
+            affected.push(now.len());
+        }
+        assert_eq!(affected, [5, 3, 1, 1, 5]);
+    }
 }

@@ -7,11 +7,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use driver::{NetworkState, Watcher};
+use driver::{NetworkId, NetworkState, PortTable, Underlay, Watcher};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use world::{Mono, World};
 
+use crate::locations::Counts;
 use crate::sys::off_thread;
 use crate::tunnel::{self, Traffic};
 use crate::{NodeNet, echo};
@@ -61,8 +62,20 @@ struct PeerPath {
     last_handshake: Mono,
 }
 
+/// The hosts of one network.
+#[derive(Default)]
+struct NetworkHosts {
+    locations: PortTable,
+    hosts: Counts<Arc<str>>,
+    /// The largest packet size sent to them.
+    bytes: u16,
+}
+
 #[derive(Default)]
 struct State {
+    /// The newest one.
+    underlay: Arc<Underlay>,
+    networks: BTreeMap<NetworkId, NetworkHosts>,
     peers: BTreeMap<String, PeerPath>,
     watcher: Option<Arc<dyn Watcher>>,
 }
@@ -86,35 +99,64 @@ impl Paths {
 
     /// Registers the hosts that `network` is on.
     pub(crate) fn register(&self, now: Mono, network: &NetworkState) {
-        let underlay = &network.remote.underlay;
-        let locations = network.remote.locations.iter().flat_map(|locations| locations.values());
-        let bytes = network.spec.mtu.saturating_add(VXLAN_OVERHEAD);
         let mut state = self.state.lock();
-        let before = state.peers.len();
+        let State { underlay, networks, peers, .. } = &mut *state;
+        // Hosts that may need a new probe, each with a packet size.
+        let mut candidates: Vec<(Arc<str>, u16)> = Vec::new();
         let mut changed = false;
-        let address_of = |name: &str| underlay.peers.get(name).map(|peer| peer.vxlan_endpoint.ip());
-        state.peers.retain(|name, path| address_of(name) == Some(path.address));
-        for location in locations {
-            let Some(peer) = underlay.peers.get(&*location.node) else { continue };
+        let described = &network.remote.underlay;
+        if !described.peers.is_older_than(&underlay.peers) {
+            for peer in described.peers.differences(&underlay.peers) {
+                let address = peer.now.map(|peer| peer.vxlan_endpoint.ip());
+                if peers.get(peer.name).is_some_and(|path| Some(path.address) != address) {
+                    peers.remove(peer.name);
+                    changed = true;
+                }
+                let shared = networks.values().filter(|network| network.hosts.contains(peer.name));
+                candidates.extend(shared.map(|network| (peer.name.into(), network.bytes)));
+            }
+            *underlay = Arc::clone(described);
+        }
+        let (known, bytes) =
+            (networks.entry(network.spec.id).or_default(), network.spec.mtu.saturating_add(VXLAN_OVERHEAD));
+        let locations = network.remote.locations.clone().unwrap_or_default();
+        let diff = locations.differences(&known.locations);
+        diff.removed.into_iter().for_each(|location| known.hosts.remove(location.node));
+        for location in diff.added {
+            candidates.push((Arc::clone(&location.node), bytes));
+            known.hosts.add(location.node);
+        }
+        if known.bytes != bytes {
+            candidates.extend(known.hosts.keys().map(|host| (Arc::clone(host), bytes)));
+        }
+        (known.locations, known.bytes) = (locations, bytes);
+        for (name, bytes) in candidates {
+            let Some(peer) = underlay.peers.get(&name) else { continue };
+            let path = peers.get(&*name);
+            if path.is_some_and(|path| path.bytes >= bytes) {
+                continue;
+            }
             let fresh = PeerPath {
                 address: peer.vxlan_endpoint.ip(),
                 is_encrypted: peer.tunnel.is_some(),
                 bytes,
-                status: PathStatus::Unknown,
+                status: path.map_or(PathStatus::Unknown, |path| path.status),
                 tries: 0,
                 due: Some(now + FIRST_PROBE_DELAY),
                 traffic: Traffic::default(),
                 last_handshake: now,
             };
-            match state.peers.get_mut(&*location.node) {
-                Some(known) if known.bytes >= bytes => {}
-                Some(known) => (*known, changed) = (PeerPath { status: known.status, ..fresh }, true),
-                None => changed = state.peers.insert(location.node.to_string(), fresh).is_none(),
-            }
+            peers.insert(name.to_string(), fresh);
+            changed = true;
         }
-        if changed || before != state.peers.len() {
+        if changed {
             self.changed.notify_one();
         }
+    }
+
+    /// Forgets a network that was removed from this host.
+    pub(crate) fn unregister(&self, network: NetworkId) {
+        self.state.lock().networks.remove(&network);
     }
 
     /// Describes the paths that lose packets; `None`: no such path is known.
@@ -238,7 +280,7 @@ mod tests {
     fn network(mtu: u16, hosts: &[&str]) -> NetworkState {
         let location = |(number, host): (usize, &&str)| {
             let port = samples::port(1, u8::try_from(number).unwrap());
-            (port.id, Arc::new(PortLocation { node: (*host).into(), ..(*hosts::port_location(&port, 0)).clone() }))
+            PortLocation { node: (*host).into(), ..hosts::port_location(&port, 0) }
         };
         let endpoint = "192.0.2.7:5011".parse().unwrap();
         let tunnel = Some(underlay::Tunnel { key: "k".into(), endpoint });
@@ -246,7 +288,7 @@ mod tests {
         let peers = hosts.iter().map(|host| ((*host).to_owned(), peer.clone())).collect();
         let remote = RemoteState {
             underlay: Arc::new(Underlay { peers, ..Underlay::default() }),
-            locations: Some(Arc::new(hosts.iter().enumerate().map(location).collect())),
+            locations: Some(hosts.iter().enumerate().map(location).collect()),
             ..RemoteState::default()
         };
         let plain = samples::network(1);

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use driver::{GroupId, GroupState, NetworkId, NetworkSpec, NetworkState, PortId, PortState, RemoteState, Subnet};
+use driver::{
+    GroupId, GroupState, NetworkId, NetworkSpec, NetworkState, PortId, PortState, RemoteState, SharedVec, Subnet,
+};
 use ipnet::IpNet;
 
 use crate::error::NetError;
@@ -34,6 +36,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) spec: &'a NetworkSpec,
     pub(crate) groups: &'a BTreeMap<GroupId, Arc<GroupState>>,
     pub(crate) remote: &'a RemoteState,
+    /// The local ports, as described.
+    pub(crate) described_ports: &'a SharedVec<Arc<PortState>>,
     pub(crate) bridge_mac: Mac,
     pub(crate) ports: Vec<PlannedPort<'a>>,
     pub(crate) interfaces: Vec<Interface>,
@@ -70,11 +74,8 @@ pub(crate) enum Gateway<'p> {
 impl<'a> Plan<'a> {
     /// Validates `state` and computes the plan. `indices` has a number for each of its ports.
     pub(crate) fn of(state: &'a NetworkState, indices: &BTreeMap<PortId, Index>) -> Result<Plan<'a>, NetError> {
-        let spec = &*state.spec;
-        let bad = |reason: String| NetError::Description { network: spec.id, reason };
-        if spec.mtu < SMALLEST_MTU {
-            return Err(bad(format!("its MTU {} is below {SMALLEST_MTU}", spec.mtu)));
-        }
+        let plan = Plan::without_ports(state)?;
+        let bad = |reason: String| NetError::Description { network: state.spec.id, reason };
         let mut ports = Vec::with_capacity(state.ports.len());
         for port in &state.ports {
             let mac = Mac::parse(&port.mac)
@@ -83,9 +84,25 @@ impl<'a> Plan<'a> {
             ports.push(PlannedPort { index, tap: names::tap(port.id), mac, state: port });
         }
         ports.sort_by_key(|port| port.index);
-        let interfaces = interfaces(spec, bad)?;
-        let remote = &state.remote;
-        Ok(Plan { spec, groups: &state.groups, remote, bridge_mac: names::bridge_mac(spec.id), ports, interfaces })
+        Ok(Plan { ports, ..plan })
+    }
+
+    /// The plan for the parts that do not depend on local ports.
+    pub(crate) fn without_ports(state: &'a NetworkState) -> Result<Plan<'a>, NetError> {
+        let spec = &*state.spec;
+        let bad = |reason: String| NetError::Description { network: spec.id, reason };
+        if spec.mtu < SMALLEST_MTU {
+            return Err(bad(format!("its MTU {} is below {SMALLEST_MTU}", spec.mtu)));
+        }
+        Ok(Plan {
+            spec,
+            groups: &state.groups,
+            remote: &state.remote,
+            described_ports: &state.ports,
+            bridge_mac: names::bridge_mac(spec.id),
+            ports: Vec::new(),
+            interfaces: interfaces(spec, bad)?,
+        })
     }
 
     pub(crate) fn id(&self) -> NetworkId {
@@ -186,7 +203,7 @@ fn interfaces(state: &NetworkSpec, bad: impl Fn(String) -> NetError) -> Result<V
 pub(crate) fn number_ports(
     before: &BTreeMap<PortId, Index>,
     next: &mut Index,
-    ports: &[Arc<PortState>],
+    ports: &SharedVec<Arc<PortState>>,
 ) -> BTreeMap<PortId, Index> {
     let mut ids: Vec<PortId> = ports.iter().map(|port| port.id).collect();
     ids.sort_unstable();

@@ -25,7 +25,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use driver::{NetworkId, PortLocation, RouterState, Underlay};
+use driver::{NetworkId, RouterState, Underlay};
 
 use crate::devices;
 use crate::error::NetError;
@@ -71,7 +71,8 @@ struct Router<'a> {
     namespace: &'a str,
     state: &'a RouterState,
     underlay: &'a Underlay,
-    locations: &'a [Arc<PortLocation>],
+    /// Addresses of ports on other nodes, each with its node, in order.
+    locations: &'a [(IpAddr, Arc<str>)],
     links: &'a Links,
 }
 

@@ -94,12 +94,6 @@ impl CurrentAnswers {
         }
     }
 
-    /// Replaces only the DNS zones.
-    pub(crate) fn set_zones(&self, zones: Zones) {
-        let mut current = self.answers.write();
-        *current = Arc::new(Answers { zones: Arc::new(zones), ..(**current).clone() });
-    }
-
     pub(crate) fn get(&self) -> Arc<Answers> {
         self.answers.read().clone()
     }
@@ -107,7 +101,7 @@ impl CurrentAnswers {
     /// The local answer to a DNS query with this mark. `None` if it should be forwarded.
     pub(crate) fn name(&self, mark: u32, question: &[u8]) -> Option<Vec<u8>> {
         let project = &self.port(mark)?.project;
-        self.get().zones.get(project)?.answer(question)
+        self.get().zones.answer(project, question)
     }
 
     /// The port that a packet with this mark came from.

@@ -5,20 +5,22 @@
 //! kernel has none).
 
 mod rotation;
+#[cfg(test)]
+mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::Underlay;
-use driver::underlay::Tunnel;
+use driver::underlay::{Peer, Tunnel};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 
 use crate::error::NetError;
 use crate::names::Tag;
-use crate::rtnetlink::{self, Change, LinkType, RouteFilter, Setting, Verb};
+use crate::rtnetlink::{self, Change, LinkType, Route, RouteFilter, Setting, Verb};
 use crate::sys::has_ipv6;
 use crate::{devices, programs};
 
@@ -95,15 +97,28 @@ impl Device {
         self.next_key.rotate(&tag.tunnel(), wait, report)
     }
 
-    /// Sets the device's peers to exactly those of `underlay`, if the underlay is encrypted.
+    /// Sets the device's peers to those of `underlay`, if the underlay is encrypted. Networks are applied concurrently, so
+    /// an earlier version may arrive later; it is ignored.
     pub(crate) fn ensure(&self, tag: &Tag, underlay: &Arc<Underlay>) -> Result<(), NetError> {
         let Some((own, port)) = underlay.own.zip(underlay.tunnel_port) else { return Ok(()) };
         let mut applied = self.applied.lock();
-        if applied.as_ref().is_some_and(|applied| applied == underlay) {
+        let is_covered =
+            |applied: &Arc<Underlay>| Arc::ptr_eq(applied, underlay) || underlay.peers.is_older_than(&applied.peers);
+        if applied.as_ref().is_some_and(is_covered) {
             return Ok(());
         }
-        *applied = None;
         let device = tag.tunnel();
+        let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.peers.is_complete());
+        // After a failure the device's state is unknown, so it is read again.
+        if let Some(before) = applied.take().filter(|before| transport(before) == transport(underlay))
+            && update_peers(&device, &before, underlay).unwrap_or_else(|error| {
+                tracing::info!(%error, "cannot update single WireGuard peers; setting all of them");
+                false
+            })
+        {
+            *applied = Some(Arc::clone(underlay));
+            return Ok(());
+        }
         let link = rtnetlink::link(None, &device)?.unwrap_or_default();
         let address = IpNet::from(own.ip());
         // The address derives from the key, so another address shows that the cell has the next key.
@@ -117,8 +132,11 @@ impl Device {
         rtnetlink::apply(None, &changes)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;
         let interrupted = self::peers(&device, underlay, has_new_key)?;
-        let wanted = underlay.peers.values().map(|peer| IpNet::from(peer.vxlan_endpoint.ip())).collect();
+        let mut wanted: BTreeSet<IpNet> = underlay.peers.values().map(route_to).collect();
         let found = rtnetlink::routes(None, true, RouteFilter::StaticOn(&device))?;
+        if !underlay.peers.is_complete() {
+            wanted.extend(found.iter().map(|route| route.to));
+        }
         rtnetlink::apply(None, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
         rotation::start_handshakes(&interrupted);
         *applied = Some(Arc::clone(underlay));
@@ -126,7 +144,38 @@ impl Device {
     }
 }
 
-/// Sets the peers. Returns the addresses of those whose traffic a new key has interrupted: their own, or this node's.
+/// Applies the differences between two underlays with the same own endpoints. Returns false, without a change, if two
+/// peers have shared a key or an address that one of them loses.
+fn update_peers(device: &str, before: &Underlay, now: &Underlay) -> Result<bool, NetError> {
+    let differences = now.peers.differences(&before.peers);
+    let removed: Vec<&Peer> = differences.iter().filter_map(|difference| difference.before).collect();
+    let added: Vec<&Peer> = differences.iter().filter_map(|difference| difference.now).collect();
+    let addresses: BTreeSet<IpNet> = removed.iter().copied().map(route_to).collect();
+    // The address derives from the key, so equal keys have equal addresses.
+    if !addresses.is_empty() && now.peers.values().any(|peer| addresses.contains(&route_to(peer))) {
+        return Ok(false);
+    }
+    let removals = removed.iter().filter_map(|peer| Some(removal(&peer.tunnel.as_ref()?.key)));
+    let additions = added.iter().filter_map(|peer| {
+        let Tunnel { key, endpoint } = peer.tunnel.as_ref()?;
+        Some(addition(key, *endpoint, peer.vxlan_endpoint.ip()))
+    });
+    set_peers(device, &removals.chain(additions).collect::<Vec<_>>())?;
+    let route = |verb, to| Change::Route(verb, Route::new(to, Some(device)));
+    let stale = addresses.into_iter().map(|to| route(Verb::Delete, to));
+    let routes: Vec<_> = stale.chain(added.iter().map(|peer| route(Verb::Replace, route_to(peer)))).collect();
+    rtnetlink::apply(None, &routes)?;
+    let replaced = differences.iter().filter_map(|difference| difference.before.and(difference.now));
+    rotation::start_handshakes(&replaced.map(|peer| peer.vxlan_endpoint.ip()).collect::<Vec<_>>());
+    Ok(true)
+}
+
+fn route_to(peer: &Peer) -> IpNet {
+    IpNet::from(peer.vxlan_endpoint.ip())
+}
+
+/// Sets all peers. Returns the addresses of those whose traffic a new key has interrupted: their own, or this node's.
+/// Peers that an earlier process has added stay until the underlay is complete, since guests may be using them.
 fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpAddr>, NetError> {
     let tunnels = underlay.peers.values().filter_map(|peer| Some((peer.tunnel.as_ref()?, peer.vxlan_endpoint.ip())));
     let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> =
@@ -143,8 +192,8 @@ fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpA
     let in_use: BTreeMap<SocketAddr, &str> = in_use.collect();
     let mut interrupted = Vec::new();
     let mut changes: Vec<Vec<String>> = Vec::new();
-    for key in known.keys().filter(|key| !wanted.contains_key(*key)) {
-        changes.push(["peer", key, "remove"].map(str::to_owned).into());
+    if underlay.peers.is_complete() {
+        changes.extend(known.keys().filter(|key| !wanted.contains_key(*key)).map(|key| removal(key)));
     }
     for (key, (endpoint, address)) in wanted {
         if in_use.get(&endpoint).is_some_and(|previous| has_new_key || *previous != key) {
@@ -152,16 +201,29 @@ fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpA
         }
         let allowed = IpNet::from(address).to_string();
         if known.get(key) != Some(&(Some(endpoint), &*allowed)) {
-            let arguments = ["peer", key, "endpoint", &endpoint.to_string(), "allowed-ips", &allowed];
-            changes.push(arguments.map(str::to_owned).into());
+            changes.push(addition(key, endpoint, address));
         }
     }
+    set_peers(device, &changes)?;
+    Ok(interrupted)
+}
+
+fn removal(key: &str) -> Vec<String> {
+    ["peer", key, "remove"].map(str::to_owned).into()
+}
+
+fn addition(key: &str, endpoint: SocketAddr, address: IpAddr) -> Vec<String> {
+    let (endpoint, allowed) = (endpoint.to_string(), IpNet::from(address).to_string());
+    ["peer", key, "endpoint", &endpoint, "allowed-ips", &allowed].map(str::to_owned).into()
+}
+
+fn set_peers(device: &str, changes: &[Vec<String>]) -> Result<(), NetError> {
     for some in changes.chunks(PEERS_PER_COMMAND) {
         let arguments: Vec<&str> =
             ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
         wg(&arguments, "")?;
     }
-    Ok(interrupted)
+    Ok(())
 }
 
 fn wg(arguments: &[&str], input: &str) -> Result<String, NetError> {

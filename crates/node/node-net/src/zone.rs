@@ -5,17 +5,19 @@
 //!
 //! Out of scope: the transport of queries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use driver::{PortId, PortLocation};
+use driver::{PortLocation, PortState, PortTable, SharedVec};
 use hickory_proto::op::{Edns, Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use ipnet::IpNet;
+use parking_lot::Mutex;
 
-use crate::plan::{Plan, PlannedPort};
+use crate::locations::Counts;
+use crate::plan::Plan;
 
 /// Maximum addresses per reply. This many fit in a 512-byte datagram with the longest name.
 const ADDRESSES_MAX: usize = 8;
@@ -35,94 +37,148 @@ struct PortName {
     addresses: Vec<IpAddr>,
 }
 
-/// The zone of each project, covering local and remote ports.
-///
-/// Remote ports change more often than they are queried, so zones are built lazily.
-pub(crate) struct Zones {
+/// The state that zones derive from.
+#[derive(Clone, Default)]
+struct Sources {
     domain: String,
-    local: Vec<PortName>,
-    remote: Option<Arc<BTreeMap<PortId, Arc<PortLocation>>>>,
     is_complete: bool,
-    by_project: OnceLock<BTreeMap<String, Zone>>,
+    local: SharedVec<Arc<PortState>>,
+    remote: PortTable,
+}
+
+impl Sources {
+    fn of(plan: &Plan<'_>) -> Sources {
+        Sources {
+            domain: plan.spec.domain.clone(),
+            is_complete: plan.remote.locations.is_some() || plan.spec.segment.is_none(),
+            local: plan.described_ports.clone(),
+            remote: plan.remote.locations.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The names of the local ports at `positions`, and of `remote`.
+    fn names(&self, positions: &[usize], remote: Vec<PortLocation>) -> Vec<PortName> {
+        let domain = |own: &str| if own.is_empty() { self.domain.clone() } else { own.to_owned() };
+        let local = positions.iter().filter_map(|position| self.local.get(*position)).map(|port| PortName {
+            project: port.project.clone(),
+            host_name: port.host_name.clone(),
+            domain: domain(&port.domain),
+            addresses: port.addresses.iter().map(IpNet::addr).collect(),
+        });
+        let remote = remote.into_iter().map(|port| PortName {
+            domain: domain(&port.domain),
+            project: port.project,
+            host_name: port.host_name,
+            addresses: port.addresses,
+        });
+        local.chain(remote).collect()
+    }
+}
+
+/// The zone of each project, covering local and remote ports. On a shared network, no server can impersonate another
+/// project's.
+///
+/// Remote ports change more often than they are queried, so the first query after changes applies their differences.
+pub(crate) struct Zones {
+    /// Sources that the zones do not reflect yet.
+    next: Mutex<Option<Sources>>,
+    built: Mutex<(Sources, BTreeMap<String, Zone>)>,
 }
 
 impl Zones {
     pub(crate) fn of(plan: &Plan<'_>) -> Zones {
-        let named = |port: &PlannedPort<'_>| PortName {
-            project: port.state.project.clone(),
-            host_name: port.state.host_name.clone(),
-            domain: plan.domain_of(&port.state.domain).to_owned(),
-            addresses: port.state.addresses.iter().map(IpNet::addr).collect(),
-        };
-        Zones {
-            domain: plan.spec.domain.clone(),
-            local: plan.ports.iter().map(named).collect(),
-            remote: plan.remote.locations.clone(),
-            is_complete: plan.remote.locations.is_some() || plan.spec.segment.is_none(),
-            by_project: OnceLock::new(),
+        Zones { next: Mutex::new(Some(Sources::of(plan))), built: Mutex::default() }
+    }
+
+    /// Answers from `plan` from here on.
+    pub(crate) fn set(&self, plan: &Plan<'_>) {
+        *self.next.lock() = Some(Sources::of(plan));
+    }
+
+    /// The reply to a message from a guest of `project`. `None` if it should be forwarded.
+    pub(crate) fn answer(&self, project: &str, message: &[u8]) -> Option<Vec<u8>> {
+        let mut built = self.built.lock();
+        let (sources, zones) = &mut *built;
+        let next = self.next.lock().take();
+        if let Some(next) = next {
+            if (&next.domain, next.is_complete) != (&sources.domain, sources.is_complete) {
+                *sources = Sources::default();
+                zones.clear();
+            }
+            let (positions, diff) = (next.local.unshared(&sources.local), next.remote.differences(&sources.remote));
+            add_ports(zones, (&next.domain, next.is_complete), next.names(&positions, diff.added));
+            remove_ports(zones, sources.names(&positions, diff.removed));
+            *sources = next;
         }
-    }
-
-    /// A project's zone, if it has any local or remote ports.
-    pub(crate) fn get(&self, project: &str) -> Option<&Zone> {
-        self.by_project.get_or_init(|| self.build()).get(project)
-    }
-
-    fn build(&self) -> BTreeMap<String, Zone> {
-        let named = |place: &Arc<PortLocation>| PortName {
-            project: place.project.clone(),
-            host_name: place.host_name.clone(),
-            domain: if place.domain.is_empty() { &self.domain } else { &place.domain }.clone(),
-            addresses: place.addresses.clone(),
-        };
-        let elsewhere = self.remote.iter().flat_map(|locations| locations.values()).map(named);
-        by_project((&self.domain, self.is_complete), self.local.iter().cloned().chain(elsewhere))
+        zones.get(project)?.answer(message)
     }
 }
 
-/// The zone of each project on a network with this domain. On a shared network, no server can impersonate another
-/// project's.
-fn by_project(
+/// Adds ports to the zones of a network with this domain.
+fn add_ports(
+    zones: &mut BTreeMap<String, Zone>,
     (domain, is_complete): (&str, bool),
     ports: impl IntoIterator<Item = PortName>,
-) -> BTreeMap<String, Zone> {
-    let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
+) {
     for port in ports.into_iter().filter(|port| !port.project.is_empty()) {
         let zone = || Zone { domain: domain.to_ascii_lowercase(), is_complete, ..Zone::default() };
         zones.entry(port.project.clone()).or_insert_with(zone).add(&port);
     }
-    zones
+}
+
+fn remove_ports(zones: &mut BTreeMap<String, Zone>, ports: Vec<PortName>) {
+    for port in ports {
+        let Some(zone) = zones.get_mut(&port.project) else { continue };
+        zone.remove(&port);
+        if zone.ports == 0 {
+            zones.remove(&port.project);
+        }
+    }
+}
+
+impl PortName {
+    /// Its short name and its FQDN.
+    fn names(&self) -> [String; 2] {
+        let short = self.host_name.to_ascii_lowercase();
+        let domain = self.domain.to_ascii_lowercase();
+        let whole = if domain.is_empty() { short.clone() } else { format!("{short}.{domain}") };
+        [short, whole]
+    }
 }
 
 /// One project's zone. All names are lower case and have no trailing dot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Zone {
+struct Zone {
     domain: String,
     /// Whether the zone is complete. After a restart a node must first receive the remote ports.
     is_complete: bool,
-    addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+    ports: usize,
+    addresses: Counts<(String, IpAddr)>,
     /// Reverse names and the hosts that they point to.
-    pointers: BTreeMap<String, String>,
+    pointers: Counts<(String, String)>,
 }
 
 impl Zone {
     fn add(&mut self, port: &PortName) {
-        let short = port.host_name.to_ascii_lowercase();
-        let whole = if port.domain.is_empty() {
-            short.clone()
-        } else {
-            format!("{short}.{}", port.domain.to_ascii_lowercase())
-        };
+        let names = port.names();
+        self.ports += 1;
         for address in &port.addresses {
-            for name in [&short, &whole] {
-                self.addresses.entry(name.clone()).or_default().insert(*address);
-            }
-            self.pointers.entry(reverse(*address)).or_insert_with(|| whole.clone());
+            names.iter().for_each(|name| self.addresses.add((name.clone(), *address)));
+            self.pointers.add((reverse(*address), names[1].clone()));
+        }
+    }
+
+    fn remove(&mut self, port: &PortName) {
+        let names = port.names();
+        self.ports -= 1;
+        for address in &port.addresses {
+            names.iter().for_each(|name| self.addresses.remove((name.clone(), *address)));
+            self.pointers.remove((reverse(*address), names[1].clone()));
         }
     }
 
     /// The reply to a message. `None` if it should be forwarded.
-    pub(crate) fn answer(&self, message: &[u8]) -> Option<Vec<u8>> {
+    fn answer(&self, message: &[u8]) -> Option<Vec<u8>> {
         if message.get(2)? & QR_AND_OPCODE != 0 {
             return None;
         }
@@ -147,11 +203,14 @@ impl Zone {
         let name = plain(&question.name)?;
         let is_queried = |kind: RecordType| [kind, RecordType::ANY].contains(&question.query_type);
         let record = |data: RData| Record::from_rdata(question.name.clone(), TTL, data);
-        if let Some(addresses) = self.addresses.get(&name) {
-            let data = addresses.iter().map(|address| data_of(*address)).filter(|data| is_queried(data.record_type()));
+        let following = self.addresses.keys_from((name.clone(), IpAddr::from([0_u8; 4]))..);
+        let mut addresses = following.take_while(|(known, _)| *known == name).peekable();
+        if addresses.peek().is_some() {
+            let data = addresses.map(|(_, address)| data_of(*address)).filter(|data| is_queried(data.record_type()));
             return Some((ResponseCode::NoError, data.take(ADDRESSES_MAX).map(record).collect()));
         }
-        if let Some(target) = self.pointers.get(&name) {
+        let pointer = self.pointers.keys_from((name.clone(), String::new())..).next();
+        if let Some((_, target)) = pointer.filter(|(known, _)| *known == name) {
             let target = Name::from_ascii(format!("{target}.")).ok()?;
             let data = is_queried(RecordType::PTR).then_some(RData::PTR(PTR(target)));
             return Some((ResponseCode::NoError, data.map(record).into_iter().collect()));
@@ -205,7 +264,6 @@ mod tests {
     use driver::NetworkState;
 
     use super::*;
-    use crate::plan::number_ports;
     use crate::tests::{hosts::port_location, samples};
 
     fn port(project: &str, name: &str, domain: &str, addresses: &[&str]) -> PortName {
@@ -219,7 +277,9 @@ mod tests {
 
     /// The zone of the project `mine`.
     fn zone_of(domain: &str, ports: impl IntoIterator<Item = PortName>) -> Zone {
-        by_project((domain, true), ports).remove("mine").unwrap()
+        let mut zones = BTreeMap::new();
+        add_ports(&mut zones, (domain, true), ports);
+        zones.remove("mine").unwrap()
     }
 
     fn zone() -> Zone {
@@ -294,18 +354,25 @@ mod tests {
         let mut network = samples::network(18);
         samples::spec(&mut network).segment = Some(7);
         let there = network.ports.pop().unwrap();
+        let zones = Zones::of(&Plan::without_ports(&network).unwrap());
         let found = |network: &NetworkState| {
-            let numbers = number_ports(&Default::default(), &mut 3, &network.ports);
-            let zones = Zones::of(&Plan::of(network, &numbers).unwrap());
-            let answer = zones.get("p1").unwrap().answer(&ask("guest6.example.org.", RecordType::A)).unwrap();
+            zones.set(&Plan::without_ports(network).unwrap());
+            let answer = zones.answer("p1", &ask("guest6.example.org.", RecordType::A)).unwrap();
             let answer = Message::from_vec(&answer).unwrap();
             (answer.metadata.response_code, answer.answers.len())
         };
         assert_eq!(found(&network), (ResponseCode::ServFail, 0));
-        network.remote.locations = Some(Arc::default());
+        network.remote.locations = Some(PortTable::default());
         assert_eq!(found(&network), (ResponseCode::NXDomain, 0));
-        network.remote.locations = Some(Arc::new([(there.id, port_location(&there, 1))].into()));
+        network.remote.locations = Some([port_location(&there, 1)].into_iter().collect());
         assert_eq!(found(&network), (ResponseCode::NoError, 1));
+        // The port migrates to this node, and is deleted.
+        network.ports.push(there);
+        assert_eq!(found(&network), (ResponseCode::NoError, 1));
+        network.remote.locations = Some(PortTable::default());
+        assert_eq!(found(&network), (ResponseCode::NoError, 1));
+        network.ports.pop();
+        assert_eq!(found(&network), (ResponseCode::NXDomain, 0));
     }
 
     #[test]

@@ -1,58 +1,197 @@
-//! The members of a security group that rules on the node refer to.
+//! The members of a security group that rules on the node refer to, and changes to them.
 
-use std::net::IpAddr;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::VersionedState;
 use crate::ids::GroupId;
-use crate::message::{DecodeError, Result, bytes, decode_error, id, parse};
+use crate::message::{DecodeError, Result, bytes, id};
+use crate::sorted_set::SortedSet;
+use crate::{VersionedState, packed};
 
 /// The source addresses of a group's members across the cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupState {
     /// The group.
     pub id: GroupId,
-    /// The members' IPv4 and IPv6 addresses, sorted and deduplicated.
-    pub members: Vec<IpNet>,
+    /// The members' IPv4 and IPv6 addresses.
+    pub members: MemberSet,
+}
+
+/// Addresses and ranges. Copies share their unchanged parts, so they are cheap to make and to compare.
+#[derive(Clone, Default)]
+pub struct MemberSet {
+    hosts_v4: SortedSet<u32>,
+    hosts_v6: SortedSet<u128>,
+    ranges: SortedSet<IpNet>,
+}
+
+/// The address of a member that is not a range.
+fn host(member: IpNet) -> Option<IpAddr> {
+    (member.prefix_len() == member.max_prefix_len()).then(|| member.addr())
+}
+
+fn joined(
+    hosts_v4: impl Iterator<Item = u32>,
+    hosts_v6: impl Iterator<Item = u128>,
+    ranges: impl Iterator<Item = IpNet>,
+) -> impl Iterator<Item = IpNet> {
+    let hosts_v4 = hosts_v4.map(Ipv4Addr::from_bits).map(IpAddr::V4);
+    hosts_v4.chain(hosts_v6.map(Ipv6Addr::from_bits).map(IpAddr::V6)).map(IpNet::from).chain(ranges)
+}
+
+impl MemberSet {
+    /// IPv4 hosts, IPv6 hosts, then ranges, each in order.
+    pub fn iter(&self) -> impl Iterator<Item = IpNet> {
+        joined(self.hosts_v4.iter(), self.hosts_v6.iter(), self.ranges.iter())
+    }
+
+    /// The members that are more than one address.
+    pub fn ranges(&self) -> impl Iterator<Item = IpNet> {
+        self.ranges.iter()
+    }
+
+    /// Whether exactly this address or range is a member.
+    pub fn contains(&self, member: IpNet) -> bool {
+        match host(member) {
+            Some(IpAddr::V4(address)) => self.hosts_v4.contains(address.to_bits()),
+            Some(IpAddr::V6(address)) => self.hosts_v6.contains(address.to_bits()),
+            None => self.ranges.contains(member),
+        }
+    }
+
+    /// Adds a member, unless it is one.
+    pub fn insert(&mut self, member: IpNet) {
+        match host(member) {
+            Some(IpAddr::V4(address)) => self.hosts_v4.insert(address.to_bits()),
+            Some(IpAddr::V6(address)) => self.hosts_v6.insert(address.to_bits()),
+            None => self.ranges.insert(member),
+        }
+    }
+
+    /// Removes a member, if it is one.
+    pub fn remove(&mut self, member: IpNet) {
+        match host(member) {
+            Some(IpAddr::V4(address)) => self.hosts_v4.remove(address.to_bits()),
+            Some(IpAddr::V6(address)) => self.hosts_v6.remove(address.to_bits()),
+            None => self.ranges.remove(member),
+        }
+    }
+
+    /// The members that `other` lacks.
+    pub fn difference<'a>(&'a self, other: &'a MemberSet) -> impl Iterator<Item = IpNet> {
+        joined(
+            self.hosts_v4.difference(&other.hosts_v4),
+            self.hosts_v6.difference(&other.hosts_v6),
+            self.ranges.difference(&other.ranges),
+        )
+    }
+}
+
+impl FromIterator<IpNet> for MemberSet {
+    fn from_iter<I: IntoIterator<Item = IpNet>>(members: I) -> MemberSet {
+        let (mut v4, mut v6, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
+        for member in members {
+            match host(member) {
+                Some(IpAddr::V4(address)) => v4.push(address.to_bits()),
+                Some(IpAddr::V6(address)) => v6.push(address.to_bits()),
+                None => ranges.push(member),
+            }
+        }
+        MemberSet { hosts_v4: SortedSet::of(v4), hosts_v6: SortedSet::of(v6), ranges: SortedSet::of(ranges) }
+    }
+}
+
+impl PartialEq for MemberSet {
+    fn eq(&self, other: &MemberSet) -> bool {
+        self.difference(other).chain(other.difference(self)).next().is_none()
+    }
+}
+
+impl Eq for MemberSet {}
+
+impl fmt::Debug for MemberSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.iter()).finish()
+    }
+}
+
+/// The state at `revision` of the addresses that have joined or left a group after `since`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupChange {
+    /// The group.
+    pub group: GroupId,
+    /// The oldest revision of the group that it applies to; 0: `added` are all members.
+    pub since: u64,
+    /// The revision of the group afterwards.
+    pub revision: u64,
+    /// Members, some of which may be known already.
+    pub added: Vec<IpNet>,
+    /// Addresses that are not members.
+    pub removed: Vec<IpNet>,
+}
+
+impl GroupChange {
+    /// Whether `members` already reflect it.
+    pub fn is_reflected_in(&self, members: &MemberSet) -> bool {
+        self.added.iter().all(|member| members.contains(*member))
+            && !self.removed.iter().any(|member| members.contains(*member))
+    }
+
+    /// Applies it to `members`.
+    pub fn apply_to(&self, members: &mut MemberSet) {
+        self.removed.iter().for_each(|member| members.remove(*member));
+        self.added.iter().for_each(|member| members.insert(*member));
+    }
+
+    /// The whole group, if this lists all members.
+    pub fn as_complete(&self) -> Option<VersionedState<GroupState>> {
+        let group = || GroupState { id: self.group, members: self.added.iter().copied().collect() };
+        (self.since == 0).then(|| VersionedState::new(self.revision, group()))
+    }
+}
+
+impl From<&GroupChange> for message::MemberUpdate {
+    fn from(change: &GroupChange) -> message::MemberUpdate {
+        let set = |members: &[IpNet]| (!members.is_empty()).then(|| packed::address_set(members.iter().copied()));
+        message::MemberUpdate {
+            group: bytes(change.group.as_uuid()),
+            since: change.since,
+            revision: change.revision,
+            added: set(&change.added),
+            removed: set(&change.removed),
+        }
+    }
+}
+
+impl TryFrom<message::MemberUpdate> for GroupChange {
+    type Error = DecodeError;
+    fn try_from(update: message::MemberUpdate) -> Result<GroupChange> {
+        Ok(GroupChange {
+            group: GroupId::from_uuid(id(&update.group)?),
+            since: update.since,
+            revision: update.revision,
+            added: packed::addresses(&update.added.unwrap_or_default())?,
+            removed: packed::addresses(&update.removed.unwrap_or_default())?,
+        })
+    }
 }
 
 impl From<&VersionedState<GroupState>> for message::GroupState {
     fn from(group: &VersionedState<GroupState>) -> message::GroupState {
-        let (mut hosts_v4, mut hosts_v6, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
-        for member in &group.value.members {
-            match member {
-                IpNet::V4(net) if net.prefix_len() == 32 => hosts_v4.extend(net.addr().octets()),
-                IpNet::V6(net) if net.prefix_len() == 128 => hosts_v6.extend(net.addr().octets()),
-                IpNet::V4(_) | IpNet::V6(_) => ranges.push(member.to_string()),
-            }
-        }
-        message::GroupState {
-            id: bytes(group.value.id.as_uuid()),
-            revision: group.revision,
-            hosts_v4: hosts_v4.into(),
-            hosts_v6: hosts_v6.into(),
-            ranges,
-        }
+        let message::AddressSet { hosts_v4, hosts_v6, ranges } = packed::address_set(group.value.members.iter());
+        let id = bytes(group.value.id.as_uuid());
+        message::GroupState { id, revision: group.revision, hosts_v4, hosts_v6, ranges }
     }
 }
 
 impl TryFrom<message::GroupState> for VersionedState<GroupState> {
     type Error = DecodeError;
     fn try_from(group: message::GroupState) -> Result<VersionedState<GroupState>> {
-        let (v4, rest_v4) = group.hosts_v4.as_chunks::<4>();
-        let (v6, rest_v6) = group.hosts_v6.as_chunks::<16>();
-        if !rest_v4.is_empty() || !rest_v6.is_empty() {
-            return Err(decode_error("group members that are not valid addresses"));
-        }
-        let hosts = v4.iter().map(|octets| IpNet::from(IpAddr::from(*octets)));
-        let mut members: Vec<IpNet> = hosts.chain(v6.iter().map(|octets| IpNet::from(IpAddr::from(*octets)))).collect();
-        for range in &group.ranges {
-            members.push(parse(range)?);
-        }
-        members.sort_unstable();
-        members.dedup();
+        let set = message::AddressSet { hosts_v4: group.hosts_v4, hosts_v6: group.hosts_v6, ranges: group.ranges };
+        let members = packed::addresses(&set)?.into_iter().collect();
         Ok(VersionedState::new(group.revision, GroupState { id: GroupId::from_uuid(id(&group.id)?), members }))
     }
 }

@@ -10,7 +10,8 @@
 //! - [`volume`]: a disk that outlives the guests it is attached to.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
 //!   server does not grow with the number of servers.
-//! - [`underlay`], [`router`]: connectivity between this node and others.
+//! - [`underlay`], [`router`], [`location`]: connectivity between this node and others. [`packed`]: the compact form of
+//!   updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
 //! - [`inventory`]: the resources found on a node. [`commands`]: the commands that its agent supports.
 //!   [`health`]: its ability to start guests.
 //!
@@ -23,13 +24,17 @@ pub mod hardware;
 pub mod health;
 mod ids;
 pub mod inventory;
+pub mod location;
 pub mod message;
 pub mod migration;
 pub mod network;
+pub mod packed;
 pub mod port;
 pub mod reconfigure;
 pub mod router;
 pub mod rule;
+pub mod shared_vec;
+mod sorted_set;
 #[cfg(test)]
 mod tests;
 pub mod underlay;
@@ -37,11 +42,12 @@ pub mod volume;
 
 use std::sync::Arc;
 
-pub use group::GroupState;
+pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
 pub use ids::{GroupId, GuestId, ImageId, NetworkId, PortId, VolumeId};
 pub use inventory::{FoundGuest, Inventory, ObservedState, Run};
+pub use location::{LocationDiff, LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase};
 pub use message::DecodeError;
 pub use migration::{
     IncomingMigration, MigrationControl, MigrationPorts, MigrationState, MigrationStep, OutgoingMigration, Power,
@@ -52,7 +58,8 @@ pub use port::{AllowedPair, Documents, PortState};
 pub use reconfigure::{DiskChange, Reconfigure};
 pub use router::{FloatingAddress, Gateway, RouterState};
 pub use rule::{Direction, Protocol, Remote, Rule};
-pub use underlay::{PortLocation, PortLocations, Underlay};
+pub use shared_vec::SharedVec;
+pub use underlay::Underlay;
 pub use volume::{CEPH, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter, Volume, VolumeExport, VolumeLocation};
 
 /// A description with the cell revision it was derived from. The revision orders descriptions of one resource.

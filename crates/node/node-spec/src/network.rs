@@ -9,11 +9,13 @@ use proto::agent::v1 as message;
 
 use crate::VersionedState;
 use crate::group::GroupState;
-use crate::ids::{GroupId, NetworkId, PortId};
+use crate::ids::{GroupId, NetworkId};
+use crate::location::PortTable;
 use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 use crate::port::PortState;
 use crate::router::RouterState;
-use crate::underlay::{PortLocation, Underlay};
+use crate::shared_vec::SharedVec;
+use crate::underlay::Underlay;
 
 /// A network without its ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,14 +73,17 @@ pub struct RouterInterface {
 }
 
 /// The desired state of a network on this node, assembled for a driver.
+///
+/// It is always complete, so applying it is idempotent. Successive states share the unchanged parts of their ports,
+/// members and locations, so a driver finds the changes without reading the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkState {
     /// Orders the states of one network within one agent process: a driver ignores a state older than its own.
     pub version: u64,
     /// The network itself.
     pub spec: Arc<NetworkSpec>,
-    /// Its ports on this node.
-    pub ports: Vec<Arc<PortState>>,
+    /// Its ports on this node, in no particular order.
+    pub ports: SharedVec<Arc<PortState>>,
     /// Groups that the rules of its ports may refer to; may include others.
     pub groups: BTreeMap<GroupId, Arc<GroupState>>,
     /// Its state on other nodes.
@@ -91,7 +96,7 @@ pub struct RemoteState {
     /// The VXLAN endpoints of the nodes.
     pub underlay: Arc<Underlay>,
     /// The network's ports on other nodes; `None`: not received yet, so the existing setup is left in place.
-    pub locations: Option<Arc<BTreeMap<PortId, Arc<PortLocation>>>>,
+    pub locations: Option<PortTable>,
     /// The routers attached to the network, by id.
     pub routers: BTreeMap<String, RemoteRouter>,
 }
@@ -101,8 +106,8 @@ pub struct RemoteState {
 pub struct RemoteRouter {
     /// The router. Of two descriptions, the one with the higher revision wins.
     pub state: VersionedState<RouterState>,
-    /// The ports on other nodes of all its networks; `None`: not received yet.
-    pub locations: Option<Vec<Arc<PortLocation>>>,
+    /// The ports on other nodes of each of its networks, in their order; `None`: not received yet.
+    pub locations: Option<Vec<PortTable>>,
 }
 
 impl From<&VersionedState<NetworkSpec>> for message::NetworkState {

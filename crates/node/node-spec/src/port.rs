@@ -217,13 +217,34 @@ impl TryFrom<message::PortState> for VersionedState<PortState> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Documents(Box<[u8]>);
 
+/// The paths that every port has. Each is stored as `u32::MAX` less its index, in place of a length and a text.
+const COMMON_PATHS: [&str; 11] = [
+    "openstack/latest/meta_data.json",
+    "openstack/latest/network_data.json",
+    "openstack/latest/vendor_data.json",
+    "openstack/latest/vendor_data2.json",
+    "openstack/latest/password",
+    "latest/meta-data/instance-id",
+    "latest/meta-data/hostname",
+    "latest/meta-data/local-hostname",
+    "latest/meta-data/instance-type",
+    "latest/meta-data/placement/availability-zone",
+    "latest/meta-data/local-ipv4",
+];
+/// Enough for the documents of a server without user data.
+const DOCUMENTS_BYTES_USUAL: usize = 2048;
+
 impl Documents {
     /// The documents in insertion order: path and content.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let mut rest = &*self.0;
         let mut chunk = move || {
             let (length, tail) = rest.split_first_chunk::<4>()?;
-            let (chunk, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            let length = u32::from_le_bytes(*length);
+            let (chunk, tail) = match COMMON_PATHS.get((u32::MAX - length) as usize) {
+                Some(path) => (path.as_bytes(), tail),
+                None => tail.split_at_checked(length as usize)?,
+            };
             rest = tail;
             Some(chunk)
         };
@@ -233,15 +254,20 @@ impl Documents {
 
 impl<P: AsRef<str>, C: AsRef<[u8]>> FromIterator<(P, C)> for Documents {
     fn from_iter<I: IntoIterator<Item = (P, C)>>(documents: I) -> Documents {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(DOCUMENTS_BYTES_USUAL);
         for (path, content) in documents {
-            for chunk in [path.as_ref().as_bytes(), content.as_ref()] {
+            let common = COMMON_PATHS.iter().position(|common| *common == path.as_ref());
+            if let Some(index) = common {
+                bytes.extend_from_slice(&(u32::MAX - index as u32).to_le_bytes());
+            }
+            for chunk in common.is_none().then(|| path.as_ref().as_bytes()).into_iter().chain([content.as_ref()]) {
                 let length = u32::try_from(chunk.len()).expect("messages are smaller than 4 GiB");
                 bytes.extend_from_slice(&length.to_le_bytes());
                 bytes.extend_from_slice(chunk);
             }
         }
-        Documents(bytes.into())
+        // A copy, because the allocator does not shrink a block in place.
+        Documents(bytes.as_slice().into())
     }
 }
 
@@ -252,6 +278,13 @@ mod tests {
     fn check(name: &str, value: &str, expected: Option<(u8, &[u8])>) {
         let option = DhcpOption::parse(name, value).ok().flatten().map(|option| (option.code, option.value));
         assert_eq!(option, expected.map(|(code, value)| (code, value.to_vec())), "{name} {value}");
+    }
+
+    #[test]
+    fn documents_retain_common_and_other_paths_in_order() {
+        let given: [(&str, &[u8]); 4] =
+            [(COMMON_PATHS[10], b"10.0.0.7"), ("latest/user-data", b"\xff"), (COMMON_PATHS[0], b""), ("", b"x")];
+        assert_eq!(given.into_iter().collect::<Documents>().iter().collect::<Vec<_>>(), given);
     }
 
     #[test]

@@ -42,7 +42,7 @@ fn old_nodes_reject_a_guest_with_injected_files() {
 fn group_members_are_sorted_and_deduplicated() {
     let id = GroupId::from_uuid(world::ids::uuid::Uuid::from_u128(4));
     let members = ["10.0.0.5/32", "10.1.0.0/16", "fd00::/64", "fd00::1/128"].map(|net| net.parse().unwrap());
-    let group = VersionedState::new(9, GroupState { id, members: members.to_vec() });
+    let group = VersionedState::new(9, GroupState { id, members: members.into_iter().collect() });
     let mut sent = message::GroupState::from(&group);
     sent.ranges.push("10.1.0.0/16".into());
     assert_eq!(VersionedState::try_from(sent.clone()), Ok(group));

@@ -32,6 +32,7 @@ pub fn redacted_record(entry: &Entry) -> Option<stored::Record> {
         | Stored::GroupGone(_)
         | Stored::NetworkState(_)
         | Stored::GroupState(_)
+        | Stored::MemberUpdate(_)
         | Stored::RouterState(_)
         | Stored::Format(_) => {}
     }

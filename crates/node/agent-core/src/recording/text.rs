@@ -93,6 +93,7 @@ fn entry(entry: &Entry) -> Option<String> {
         | Entry::Network(_)
         | Entry::Port(_)
         | Entry::Group(_)
+        | Entry::GroupChange(_)
         | Entry::Router(_)
         | Entry::GroupGone(_)
         | Entry::Reported { .. }

@@ -214,6 +214,13 @@ fn every_entry_round_trips() {
         Entry::Port(port_with_foreign_pair()),
         Entry::Group(full_group()),
         Entry::Router(router()),
+        Entry::GroupChange(node_spec::GroupChange {
+            group: group(4),
+            since: 9,
+            revision: 10,
+            added: vec!["10.0.0.6/32".parse().unwrap(), "10.3.0.0/16".parse().unwrap()],
+            removed: vec!["fd00::1/128".parse().unwrap()],
+        }),
         Entry::GroupGone(group(4)),
         Entry::Seen { operation, epoch: Epoch(2), created: 1, floor: 1 },
         Entry::RunRaised { guest: guest(1), run },

@@ -339,7 +339,7 @@ pub(super) struct World {
     wake: Option<Mono>,
     pub(super) disk_full: bool,
     pub(super) answers: BTreeMap<Ticket, Answer>,
-    pub(super) applied: Vec<Result<Vec<PortId>, Refusal>>,
+    pub(super) applied: Vec<Result<crate::NetworksApplied, Refusal>>,
     pub(super) reports: Vec<StatusReport>,
     /// Whether reports are acknowledged at once.
     pub(super) acknowledge: bool,

@@ -165,7 +165,7 @@ fn check(script: &str, expected: &str) {
         format!("v{} {gib}{}", id.as_uuid().as_u128(), writer.unwrap_or_default())
     }));
     lines.extend(world.applied.iter().map(|answer| match answer {
-        Ok(unknown) => format!("applied, {} unknown", unknown.len()),
+        Ok(applied) => format!("applied, {} unknown", applied.ports_unknown.len()),
         Err(refusal) => format!("not applied: {refusal}"),
     }));
     assert_eq!(world.machine.ran_twice, [], "a run is started once");

@@ -115,7 +115,11 @@ impl Scope {
                 return self.operations.contains(operation);
             }
             Entry::Boot(_) | Entry::Counters { .. } | Entry::Format(_) => return true,
-            Entry::Group(_) | Entry::GroupGone(_) | Entry::SignedCommand(_) | Entry::SigningKey(_) => return false,
+            Entry::Group(_)
+            | Entry::GroupChange(_)
+            | Entry::GroupGone(_)
+            | Entry::SignedCommand(_)
+            | Entry::SigningKey(_) => return false,
         };
         self.subjects.contains(&subject)
     }

@@ -70,7 +70,7 @@ pub(crate) fn network(guest: &GuestSpec) -> NetworkState {
     NetworkState {
         version: 1,
         spec: Arc::new(spec_of_network),
-        ports: vec![Arc::new(PortState {
+        ports: [Arc::new(PortState {
             id: nic.port,
             network: nic.network,
             guest: guest.id,
@@ -85,7 +85,8 @@ pub(crate) fn network(guest: &GuestSpec) -> NetworkState {
             metadata: driver::Documents::default(),
             dhcp_options: Vec::new(),
             floating: Vec::new(),
-        })],
+        })]
+        .into(),
         groups: BTreeMap::new(),
         remote: RemoteState::default(),
     }

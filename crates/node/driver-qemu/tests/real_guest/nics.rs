@@ -44,7 +44,7 @@ fn extra_nic(world: &World, spec: &GuestSpec, like: &NetworkState) -> (Nic, Netw
         ..(*like.ports[0]).clone()
     };
     let itself = driver::NetworkSpec { id: nic.network, ..(*like.spec).clone() };
-    let network = NetworkState { spec: Arc::new(itself), ports: vec![Arc::new(port)], ..like.clone() };
+    let network = NetworkState { spec: Arc::new(itself), ports: [Arc::new(port)].into(), ..like.clone() };
     (nic, network)
 }
 

@@ -133,8 +133,8 @@ pub fn name(host: usize) -> String {
 }
 
 /// A port's location, as sent to other hosts.
-pub fn port_location(port: &PortState, host: usize) -> Arc<PortLocation> {
-    Arc::new(PortLocation {
+pub fn port_location(port: &PortState, host: usize) -> PortLocation {
+    PortLocation {
         port: port.id,
         node: name(host).into(),
         mac: Mac::parse(&port.mac).unwrap().0,
@@ -142,7 +142,7 @@ pub fn port_location(port: &PortState, host: usize) -> Arc<PortLocation> {
         host_name: port.host_name.clone(),
         domain: port.domain.clone(),
         project: port.project.clone(),
-    })
+    }
 }
 
 /// The underlay description for `host`: the VXLAN endpoints of all hosts.
@@ -156,13 +156,13 @@ pub fn underlay(host: usize, hosts: usize) -> Arc<Underlay> {
 pub fn parts(whole: &NetworkState, at_hosts: &[usize], hosts: usize) -> Vec<NetworkState> {
     let part = |host: usize| {
         let elsewhere = whole.ports.iter().zip(at_hosts).filter(|(_, at)| **at != host);
-        let locations: BTreeMap<_, _> = elsewhere.map(|(port, at)| (port.id, port_location(port, *at))).collect();
+        let locations = elsewhere.map(|(port, at)| port_location(port, *at)).collect();
         let here = whole.ports.iter().zip(at_hosts).filter(|(_, at)| **at == host);
         NetworkState {
             ports: here.map(|(port, _)| Arc::clone(port)).collect(),
             remote: RemoteState {
                 underlay: underlay(host, hosts),
-                locations: Some(Arc::new(locations)),
+                locations: Some(locations),
                 routers: BTreeMap::new(),
             },
             ..whole.clone()

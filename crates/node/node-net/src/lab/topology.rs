@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::{NetworkState, PortLocation, RemoteRouter, RemoteState, RouterState, VersionedState};
+use driver::{NetworkState, PortTable, RemoteRouter, RemoteState, RouterState, VersionedState};
 use ipnet::IpNet;
 
 use super::Guest;
@@ -56,9 +56,11 @@ impl Topology {
             peers: others.map(|other| (node_index(other), name(other))).collect(),
             ..self.router.clone()
         };
-        let ports = self.networks.iter().flat_map(|(network, at)| network.ports.iter().zip(at));
-        let locations: Vec<Arc<PortLocation>> =
-            ports.filter(|(_, at)| **at != host).map(|(port, at)| port_location(port, *at)).collect();
+        let elsewhere = |(network, at): &(NetworkState, Vec<usize>)| -> PortTable {
+            let remote = network.ports.iter().zip(at).filter(|(_, at)| **at != host);
+            remote.map(|(port, at)| port_location(port, *at)).collect()
+        };
+        let locations = self.networks.iter().map(elsewhere).collect();
         let remote_router =
             RemoteRouter { state: VersionedState::new(self.revision, state), locations: Some(locations) };
         let remote_router = BTreeMap::from([(self.router.id.clone(), remote_router)]);

@@ -1,14 +1,13 @@
-//! The parts of a network that depend on other nodes. They change most often by far, so they are applied incrementally.
+//! The parts of a network that depend on other nodes. They change most often by far, so they are applied incrementally:
+//! only the differences between two descriptions are read.
 
-use driver::{NetworkState, RemoteState};
+use driver::NetworkState;
 
 use super::{Network, NodeNet};
 use crate::error::NetError;
-use crate::locations::LocationDiff;
 use crate::names::OVERLAY;
+use crate::overlay::Fdb;
 use crate::plan::Plan;
-use crate::rules::members;
-use crate::zone::Zones;
 use crate::{guard, overlay, rtnetlink};
 
 /// Whether a description differs from the last one only in remote state.
@@ -22,79 +21,73 @@ impl NodeNet {
         &self,
         network: &mut Network,
         before: &NetworkState,
-        plan: &Plan<'_>,
+        state: &NetworkState,
     ) -> Result<(), NetError> {
+        let plan = Plan::without_ports(state)?;
         let namespace = self.tag.network(plan.id());
         if let Some(current) = &network.current {
-            current.set_zones(Zones::of(plan));
+            current.get().zones.set(&plan);
         }
-        if before.groups != *plan.groups {
-            let members = members::all(plan);
-            if members != network.members {
-                members::change(&namespace, &network.members, &members)?;
-                network.members = members;
-                // The rules also list the members, so the cached text no longer matches the active rules.
-                network.rules = None;
-            }
+        let change = network.members.update(&before.groups, &state.groups);
+        if !change.is_empty() {
+            // The rules also list the members, so the cached text no longer matches the active rules.
+            network.rules = None;
+            change.apply(&namespace)?;
         }
-        let mut known = &before.remote;
-        if overlay::same_transport(&known.underlay, &plan.remote.underlay) {
+        if overlay::same_transport(&before.remote.underlay, &plan.remote.underlay) {
             self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
-            self.sync_fdb(Some(known), plan, &namespace)?;
-            if self.routers.update_locations(&self.agent(), plan)? {
+            self.sync_fdb(&mut network.fdb, &plan, &namespace)?;
+            if self.routers.update_locations(&self.agent(), &plan)? {
                 return Ok(());
             }
-            known = plan.remote;
         }
-        let found = rtnetlink::links(Some(&namespace))?;
-        self.ensure_overlay(Some(known), plan, &namespace, &found)?;
-        self.routers.ensure(&self.agent(), &namespace, plan, &found)
+        let (plan, found) = (Plan::of(state, &network.numbers)?, rtnetlink::links(Some(&namespace))?);
+        self.ensure_overlay(&mut network.fdb, &plan, &namespace, &found)?;
+        self.routers.ensure(&self.agent(), &namespace, &plan, &found)
     }
 
-    /// Sets up the network's overlay. `known`: the last applied remote state, if known.
+    /// Sets up the network's overlay. `applied` is its FDB, if that is known.
     pub(super) fn ensure_overlay(
         &self,
-        known: Option<&RemoteState>,
+        applied: &mut Option<Fdb>,
         plan: &Plan<'_>,
         namespace: &str,
         found: &rtnetlink::Links,
     ) -> Result<(), NetError> {
         self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
-        let created = overlay::ensure_device(namespace, plan, found)?;
-        self.sync_fdb(known.filter(|_| !created), plan, namespace)
+        if overlay::ensure_device(namespace, plan, found)? {
+            *applied = None;
+        }
+        self.sync_fdb(applied, plan, namespace)
     }
 
     /// Programs the VXLAN FDB with the remote ports. The host accepts a peer's traffic before sending to it, so that
     /// replies pass.
-    fn sync_fdb(&self, known: Option<&RemoteState>, plan: &Plan<'_>, namespace: &str) -> Result<(), NetError> {
+    fn sync_fdb(&self, applied: &mut Option<Fdb>, plan: &Plan<'_>, namespace: &str) -> Result<(), NetError> {
         let underlay = &plan.remote.underlay;
+        // The FDB counts as unknown until the update completes.
+        let known = applied.take().filter(|known| known.has_transport_of(underlay));
         let at = guard::vxlan_endpoint(&self.tag, underlay);
         let Some(((segment, locations), at)) = plan.spec.segment.zip(plan.remote.locations.as_ref()).zip(at) else {
             // No overlay, or no locations received yet: keep the existing entries.
             return Ok(());
         };
-        if let Some((known, previous)) = known.and_then(|known| Some((known, known.locations.as_ref()?)))
-            && overlay::same_transport(&known.underlay, underlay)
-        {
-            let (previous, now) = if known.underlay.peers == underlay.peers {
-                let diff = LocationDiff::between(previous.values(), locations.values(), []);
-                (overlay::fdb_entries(&diff.before, underlay), overlay::fdb_entries(&diff.now, underlay))
-            } else {
-                (
-                    overlay::fdb_entries(previous.values(), &known.underlay),
-                    overlay::fdb_entries(locations.values(), underlay),
-                )
-            };
-            if previous == now {
+        if let Some(mut fdb) = known {
+            let (previous, now) = fdb.update(locations, underlay);
+            let is_same = previous == now;
+            if is_same || self.guard.update(&at, segment, overlay::senders(&previous), overlay::senders(&now))? {
+                if !is_same {
+                    overlay::update_fdb(namespace, &previous, &now)?;
+                }
+                *applied = Some(fdb);
                 return Ok(());
             }
-            if self.guard.update(&at, segment, overlay::senders(&previous), overlay::senders(&now))? {
-                return overlay::update_fdb(namespace, &previous, &now);
-            }
         }
-        let wanted = overlay::fdb_entries(locations.values(), underlay);
-        let own = at.0;
+        let fdb = Fdb::of(locations, underlay);
+        let (wanted, own) = (fdb.entries(), at.0);
         self.guard.allow(&self.tag, at, segment, overlay::senders(&wanted))?;
-        overlay::update_fdb(namespace, &rtnetlink::fdb(namespace, OVERLAY, own.port())?, &wanted)
+        overlay::update_fdb(namespace, &rtnetlink::fdb(namespace, OVERLAY, own.port())?, &wanted)?;
+        *applied = Some(fdb);
+        Ok(())
     }
 }

@@ -77,9 +77,9 @@ pub(super) fn all(router: &Router<'_>, peers: &[Peer]) -> Claims {
     let nodes = router.state.peers.iter().filter_map(|(node_index, node)| Some((&**node, *macs.get(node_index)?)));
     let nodes: BTreeMap<&str, Mac> = nodes.collect();
     let mut claims = Vec::new();
-    for location in router.locations {
-        let Some(mac) = nodes.get(&*location.node) else { continue };
-        claims.extend(location.addresses.iter().flat_map(|at| [Claim::Remote(*at), Claim::AllowedFrom(*at, *mac)]));
+    for (address, node) in router.locations {
+        let Some(mac) = nodes.get(&**node) else { continue };
+        claims.extend([Claim::Remote(*address), Claim::AllowedFrom(*address, *mac)]);
     }
     claims.into_iter().collect()
 }

@@ -53,11 +53,9 @@ pub(super) fn all(router: &Router<'_>, linked: bool, outside: Option<&Uplink<'_>
         routes.insert((INSIDE, links), Hop::Via(None, ROUTER_OVERLAY.into()));
         let node_indices: BTreeMap<&str, u16> =
             router.state.peers.iter().map(|(node_index, node)| (&**node, *node_index)).collect();
-        for location in router.locations {
-            let Some(node_index) = node_indices.get(&*location.node) else { continue };
-            for address in &location.addresses {
-                routes.insert((INSIDE, IpNet::from(*address)), to_node(*node_index, address.is_ipv6()));
-            }
+        for (address, node) in router.locations {
+            let Some(node_index) = node_indices.get(&**node) else { continue };
+            routes.insert((INSIDE, IpNet::from(*address)), to_node(*node_index, address.is_ipv6()));
         }
         let resolved_remotely = router.state.finders.iter().filter(|(range, node_index)| {
             router.state.peers.contains_key(node_index) && router.interface_to(range.addr()).is_none()

@@ -3,15 +3,17 @@
 //! Remote port locations change constantly and are applied incrementally. Other changes are rare and trigger a full
 //! sync against the kernel.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use driver::{RemoteRouter, Underlay};
+use driver::{PortLocation, PortTable, RemoteRouter, Underlay};
 
 use super::across::{self, Peer};
 use super::tables::Tables;
 use super::{Agent, Router, RouterRecord, SETTINGS, claims, floating, neighbours, outside, routes, shared};
 use crate::error::NetError;
-use crate::locations::LocationDiff;
+use crate::locations::Counts;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
 use crate::netns;
 use crate::overlay::same_transport;
@@ -25,6 +27,24 @@ pub(super) struct AppliedState {
     peers: Vec<Peer>,
     is_direct: bool,
     links: Links,
+    addresses: Addresses,
+}
+
+/// The addresses of remote ports, each with its node.
+type Addresses = Counts<(IpAddr, Arc<str>)>;
+
+fn addresses_of(location: PortLocation) -> impl Iterator<Item = (IpAddr, Arc<str>)> {
+    location.addresses.into_iter().map(move |address| (address, Arc::clone(&location.node)))
+}
+
+/// The entries of `all` for the `wanted` addresses.
+fn select(all: &Addresses, wanted: &BTreeSet<IpAddr>) -> Vec<(IpAddr, Arc<str>)> {
+    let mut selected = Vec::new();
+    for address in wanted {
+        let following = all.keys_from((*address, Arc::default())..);
+        selected.extend(following.take_while(|(other, _)| other == address).cloned());
+    }
+    selected
 }
 
 /// Fully syncs the router to its desired state.
@@ -46,19 +66,21 @@ pub(super) fn ensure(
         return Ok(());
     }
     known.revision = revision;
-    let locations = desired.locations.as_deref().unwrap_or_default();
-    let router = Router { namespace: &namespace, state, underlay, locations, links: &links };
+    let router = Router { namespace: &namespace, state, underlay, locations: &[], links: &links };
     let peers = across::peers(&router);
     let is_direct = outside::ensure(agent, &router)?;
-    let outside = outside::local_uplink(&router, &peers, is_direct);
-    let outside = outside.as_ref();
-    let underlay = Arc::clone(underlay);
-    let applied =
-        AppliedState { desired: desired.clone(), underlay, peers: peers.clone(), is_direct, links: links.clone() };
-    if known.applied.as_ref() == Some(&applied) {
+    let has_same_devices = known.applied.as_ref().is_some_and(|it| it.is_direct == is_direct && it.links == links);
+    if has_same_devices && update_locations(agent, known, desired, underlay)? {
         return Ok(());
     }
     known.applied = None;
+    let mut addresses = Addresses::default();
+    let ports = desired.locations.iter().flatten().flat_map(PortTable::iter);
+    ports.flat_map(addresses_of).for_each(|address| addresses.add(address));
+    let locations: Vec<_> = addresses.keys().cloned().collect();
+    let router = Router { locations: &locations, ..router };
+    let outside = outside::local_uplink(&router, &peers, is_direct);
+    let outside = outside.as_ref();
     // An earlier release may have created the namespace.
     netns::settings(&namespace, SETTINGS)?;
     tables.ensure(&neighbours::table())?;
@@ -75,7 +97,8 @@ pub(super) fn ensure(
         outside::ensure_mac(&router)?;
     }
     routes::ensure(&namespace, &routes::all(&router, across::has_overlay(&router), outside))?;
-    known.applied = Some(applied);
+    let (desired, underlay) = (desired.clone(), Arc::clone(underlay));
+    known.applied = Some(AppliedState { desired, underlay, peers, is_direct, links, addresses });
     Ok(())
 }
 
@@ -90,30 +113,39 @@ pub(super) fn update_locations(
         return Ok(true);
     }
     // The state counts as unknown until the update completes.
-    let Some(before) = known.applied.take() else { return Ok(false) };
-    let (Some(had), Some(now)) = (&before.desired.locations, &desired.locations) else { return Ok(false) };
+    let Some(mut before) = known.applied.take() else { return Ok(false) };
+    if before.desired.locations.as_ref().map(Vec::len) != desired.locations.as_ref().map(Vec::len) {
+        return Ok(false);
+    }
     let namespace = agent.tag.router(&desired.state.value.id);
-    let with_locations = |locations| Router {
-        namespace: &namespace,
-        state: &desired.state.value,
-        underlay,
-        locations,
-        links: &before.links,
-    };
-    let peers = across::peers(&with_locations(&[]));
+    let router =
+        Router { namespace: &namespace, state: &desired.state.value, underlay, locations: &[], links: &before.links };
+    let peers = across::peers(&router);
     if before.desired.state != desired.state || before.peers != peers || !same_transport(&before.underlay, underlay) {
         return Ok(false);
     }
-    // Static routes depend on the location of their next hops.
-    let next_hops = desired.state.value.routes.iter().map(|(_, by)| *by);
-    let diff = LocationDiff::between(had, now, next_hops);
-    let (had, now) = (with_locations(&diff.before), with_locations(&diff.now));
-    if !peers.is_empty() {
-        claims::update(&namespace, &claims::all(&had, &peers), &claims::all(&now, &peers))?;
+    let (mut removed, mut added) = (Vec::new(), Vec::new());
+    for (had, now) in before.desired.locations.iter().flatten().zip(desired.locations.iter().flatten()) {
+        let diff = now.differences(had);
+        removed.extend(diff.removed.into_iter().flat_map(addresses_of));
+        added.extend(diff.added.into_iter().flat_map(addresses_of));
     }
-    let outside = outside::local_uplink(&now, &peers, before.is_direct);
-    let routes = |router| routes::all(router, across::has_overlay(router), outside.as_ref());
-    routes::update(&namespace, &routes(&had), &routes(&now))?;
+    let mut affected: BTreeSet<IpAddr> = removed.iter().chain(&added).map(|(address, _)| *address).collect();
+    if !affected.is_empty() {
+        // Static routes depend on the location of their next hops, and yield to host routes.
+        affected.extend(desired.state.value.routes.iter().flat_map(|(to, by)| [to.addr(), *by]));
+        let had = select(&before.addresses, &affected);
+        removed.into_iter().for_each(|address| before.addresses.remove(address));
+        added.into_iter().for_each(|address| before.addresses.add(address));
+        let now = select(&before.addresses, &affected);
+        let (had, now) = (Router { locations: &had, ..router }, Router { locations: &now, ..router });
+        if !peers.is_empty() {
+            claims::update(&namespace, &claims::all(&had, &peers), &claims::all(&now, &peers))?;
+        }
+        let outside = outside::local_uplink(&now, &peers, before.is_direct);
+        let routes = |router| routes::all(router, across::has_overlay(router), outside.as_ref());
+        routes::update(&namespace, &routes(&had), &routes(&now))?;
+    }
     known.applied = Some(AppliedState { desired: desired.clone(), underlay: Arc::clone(underlay), ..before });
     Ok(true)
 }

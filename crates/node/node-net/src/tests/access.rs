@@ -15,7 +15,8 @@ fn networks_with_overlapping_ranges_are_isolated() {
     let mut two = one.clone();
     samples::spec(&mut two).id = samples::network(31).spec.id;
     samples::spec(&mut two).name = "twin".into();
-    for port in &mut two.ports {
+    for position in 0..two.ports.len() {
+        let port = &mut two.ports[position];
         let port = std::sync::Arc::make_mut(port);
         port.id = samples::port(31, port.mac.as_bytes()[16]).id;
         port.metadata = [("openstack/latest/meta_data.json", "twin")].into_iter().collect();

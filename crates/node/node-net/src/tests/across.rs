@@ -100,9 +100,8 @@ fn host_cannot_spoof_another_hosts_guest() {
     // The third host is compromised: it gives its guest the MAC and IP address of the second host's guest.
     let mut compromised = states[2].clone();
     let spoofer = PortState { id: states[2].ports[0].id, ..(*states[1].ports[0]).clone() };
-    compromised.ports = vec![Arc::new(spoofer)];
-    compromised.remote.locations =
-        Some(Arc::new([(states[0].ports[0].id, port_location(&states[0].ports[0], 0))].into()));
+    compromised.ports = [Arc::new(spoofer)].into();
+    compromised.remote.locations = Some([port_location(&states[0].ports[0], 0)].into_iter().collect());
     compromised.version = 2;
     hosts.ensure(2, &compromised).unwrap();
     let c = hosts.others[1].guest(&compromised, &compromised.ports[0]);
@@ -117,7 +116,7 @@ fn host_cannot_spoof_another_hosts_guest() {
     let d = hosts.first.guest(&states[0], &states[0].ports[0]);
     d.echo(7);
     let mut intruder = states[2].clone();
-    intruder.ports = vec![Arc::new(samples::port(72, 9))];
+    intruder.ports = [Arc::new(samples::port(72, 9))].into();
     hosts.ensure(2, &intruder).unwrap();
     let e = hosts.others[1].guest(&intruder, &intruder.ports[0]);
     assert!(e.cannot_connect(d.v4(), 7));
@@ -178,7 +177,7 @@ fn traffic_between_hosts_is_encrypted() {
     assert!(!is_visible_on_underlay(&hosts, b"a secret", || send_text(&a, b.v4(), b"a secret")));
     assert!(gets_large(&b, &a), "large packets pass despite the encryption overhead");
     // A new process finds the key that the node has reported.
-    let reported = states[1].remote.underlay.peers[&name(0)].tunnel.clone().unwrap();
+    let reported = states[1].remote.underlay.peers.get(&name(0)).unwrap().tunnel.clone().unwrap();
     assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), reported.key);
 }
 
@@ -205,9 +204,11 @@ fn new_key_is_installed_with_the_underlay_that_has_it() {
             assert!(echoes(&mut connection));
             let inside = SocketAddr::new(format!("fd00:78::{round}").parse().unwrap(), super::hosts::PORT);
             Arc::make_mut(&mut states[0].remote.underlay).own = Some(inside);
-            let peer = Arc::make_mut(&mut states[1].remote.underlay).peers.get_mut(&name(0)).unwrap();
+            let peers = &mut Arc::make_mut(&mut states[1].remote.underlay).peers;
+            let mut peer = peers.get(&name(0)).unwrap().clone();
             peer.vxlan_endpoint = inside;
             peer.tunnel.as_mut().unwrap().key = key.to_owned();
+            peers.insert(&name(0), peer);
             order.into_iter().for_each(|host| hosts.ensure(host, &states[host]).unwrap());
             assert_eq!(installed(), key);
         };

@@ -13,7 +13,7 @@ fn parts(number: u16) -> [NetworkState; 2] {
     let mut whole = samples::network(number);
     samples::spec(&mut whole).host_access = true;
     join(&mut whole, number, "r");
-    [0, 1].map(|node| NetworkState { ports: vec![Arc::clone(&whole.ports[node])], ..whole.clone() })
+    [0, 1].map(|node| NetworkState { ports: [Arc::clone(&whole.ports[node])].into(), ..whole.clone() })
 }
 
 fn host_reaches(guest: IpAddr) -> bool {

@@ -76,8 +76,8 @@ fn incremental_updates_match_full_sync() {
         update_incrementally(&hosts, &topology);
         topology.networks[network].1[1] = 2;
         update_incrementally(&hosts, &topology);
-        topology.networks[network].0.ports.remove(2);
-        topology.networks[network].1.remove(2);
+        topology.networks[network].0.ports.swap_remove(2);
+        topology.networks[network].1.swap_remove(2);
         admit_members(&mut topology);
         update_incrementally(&hosts, &topology);
     }

@@ -133,7 +133,8 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     // The other tenant has chosen the same addresses.
     let (like, network) = (one.networks[0].0.clone(), &mut other.networks[0].0);
     samples::spec(network).subnets.clone_from(&like.spec.subnets);
-    for (port, like) in network.ports.iter_mut().zip(&like.ports) {
+    for (position, like) in like.ports.iter().enumerate().take(network.ports.len()) {
+        let port = &mut network.ports[position];
         Arc::make_mut(port).addresses.clone_from(&like.addresses);
     }
     join(network, 95, "r95");

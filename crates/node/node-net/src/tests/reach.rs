@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{GroupState, NetworkState, RemoteRouter, RemoteState, VersionedState};
+use driver::{GroupState, LocationTable, LocationUpdate, NetworkState, RemoteRouter, RemoteState, VersionedState};
 use ipnet::IpNet;
 use networks::affected::Tracker;
 use networks::group::NewRule;
@@ -216,36 +216,36 @@ impl Cell {
         let described = self.cloud.read(move |reader| {
             let (tracker, mut describer) = (Tracker::open(reader)?, Describer::new(reader));
             let elsewhere = |network| {
-                tracker
-                    .locations(network)
-                    .filter(|location| &*location.node != node)
-                    .map(Arc::clone)
-                    .collect::<Vec<_>>()
+                let mut table = LocationTable::default();
+                table.apply(&LocationUpdate::decode(tracker.locations(network, 0), node).unwrap(), |_, _| {});
+                table.ports().clone()
             };
             let mut routers = BTreeMap::new();
             for router in tracker.routers() {
                 let Some(state) = describer.router(router, node, |_, _| None)? else { continue };
-                let locations = Some(tracker.joined_by(router).flat_map(elsewhere).collect());
+                let locations = Some(tracker.joined_by(router).map(elsewhere).collect());
                 routers.insert(state.id.clone(), RemoteRouter { state: VersionedState::new(1, state), locations });
             }
             let all = reader.all::<networks::SecurityGroup>().map(|found| Ok(found?.0.id));
             let all = all.collect::<Result<Vec<GroupId>, networks::NetError>>()?;
-            let groups: BTreeMap<_, _> =
-                all.into_iter().map(|id| (id, Arc::new(GroupState { id, members: tracker.members(id) }))).collect();
+            let groups: BTreeMap<_, _> = all
+                .into_iter()
+                .map(|id| (id, Arc::new(GroupState { id, members: tracker.members(id).into_iter().collect() })))
+                .collect();
             let mut states: BTreeMap<_, NetworkState> = BTreeMap::new();
             for port in self.ports.iter().filter(|port| port.node() == Some(node)) {
                 let spec = Arc::new(describer.network(port.network)?.unwrap());
                 let joins = |id: &String| spec.routers.iter().any(|interface| interface.router == *id);
                 let remote = RemoteState {
                     underlay: underlay(host, hosts),
-                    locations: Some(Arc::new(elsewhere(port.network).into_iter().map(|it| (it.port, it)).collect())),
+                    locations: Some(elsewhere(port.network)),
                     routers: routers
                         .iter()
                         .filter(|(id, _)| joins(id))
                         .map(|(id, it)| (id.clone(), it.clone()))
                         .collect(),
                 };
-                let new = NetworkState { version: 1, spec, ports: Vec::new(), groups: groups.clone(), remote };
+                let new = NetworkState { version: 1, spec, ports: Default::default(), groups: groups.clone(), remote };
                 let state = states.entry(port.network).or_insert(new);
                 state.ports.extend(describer.port(port, driver::Documents::default())?.map(Arc::new));
             }

@@ -1,0 +1,92 @@
+//! The networks of the simulated hosts: for each, the state that its agent applied last.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use driver::{GroupId, GroupState, NetworkId, NetworkState, PortId, PortState, PortTable, SharedVec, Underlay};
+
+#[derive(Default)]
+struct FakeNetwork {
+    /// `None`: a boot has removed its devices.
+    ports: Option<SharedVec<Arc<PortState>>>,
+    groups: Vec<Arc<GroupState>>,
+    locations: Option<PortTable>,
+}
+
+#[derive(Default)]
+struct Host {
+    networks: BTreeMap<NetworkId, FakeNetwork>,
+    /// The newest one, as in a real host's tunnel.
+    underlay: Option<Arc<Underlay>>,
+}
+
+/// The networks of all nodes of a machine.
+#[derive(Default)]
+pub(crate) struct Networks(BTreeMap<String, Host>);
+
+impl Networks {
+    pub(crate) fn ensure(&mut self, node: &str, state: &NetworkState) {
+        if !self.0.contains_key(node) {
+            self.0.insert(node.to_owned(), Host::default());
+        }
+        let Some(host) = self.0.get_mut(node) else { return };
+        let underlay = &state.remote.underlay;
+        if host.underlay.as_ref().is_none_or(|known| !underlay.peers.is_older_than(&known.peers)) {
+            host.underlay = Some(Arc::clone(underlay));
+        }
+        let network = host.networks.entry(state.spec.id).or_default();
+        network.ports = Some(state.ports.clone());
+        network.groups = state.groups.values().cloned().collect();
+        // The previous locations stay until new ones are received.
+        network.locations = state.remote.locations.clone().or(network.locations.take());
+    }
+
+    pub(crate) fn remove(&mut self, node: &str, network: NetworkId) {
+        if let Some(host) = self.0.get_mut(node) {
+            host.networks.remove(&network);
+        }
+    }
+
+    pub(crate) fn boot(&mut self, node: &str) {
+        self.forget_underlay(node);
+        let networks = self.0.get_mut(node).into_iter().flat_map(|host| host.networks.values_mut());
+        networks.for_each(|network| network.ports = None);
+    }
+
+    /// Each agent process numbers the versions of its underlay from the start.
+    pub(crate) fn forget_underlay(&mut self, node: &str) {
+        if let Some(host) = self.0.get_mut(node) {
+            host.underlay = None;
+        }
+    }
+
+    fn get(&self, node: &str, network: NetworkId) -> Option<&FakeNetwork> {
+        self.0.get(node)?.networks.get(&network)
+    }
+
+    pub(crate) fn has(&self, node: &str, network: NetworkId) -> bool {
+        self.get(node, network).is_some_and(|network| network.ports.is_some())
+    }
+
+    pub(crate) fn ports(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {
+        let networks = self.0.get(node).into_iter().flat_map(|host| &host.networks);
+        let ports = networks.filter_map(|(id, network)| {
+            let mut ports: Vec<PortId> = network.ports.as_ref()?.iter().map(|port| port.id).collect();
+            ports.sort_unstable();
+            Some((*id, ports.into()))
+        });
+        ports.collect()
+    }
+
+    pub(crate) fn locations(&self, node: &str, network: NetworkId) -> Option<PortTable> {
+        self.get(node, network)?.locations.clone()
+    }
+
+    pub(crate) fn group(&self, node: &str, network: NetworkId, group: GroupId) -> Option<Arc<GroupState>> {
+        self.get(node, network)?.groups.iter().find(|known| known.id == group).cloned()
+    }
+
+    pub(crate) fn underlay(&self, node: &str) -> Option<Arc<Underlay>> {
+        self.0.get(node)?.underlay.clone()
+    }
+}

@@ -1,0 +1,233 @@
+//! An update of a network's ports, validated but still packed, and its messages in both formats.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use proto::agent::v1 as message;
+
+use super::block::{PortLocation, Record, text};
+use super::ports::PortTable;
+use crate::ids::{NetworkId, PortId};
+use crate::message::{DecodeError, Result, all, bytes, decode_error, id};
+use crate::packed::{self, LocationWriter, PackedAddresses, PackedPort};
+use crate::underlay::{PeerRecord, decode_peers};
+
+/// The state that an update applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateBase {
+    /// None: it lists all ports.
+    Complete,
+    /// A copy that has at least this revision.
+    Since(u64),
+    /// Any copy. Differences of format 2 do not name their start.
+    Any,
+}
+
+/// An update of a network's ports on other nodes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LocationUpdate {
+    /// The network.
+    pub network: NetworkId,
+    /// The state that it applies to.
+    pub base: UpdateBase,
+    /// The revision of the cell state that it was read at.
+    pub revision: u64,
+    /// The nodes that have joined the network, or changed their endpoints.
+    pub peers: Vec<PeerRecord>,
+    /// The positions of the receiver among the names. Its own ports count as removed.
+    receiver: Vec<usize>,
+    packed: message::LocationUpdate,
+}
+
+impl Eq for LocationUpdate {}
+
+/// Packs records, with each name once.
+#[derive(Default)]
+struct Packer {
+    writer: LocationWriter,
+    names: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Packer {
+    fn name(&mut self, name: &[u8]) -> usize {
+        if let Some(position) = self.names.get(name) {
+            return *position;
+        }
+        let position = self.writer.name(text(name));
+        self.names.insert(name.to_vec(), position);
+        position
+    }
+
+    fn push(&mut self, record: Record<'_>) {
+        let [node, project, domain] = [record.node, record.project, record.domain].map(|name| self.name(name));
+        let (addresses, host_name) =
+            (PackedAddresses::new(record.addresses).unwrap_or_default(), text(record.host_name));
+        self.writer.push(&PackedPort {
+            port: record.port,
+            mac: record.mac,
+            node,
+            project,
+            domain,
+            addresses,
+            host_name,
+        });
+    }
+
+    fn finish(self, network: NetworkId, base: UpdateBase, revision: u64) -> LocationUpdate {
+        let since = match base {
+            UpdateBase::Complete => 0,
+            UpdateBase::Since(since) => since,
+            UpdateBase::Any => 1,
+        };
+        let packed = self.writer.finish(network, since, revision);
+        LocationUpdate { network, base, revision, peers: Vec::new(), receiver: Vec::new(), packed }
+    }
+}
+
+impl LocationUpdate {
+    /// An update with these ports and removals.
+    pub fn new(
+        network: NetworkId,
+        base: UpdateBase,
+        revision: u64,
+        ports: &[PortLocation],
+        removed: &[PortId],
+    ) -> LocationUpdate {
+        let (mut packer, mut addresses) = (Packer::default(), Vec::new());
+        for location in ports {
+            addresses.clear();
+            packed::pack_addresses(location.addresses.iter().copied(), &mut addresses);
+            packer.push(Record {
+                port: location.port,
+                mac: location.mac,
+                node: location.node.as_bytes(),
+                addresses: &addresses,
+                host_name: location.host_name.as_bytes(),
+                domain: location.domain.as_bytes(),
+                project: location.project.as_bytes(),
+            });
+        }
+        removed.iter().for_each(|port| packer.writer.remove(*port));
+        packer.finish(network, base, revision)
+    }
+
+    /// The complete update that reproduces `ports`.
+    pub fn of_table(network: NetworkId, revision: u64, ports: &PortTable) -> LocationUpdate {
+        let mut packer = Packer::default();
+        ports.blocks.iter().for_each(|block| block.read(block.live, |_, record| packer.push(record)));
+        packer.finish(network, UpdateBase::Complete, revision)
+    }
+
+    /// Validates a message for the node `receiver`.
+    pub fn decode(packed: message::LocationUpdate, receiver: &str) -> Result<LocationUpdate> {
+        packed::ports(&packed).try_for_each(|port| port.map(|_| ()))?;
+        packed::removed(&packed).map(|_| ())?;
+        let names = packed.names.iter().enumerate();
+        Ok(LocationUpdate {
+            network: NetworkId::from_uuid(id(&packed.network)?),
+            base: if packed.since == 0 { UpdateBase::Complete } else { UpdateBase::Since(packed.since) },
+            revision: packed.revision,
+            peers: decode_peers(&packed.peers)?,
+            receiver: names.filter(|(_, name)| *name == receiver).map(|(position, _)| position).collect(),
+            packed,
+        })
+    }
+
+    /// Its message of format 3.
+    pub fn into_message(self) -> message::LocationUpdate {
+        self.packed
+    }
+
+    /// Its ports on other nodes and the ids of all its other ports, both ordered by id and without duplicates.
+    pub(super) fn content(&self) -> (Vec<Record<'_>>, Vec<PortId>) {
+        let name = |position: usize| self.packed.names[position].as_bytes();
+        let mut removed: Vec<PortId> = packed::removed(&self.packed).into_iter().flatten().collect();
+        // A packed port has at least 32 bytes, if it has an address.
+        let mut records = Vec::with_capacity(self.packed.ports.len() / 32);
+        for port in packed::ports(&self.packed).flatten() {
+            if self.receiver.contains(&port.node) {
+                removed.push(port.port);
+                continue;
+            }
+            records.push(Record {
+                port: port.port,
+                mac: port.mac,
+                node: name(port.node),
+                addresses: port.addresses.as_bytes(),
+                host_name: port.host_name.as_bytes(),
+                domain: name(port.domain),
+                project: name(port.project),
+            });
+        }
+        records.sort_unstable_by_key(|record| record.port);
+        records.dedup_by_key(|record| record.port);
+        removed.sort_unstable();
+        removed.dedup();
+        (records, removed)
+    }
+}
+
+impl From<PortLocation> for message::PortLocation {
+    fn from(location: PortLocation) -> message::PortLocation {
+        let octets = |address: &IpAddr| match address {
+            IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
+            IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
+        };
+        message::PortLocation {
+            port: bytes(location.port.as_uuid()),
+            node: location.node.to_string(),
+            mac: Bytes::copy_from_slice(&location.mac),
+            addresses: location.addresses.iter().map(octets).collect(),
+            host_name: location.host_name,
+            domain: location.domain,
+            project: location.project,
+        }
+    }
+}
+
+impl TryFrom<message::PortLocation> for PortLocation {
+    type Error = DecodeError;
+    fn try_from(location: message::PortLocation) -> Result<PortLocation> {
+        let address = |octets: &Bytes| match octets.len() {
+            4 => <[u8; 4]>::try_from(&**octets).map(IpAddr::from).map_err(|_| decode_error("an address")),
+            _ => <[u8; 16]>::try_from(&**octets)
+                .map(IpAddr::from)
+                .map_err(|_| decode_error(format!("an address of {} bytes", octets.len()))),
+        };
+        Ok(PortLocation {
+            port: PortId::from_uuid(id(&location.port)?),
+            node: location.node.into(),
+            mac: <[u8; 6]>::try_from(&*location.mac)
+                .map_err(|_| decode_error("a MAC address that is not 6 bytes long"))?,
+            addresses: location.addresses.iter().map(address).collect::<Result<_>>()?,
+            host_name: location.host_name,
+            domain: location.domain,
+            project: location.project,
+        })
+    }
+}
+
+impl From<&LocationUpdate> for message::NetworkPortLocations {
+    fn from(update: &LocationUpdate) -> message::NetworkPortLocations {
+        let (records, removed) = update.content();
+        message::NetworkPortLocations {
+            network: bytes(update.network.as_uuid()),
+            revision: update.revision,
+            is_complete: update.base == UpdateBase::Complete,
+            ports: records.into_iter().map(|record| record.to_location().into()).collect(),
+            removed: removed.iter().map(|port| bytes(port.as_uuid())).collect(),
+        }
+    }
+}
+
+impl TryFrom<message::NetworkPortLocations> for LocationUpdate {
+    type Error = DecodeError;
+    fn try_from(update: message::NetworkPortLocations) -> Result<LocationUpdate> {
+        let network = NetworkId::from_uuid(id(&update.network)?);
+        let base = if update.is_complete { UpdateBase::Complete } else { UpdateBase::Any };
+        let ports: Vec<PortLocation> = all(update.ports)?;
+        let removed = update.removed.iter().map(|port| id(port).map(PortId::from_uuid));
+        Ok(LocationUpdate::new(network, base, update.revision, &ports, &removed.collect::<Result<Vec<_>>>()?))
+    }
+}
