@@ -158,7 +158,7 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     let refusals = super::signatures::reported_refusals(world, &metrics, &health);
     let process =
         Process { world, plan, boot, journal, ring, retention, metrics, health, refusals, settings, bootstrap };
-    let (mut members, mut nodes, mut samplers) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut members, mut nodes, mut samplers, mut certificates) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
             Some(machine) => Driver::new(machine.driver(name)),
@@ -169,11 +169,13 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
             }
         };
         let listen = if index == 0 { plan.rpc_listen } else { SocketAddr::new(plan.rpc_listen.ip(), 0) };
-        let (member, node, sampler) = start_node(&process, name, driver, listen, metrics_tls.take()).await?;
-        members.push(member);
-        nodes.push(node);
-        samplers.push(sampler);
+        let started = start_node(&process, name, driver, listen, metrics_tls.take()).await?;
+        members.push(started.membership);
+        nodes.push(started.node);
+        samplers.push(started.sampler);
+        certificates.push(started.certificates);
     }
+    Certificates::follow_files(certificates);
     agent::export_stats(&process.metrics, samplers);
     offers_file::follow(world, home, &process.health, nodes)?;
     super::bootstrap_file::report_problems(home, &process.health);
@@ -216,19 +218,28 @@ pub async fn qemu_driver(
     QemuDriver::open(world.clone(), config).await.map_err(Into::into)
 }
 
+/// One running node.
+struct StartedNode {
+    membership: Membership,
+    node: Arc<Node>,
+    sampler: agent::Sampler,
+    certificates: Certificates,
+}
+
 async fn start_node(
     process: &Process<'_>,
     name: &str,
     driver: Driver,
     listen: SocketAddr,
     metrics_tls: Option<metrics::TlsListener>,
-) -> anyhow::Result<(Membership, Arc<Node>, agent::Sampler)> {
+) -> anyhow::Result<StartedNode> {
     let Process { world, plan, boot, journal, metrics, health, settings, .. } = process;
     let Plan { home, dir, .. } = plan;
+    let is_first = plan.nodes.first().is_some_and(|first| first == name);
     let credentials = home.credentials(world, Role::Agent, name)?;
     join::refuse_removed(world, settings, &credentials);
     // Simulated nodes share one health report, which would otherwise parse all their certificates for each of them.
-    if plan.nodes.first().is_some_and(|first| first == name) {
+    if is_first {
         super::expiry::report_own(health, &credentials);
     }
     let identity = home.identity(Role::Agent, name);
@@ -250,8 +261,10 @@ async fn start_node(
         watch: WatchFilter::Roles([Role::Coordinator, Role::Api, Role::Liveness].into()),
         settings,
     });
-    membership::remember_instances(world, home, &membership, listener.address());
-    let certificates = Certificates::start(world, home, (Role::Agent, name), &credentials);
+    if is_first {
+        membership::remember_instances(world, home, &membership, listener.address());
+    }
+    let certificates = Certificates::new(world, home, (Role::Agent, name), &credentials);
     if let Some(listener) = metrics_tls {
         listener.serve(world, home, (&credentials, &certificates), settings, &membership)?;
     }
@@ -289,7 +302,6 @@ async fn start_node(
         },
     );
     let sampler = agent::Sampler::new(&node);
-    let is_first = plan.nodes.first().is_some_and(|first| first == name);
     let diagnostics = process.retention.part(&ring, listener.address(), (health, settings), is_first);
     diagnostics.add(agent::diagnostics_provider(&node));
     let routes = Routes::new(agent::service(&node))
@@ -306,5 +318,5 @@ async fn start_node(
     format::follow_log(world, journal, &server, &membership);
     listener.serve(world, server, &credentials)?;
     membership.serving([]);
-    Ok((membership, node, sampler))
+    Ok(StartedNode { membership, node, sampler, certificates })
 }

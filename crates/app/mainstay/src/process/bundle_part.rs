@@ -48,14 +48,14 @@ impl Retention {
         (health, settings): (&Health, &Arc<Settings>),
         is_first: bool,
     ) -> Diagnostics {
-        let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        let arguments = || std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
         let note = ProcessNote {
             process: ring.process().to_owned(),
             release: RELEASE.to_owned(),
             pid: std::process::id(),
             endpoint: address.to_string(),
             started: diagnostics::timestamp(ring.world().wall()),
-            arguments: if is_first { public_arguments(arguments) } else { Vec::new() },
+            arguments: if is_first { public_arguments(arguments()) } else { Vec::new() },
         };
         if is_first && let Err(error) = note.write(&self.dir) {
             tracing::warn!(dir = %self.dir.display(), %error, "diagnostics cannot be saved; a restart loses them");

@@ -51,7 +51,14 @@ struct Users {
 impl Certificates {
     /// Makes `credentials`, those of the process `role`/`name`, follow the files of `home`.
     pub fn start(world: &World, home: &Home, (role, name): (Role, &str), credentials: &Credentials) -> Certificates {
-        let certificates = Certificates(Arc::new(Inner {
+        let certificates = Certificates::new(world, home, (role, name), credentials);
+        Certificates::follow_files(vec![certificates.clone()]);
+        certificates
+    }
+
+    /// As [`Certificates::start`], but the files are followed only after [`Certificates::follow_files`].
+    pub fn new(world: &World, home: &Home, (role, name): (Role, &str), credentials: &Credentials) -> Certificates {
+        Certificates(Arc::new(Inner {
             world: world.clone(),
             home: home.clone(),
             role,
@@ -59,9 +66,7 @@ impl Certificates {
             credentials: credentials.clone(),
             users: Mutex::default(),
             reloading: tokio::sync::Mutex::default(),
-        }));
-        world.spawn("trusted CAs", certificates.clone().follow_files());
-        certificates
+        }))
     }
 
     /// Calls `reload` after each change of a CA. A phase of a rotation is confirmed only after it has succeeded.
@@ -83,19 +88,32 @@ impl Certificates {
         self.0.users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn follow_files(self) {
-        let read_etcd_ca = || self.0.home.trusted_pem(AuthorityKind::Etcd).ok();
-        let mut loaded = (Some(self.0.credentials.trust().trusted_pem.clone()), read_etcd_ca());
-        loop {
-            self.0.world.sleep(CHECK_INTERVAL).await;
-            let stored = (self.0.home.trusted_pem(AuthorityKind::Cell).ok(), read_etcd_ca());
-            if stored != loaded {
-                match self.reload().await {
-                    Ok(()) => loaded = stored,
-                    Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot load the changed CA; retrying"),
+    /// Makes `all`, which belong to one home, follow its files. These are read once for all of them.
+    pub fn follow_files(all: Vec<Certificates>) {
+        let Some((world, home)) = all.first().map(|first| (first.0.world.clone(), first.0.home.clone())) else {
+            return;
+        };
+        world.clone().spawn("trusted CAs", async move {
+            let read_etcd_ca = || home.trusted_pem(AuthorityKind::Etcd).ok();
+            let etcd_ca = read_etcd_ca();
+            let loaded = |one: &Certificates| (Some(one.0.credentials.trust().trusted_pem.clone()), etcd_ca.clone());
+            let mut loaded: Vec<_> = all.iter().map(loaded).collect();
+            loop {
+                world.sleep(CHECK_INTERVAL).await;
+                let stored = (home.trusted_pem(AuthorityKind::Cell).ok(), read_etcd_ca());
+                for (one, loaded) in all.iter().zip(&mut loaded) {
+                    if *loaded == stored {
+                        continue;
+                    }
+                    match one.reload().await {
+                        Ok(()) => loaded.clone_from(&stored),
+                        Err(error) => {
+                            tracing::warn!(error = format!("{error:#}"), "cannot load the changed CA; retrying")
+                        }
+                    }
                 }
             }
-        }
+        });
     }
 
     async fn reload(&self) -> anyhow::Result<()> {

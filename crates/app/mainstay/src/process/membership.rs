@@ -20,7 +20,7 @@ use pki::{Identity, Role};
 use rpc::tls::{TcpProber, TlsPeers};
 use rpc::{ObservedPeers, Peers, Server, Target};
 use telemetry::Ring;
-use world::World;
+use world::{Mono, World};
 
 use super::RELEASE;
 use crate::home::Home;
@@ -133,9 +133,13 @@ pub fn report_load(world: &World, membership: &Membership, server: &Server) {
     world.spawn("load", async move {
         let mut reported = 0;
         loop {
-            own.sleep(LOAD_EVERY).await;
-            reported = step(reported, calls.held().saturating_mul(1000) / calls.most().max(1));
-            session.report(|listing| listing.load = u32::try_from(reported).unwrap_or(1000));
+            // At the same instants for all nodes of a process, which thus wakes once.
+            let every = u64::try_from(LOAD_EVERY.as_nanos()).unwrap_or(u64::MAX);
+            own.sleep_until(Mono::from_nanos(own.now().as_nanos() / every * every + every)).await;
+            let load = step(reported, calls.held().saturating_mul(1000) / calls.most().max(1));
+            if std::mem::replace(&mut reported, load) != load {
+                session.report(|listing| listing.load = u32::try_from(load).unwrap_or(1000));
+            }
         }
     });
 }
@@ -230,7 +234,7 @@ pub fn remember_instances(world: &World, home: &Home, membership: &Membership, r
     let mut hidden = rpc_address.ip().is_loopback();
     world.spawn("bootstrap file", async move {
         loop {
-            let seen = directory.changes();
+            let seen = directory.control_changes();
             let live = directory.of(Role::Liveness);
             let live: Vec<_> = live.iter().filter(|listing| !listing.status.is_final()).collect();
             let elsewhere = live.iter().any(|listing| listing.machine != machine());
@@ -247,7 +251,7 @@ pub fn remember_instances(world: &World, home: &Home, membership: &Membership, r
             if let Err(error) = home.note_instances(&addresses, elsewhere) {
                 tracing::warn!(error = format!("{error:#}"), "the bootstrap file cannot be written");
             }
-            directory.changed(seen).await;
+            directory.control_changed(seen).await;
             // Coalesce a burst of changes into one write.
             own.sleep(INSTANCES_SETTLE).await;
         }
