@@ -28,6 +28,7 @@ struct AuditPass {
     accounts: usize,
     entries: usize,
     balance: Vec<Finding>,
+    reservations: Vec<String>,
     nodes: BTreeMap<String, Comparison>,
     silent: BTreeMap<String, String>,
 }
@@ -106,6 +107,7 @@ async fn look(context: &Context) -> Result<AuditPass, Status> {
             entries: accounts.iter().map(|account| account.entries.len()).sum(),
             accounts: accounts.len(),
             balance: audit::balance(reader),
+            reservations: audit::incomplete_reservations(reader),
             // An unreadable record is a finding of the balance check, and the nodes are then not compared.
             nodes: nodes.unwrap_or_default(),
             silent: BTreeMap::new(),
@@ -127,7 +129,7 @@ fn is_retired_and_empty(reader: &Reader<'_>, node: &str) -> bool {
 
 fn to_response(look: AuditPass) -> wire::AuditResponse {
     let compared = look.nodes.keys().cloned().collect();
-    let (mut findings, mut under_way) = (look.balance, Vec::new());
+    let (mut findings, mut under_way) = (look.balance, look.reservations);
     for node in look.nodes.into_values() {
         findings.extend(node.findings);
         under_way.extend(node.under_way);

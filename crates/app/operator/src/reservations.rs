@@ -7,7 +7,7 @@ use placement::{Claim, Node};
 use proto::reservation::v1 as wire;
 use proto::reservation::v1::reservations_service_server::{ReservationsService, ReservationsServiceServer};
 use servers::bounds::Bounds;
-use servers::{AcceptError, Flavor, NewReservation, Reservation, Servers};
+use servers::{AcceptError, Flavor, NewReservation, Reservation, ReservationState, Servers};
 use store::Reader;
 use tonic::{Request, Response, Status};
 
@@ -49,6 +49,10 @@ fn to_wire(reader: &Reader<'_>, reservation: &Reservation) -> wire::Reservation 
         name: reservation.name.clone(),
         flavor: reservation.flavor.clone(),
         expires_us: reservation.expires.as_micros(),
+        state: match reservation.state {
+            ReservationState::Complete => String::new(),
+            state @ (ReservationState::Claiming | ReservationState::Releasing) => state.name().to_owned(),
+        },
         hosts: reservation.slots.iter().map(|slot| host(*slot).unwrap_or_default()).collect(),
     }
 }

@@ -11,11 +11,13 @@
 //! existence of their consumers cannot be checked. A server must not have such a claim, and no other consumer may have
 //! a server's.
 
+use std::collections::BTreeSet;
+
 use coordinator::OperationId;
 use placement::provider::{self, DISK_GB, used_key};
 use placement::{Claim, Holder as ClaimHolder, Inventory, ProviderId};
 use servers::operation::{BOOT, DELETE};
-use servers::{Reservation, VmState, migration};
+use servers::{VmState, migration, reservation};
 use store::{Key, Record};
 use volumes::VolumeRecord;
 
@@ -24,7 +26,11 @@ use crate::snapshot::RecordSnapshot;
 
 pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
     for claim in snapshot.claims.values() {
-        let (holder, record) = (holder(claim), claim.key());
+        let holder = match snapshot.reserved_slots.get(claim.consumer.as_uuid()) {
+            Some(reservation) => Holder::Consumer(format!("reservation {reservation}")),
+            None => holder(claim),
+        };
+        let record = claim.key();
         for (provider, resources) in &claim.allocations {
             for (class, amount) in resources {
                 let account = ledger.post(used_key(*provider, class), holder.clone(), *amount, record.clone());
@@ -35,12 +41,7 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
             ledger.report(kind, record, text, vec![holder.to_string()]);
         }
     }
-    for (slot, reservation) in &snapshot.reserved_slots {
-        if !snapshot.claims.contains_key(slot) {
-            let text = "one of its slots has no claim".to_owned();
-            ledger.report(FindingKind::NotHeld, Reservation::key_of(reservation), text, Vec::new());
-        }
-    }
+    check_parts(snapshot, ledger);
     for missing in snapshot.migration_claims.iter().filter(|claim| !snapshot.claims.contains_key(claim)) {
         let text = "a migration refers to this claim, which does not exist".to_owned();
         ledger.report(FindingKind::NotHeld, Claim::key_of(missing), text, Vec::new());
@@ -65,6 +66,22 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
             }
             (Some(_), true) | (None, _) => {}
         }
+    }
+}
+
+/// Checks that each child provider has a parent, and a name that no sibling has.
+fn check_parts(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
+    let mut names = BTreeSet::new();
+    for part in snapshot.providers.values() {
+        let Some(parent) = part.parent else { continue };
+        let text = if !snapshot.providers.contains_key(&parent) {
+            format!("its parent provider {parent} does not exist")
+        } else if !names.insert((parent, &part.name)) {
+            format!("its parent provider {parent} has another child of this name")
+        } else {
+            continue;
+        };
+        ledger.report(FindingKind::NoHolder, part.key(), text, Vec::new());
     }
 }
 
@@ -113,6 +130,9 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
     let server = snapshot.servers.get(claim.consumer.as_uuid());
     match (&claim.holder, server) {
         (ClaimHolder::Consumer, None) if snapshot.reserved_slots.contains_key(claim.consumer.as_uuid()) => None,
+        (ClaimHolder::Consumer, None) if claim.consumer_type == reservation::CONSUMER => {
+            no_holder(format!("it is reserved on {node}, and no reservation has this slot"))
+        }
         (ClaimHolder::Consumer, None) => {
             no_holder(format!("it is allocated on {node} to a server that no longer exists"))
         }

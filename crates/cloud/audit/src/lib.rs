@@ -7,6 +7,7 @@
 //!
 //! - [`account`]: accounts, entries, findings. [`snapshot`]: all records that hold resources, read once.
 //! - [`capacity`], [`quotas`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
+//! - [`reservations`]: the slots of reservations, and the state of those that are claimed in batches.
 //! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
 //! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
@@ -18,6 +19,7 @@ mod compare;
 pub mod content;
 mod ports;
 mod quotas;
+mod reservations;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -28,6 +30,7 @@ use store::{Entry, Key, KeyRange, Reader};
 
 pub use account::{Account, Finding, FindingKind, Holder, Posting};
 pub use compare::{Comparison, compare, compare_pool};
+pub use reservations::incomplete_reservations;
 
 use account::Ledger;
 use snapshot::RecordSnapshot;
@@ -51,6 +54,7 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
     let mut ledger = Ledger { accounts: BTreeMap::new(), findings: Vec::new() };
     let snapshot = RecordSnapshot::read(reader);
     capacity::post_all(&snapshot, &mut ledger);
+    reservations::check(&snapshot, &mut ledger);
     quotas::post_all(reader, &snapshot, &mut ledger);
     ports::post_all(&snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {

@@ -29,6 +29,7 @@ pub(crate) struct RecordSnapshot {
     nodes: BTreeSet<String>,
     /// Operations that are running or undoing their first step.
     claiming: BTreeSet<OperationId>,
+    pub(crate) reservations: Vec<Reservation>,
     /// The reservation that holds each slot.
     pub(crate) reserved_slots: BTreeMap<Uuid, ReservationId>,
     /// The consumers of the claims that migrations hold.
@@ -48,7 +49,7 @@ pub(crate) struct RecordSnapshot {
 }
 
 /// All readable records of a table. Unreadable ones are reported separately, for all tables.
-fn all<R: Record>(reader: &Reader<'_>) -> Vec<R> {
+pub(crate) fn all<R: Record>(reader: &Reader<'_>) -> Vec<R> {
     reader.range(R::all()).filter_map(|(_, entry)| Some(R::decode_entry(entry).ok()?.0)).collect()
 }
 
@@ -87,6 +88,7 @@ impl RecordSnapshot {
             migrating: migrating_operations.filter_map(|operation| Uuid::try_parse(&operation.subject).ok()).collect(),
             claiming,
             reserved_slots: slots.collect(),
+            reservations,
             boots,
             operations,
             servers: by(reader, |server: &Server| *server.id.as_uuid()),

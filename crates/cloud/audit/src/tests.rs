@@ -10,7 +10,7 @@ use node_spec::{FoundGuest, GuestId, Inventory, ObservedState, PortId, Run};
 use placement::{Allocations, Claim, ConsumerId, Holder, HolderId, Node, Provider, ProviderId};
 use proto::compute::state::v1 as compute;
 use proto::work::state::v1 as work;
-use servers::{Flavor, Server, ServerId};
+use servers::{Flavor, Reservation, ReservationId, ReservationState, Server, ServerId};
 use store::{Batch, Entry, Event, Key, Record, Revision, State, Value};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -422,4 +422,50 @@ fn node_inventory_must_match_placement() {
     let twice = found("n2", &|_| {});
     assert!(twice.contains(&format!("n2: guest {one}: it is here, and its server is placed on n1")), "{twice}");
     assert!(twice.contains(&format!("the server {one} holds its claim on n1")), "{twice}");
+}
+
+#[test]
+fn incomplete_reservation_holds_its_slots_and_is_unused() {
+    let slot = ConsumerId::from_uuid(Uuid::from_u128(20));
+    let reservation = Reservation {
+        id: ReservationId::from_uuid(Uuid::from_u128(21)),
+        project: "p".parse().expect("an id"),
+        name: String::new(),
+        flavor: "f".into(),
+        state: ReservationState::Claiming,
+        expires: Wall::default(),
+        created: Wall::default(),
+        slots: vec![slot],
+    };
+    let runs = server(1, compute::VmState::Active, "n1");
+    let reserve = |cell: &mut Cell| {
+        let allocations = Allocations::from([(NODE, BTreeMap::from([("VCPU".to_owned(), 1)]))]);
+        let consumer_type = servers::reservation::CONSUMER.to_owned();
+        cell.put(&Claim { consumer: slot, allocations, consumer_type, ..claim(&runs, Holder::Consumer) });
+        cell.set(format!("p/used/{NODE}/VCPU"), 5);
+    };
+    let mut cell = cell();
+    reserve(&mut cell);
+    cell.put(&reservation);
+    assert_eq!(cell.findings(), Vec::new());
+    let expected = format!("the reservation {} is claiming its capacity, and holds 1 slots", reservation.id);
+    assert_eq!(cell.state().read(incomplete_reservations), [expected]);
+
+    breaks(reserve, FindingKind::NoHolder, "p/claim/", "no reservation has this slot");
+    breaks(|cell| cell.put(&reservation), FindingKind::NotHeld, "srv/reservation/", "1 of its 1 slots");
+    let used = |cell: &mut Cell| {
+        cell.put(&reservation);
+        cell.put(&Server { capacity_reservation: Some(reservation.id.to_string()), ..runs.clone() });
+        reserve(cell);
+    };
+    breaks(used, FindingKind::NotHeld, "srv/reservation/", "before it is complete");
+}
+
+#[test]
+fn orphaned_and_duplicate_parts_are_findings() {
+    let id = |id| ProviderId::from_uuid(Uuid::from_u128(id));
+    let part = |number, parent| Provider { parent: Some(parent), ..Provider::new(id(number), "n1_card") };
+    breaks(|cell| cell.put(&part(30, id(40))), FindingKind::NoHolder, "p/provider/", "does not exist");
+    let twice = |cell: &mut Cell| [30, 31].into_iter().for_each(|number| cell.put(&part(number, NODE)));
+    breaks(twice, FindingKind::NoHolder, "p/provider/", "another child of this name");
 }

@@ -3,12 +3,18 @@
 //! An agent's connect request can be delayed in transit for a long time. So each agent process connects with its own
 //! *incarnation*, one above the highest in its node's record. A request from an earlier incarnation is rejected and
 //! changes nothing. A live agent that gets this rejection takes the next incarnation, so it need not persist one.
+//!
+//! A report that exceeds one transaction is stored in batches: custom names, then parts, and last the node's own capacity
+//! and traits, so a new node gets no servers before it is complete. Each batch is planned from the records and the report,
+//! and rewrites the node's record, which serializes the coordinators and fences older reports. The agent repeats its
+//! report until it is acknowledged, which resumes an interrupted enrolment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::{ConfigLocation, Key, Ratio, Settings, keys};
 use pki::Role;
-use placement::catalog::{self, CatalogKind};
+use placement::batch::BatchBuilder;
+use placement::catalog;
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, generation_key, name_key};
 use placement::{Inventory, Node, Provider, ProviderId};
 use proto::coordinator::v1::SessionRequest;
@@ -19,6 +25,12 @@ use crate::parts;
 
 /// The default availability zone of nodes.
 pub const DEFAULT_ZONE: &str = Node::DEFAULT_ZONE;
+
+/// The operations of a batch that are not for parts and custom names: 2 for the node, 3 for its provider, and 2 against
+/// the concurrent deletion of a name.
+const NODE_OPERATIONS: usize = 7;
+/// The batches of one request: more than the largest report needs. Two reports with one number may undo each other.
+const BATCHES_MAX: usize = 5000;
 
 /// Whether a node was accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,22 +49,40 @@ pub(crate) async fn enrol(
     name: &str,
     request: &SessionRequest,
 ) -> Result<Enrolment, String> {
-    let enrolled = view.decide(|reader, txn| match plan(world, reader, settings, name, request) {
-        Ok(EnrolmentPlan::Write(planned)) => {
-            *txn = planned;
-            Ok(Enrolment::Yes)
+    if let Some(reason) = parts::refusal(request) {
+        return Err(reason);
+    }
+    for batch in 0..BATCHES_MAX {
+        let enrolled = view.decide(|reader, txn| match plan(world, reader, settings, name, request, batch > 0) {
+            Ok(EnrolmentPlan::Write(planned)) => {
+                *txn = planned;
+                Ok(Some(Enrolment::Yes))
+            }
+            Ok(EnrolmentPlan::Continue(planned)) => {
+                *txn = planned;
+                Ok(None)
+            }
+            Ok(EnrolmentPlan::Stale(known)) => Ok(Some(Enrolment::StaleIncarnation(known))),
+            Ok(EnrolmentPlan::Retired) => Err("the node was removed from the cell during its enrolment".to_owned()),
+            Ok(EnrolmentPlan::NameTaken(name)) => Err(format!(
+                "a resource provider created through the placement API is called {name}: rename or remove it"
+            )),
+            Err(error) => Err(error.to_string()),
+        });
+        if let Some(enrolment) = enrolled.await?.value {
+            return Ok(enrolment);
         }
-        Ok(EnrolmentPlan::Stale(known)) => Ok(Enrolment::StaleIncarnation(known)),
-        Ok(EnrolmentPlan::NameTaken(name)) => {
-            Err(format!("a resource provider created through the placement API is called {name}: rename or remove it"))
-        }
-        Err(error) => Err(error.to_string()),
-    });
-    Ok(enrolled.await?.value)
+    }
+    Err("the node's parts keep changing during its enrolment".to_owned())
 }
 
 enum EnrolmentPlan {
+    /// The last or only batch.
     Write(Txn),
+    /// A batch that others must follow.
+    Continue(Txn),
+    /// The node was removed after an earlier batch.
+    Retired,
     Stale(u64),
     /// Another provider already has this name.
     NameTaken(String),
@@ -64,8 +94,8 @@ fn plan(
     settings: &Settings,
     name: &str,
     request: &SessionRequest,
+    has_begun: bool,
 ) -> Result<EnrolmentPlan, DecodeError> {
-    let mut txn = Txn::new();
     let found = reader.get::<Node>(&name)?;
     let known = found.as_ref().map_or(0, |(node, _)| node.incarnation);
     if request.incarnation.is_some_and(|incarnation| incarnation == 0 || incarnation < known) {
@@ -76,7 +106,10 @@ fn plan(
         .is_some_and(|(node, _)| request.incarnation == Some(node.incarnation) && request.offer < node.offer)
     {
         // A newer report has already been applied.
-        return Ok(EnrolmentPlan::Write(txn));
+        return Ok(EnrolmentPlan::Write(Txn::new()));
+    }
+    if has_begun && found.as_ref().is_some_and(|(node, _)| node.is_retired() && node.endpoint != request.endpoint) {
+        return Ok(EnrolmentPlan::Retired);
     }
     let mut names = request.parts.iter().map(|part| parts::name(name, part)).chain([name.to_owned()]);
     if let Some(taken) = names.find(|name| reader.entry(&name_key(name)).is_some()) {
@@ -86,7 +119,7 @@ fn plan(
         Some((node, _)) => node.provider,
         None => ProviderId::random(world),
     };
-    let node = Node {
+    let mut node = Node {
         name: name.to_owned(),
         id: found.as_ref().map_or_else(|| world::ids::random_uuid(world), |(node, _)| node.id),
         provider,
@@ -109,18 +142,36 @@ fn plan(
             Some(_) | None => Some(world.wall()),
         },
     };
+    let (known_names, new_names): (Vec<_>, Vec<_>) =
+        parts::custom_names(request).into_iter().partition(|(kind, name)| kind.is_known(reader, name));
+    let mut batch = BatchBuilder::new(NODE_OPERATIONS);
+    for new_name in new_names {
+        let mut creation = Txn::new();
+        catalog::ensure_exist(reader, [new_name], world.wall(), &mut creation);
+        if !batch.add(creation) {
+            break;
+        }
+    }
+    if !batch.is_full() {
+        parts::sync(world, reader, (provider, name), &request.parts, &mut batch)?;
+    }
+    let (is_last, mut txn) = (!batch.is_full(), batch.finish());
+    let before = found.as_ref().map(|(node, _)| node.traits.clone()).unwrap_or_default();
+    if !is_last {
+        // The node's traits change together with those of its provider.
+        node.traits.clone_from(&before);
+    }
     match &found {
         None => {
             txn.create(node.key(), node.encode());
         }
-        Some((old, revision)) if *old != node => {
+        Some((old, revision)) if *old != node || !txn.ops.is_empty() => {
             txn.replace(node.key(), *revision, node.encode());
         }
         Some(_) => {}
     }
-    let before = found.map(|(node, _)| node.traits).unwrap_or_default();
     let has = Capacity { vcpus: u64::from(request.vcpus), memory_mib: request.memory_mib, disk_gib: request.disk_gib };
-    let inventories = has.inventories(settings, &node);
+    let inventories = if is_last { has.inventories(settings, &node) } else { BTreeMap::new() };
     match reader.get::<Provider>(&provider)? {
         None => {
             let traits = merge_traits(&[], &[], &node.traits);
@@ -133,17 +184,8 @@ fn plan(
             replace(world, &mut txn, old, revision, inventories, traits);
         }
     }
-    parts::sync(world, reader, (node.provider, name), &request.parts, &mut txn)?;
-    let traits = request
-        .parts
-        .iter()
-        .flat_map(|part| &part.traits)
-        .chain(&request.traits)
-        .map(|name| (CatalogKind::Trait, name));
-    let classes = request.parts.iter().flat_map(|part| part.resources.keys()).map(|name| (CatalogKind::Class, name));
-    let names = traits.chain(classes).map(|(kind, name)| (kind, name.as_str()));
-    catalog::ensure_exist(reader, names, world.wall(), &mut txn);
-    Ok(EnrolmentPlan::Write(txn))
+    catalog::ensure_exist(reader, known_names, world.wall(), &mut txn);
+    Ok(if is_last { EnrolmentPlan::Write(txn) } else { EnrolmentPlan::Continue(txn) })
 }
 
 /// A provider's traits after its node's report changes from `before` to `now`. Traits set by others are preserved.
@@ -214,28 +256,39 @@ fn replace(
 
 /// Rewrites a known node's inventories from the current configuration, in one commit.
 pub(crate) async fn replan(world: &World, view: &View, settings: &Settings, name: &str) -> Result<(), String> {
-    write(view, |reader| plan_inventories(world, reader, settings, name)).await
-}
-
-/// Marks a node as removed from the cell. Idempotent. Its record stays for references to it, and for the next node of
-/// that name.
-pub async fn retire(view: &View, name: &str) -> Result<(), String> {
-    write(view, |reader| {
-        let mut txn = Txn::new();
-        if let Some((node, revision)) = reader.get::<Node>(&name)?.filter(|(node, _)| !node.is_retired()) {
-            txn.replace(node.key(), revision, Node { endpoint: String::new(), ..node }.encode());
-        }
-        Ok(txn)
-    })
-    .await
-}
-
-async fn write(view: &View, plan: impl Fn(&Reader<'_>) -> Result<Txn, DecodeError>) -> Result<(), String> {
     let written = view.decide(|reader, txn| {
-        *txn = plan(reader).map_err(|error| error.to_string())?;
+        *txn = plan_inventories(world, reader, settings, name).map_err(|error| error.to_string())?;
         Ok::<_, String>(())
     });
     written.await.map(drop)
+}
+
+/// Deletes a node's unused parts, then marks it as removed from the cell. Idempotent. Its record and its own provider
+/// stay for references to it, and for the next node of that name.
+pub async fn retire(view: &View, name: &str) -> Result<(), String> {
+    for _ in 0..BATCHES_MAX {
+        let retired = view.decide(|reader, txn| plan_retirement(reader, name, txn).map_err(|error| error.to_string()));
+        if retired.await?.value {
+            return Ok(());
+        }
+    }
+    Err(format!("the node {name} keeps reporting parts: stop its agent, and repeat the command"))
+}
+
+/// Adds the next batch to `txn`, and returns whether it is the last.
+fn plan_retirement(reader: &Reader<'_>, name: &str, txn: &mut Txn) -> Result<bool, DecodeError> {
+    let Some((mut node, revision)) = reader.get::<Node>(&name)? else { return Ok(true) };
+    let mut batch = BatchBuilder::new(NODE_OPERATIONS);
+    parts::delete_unused(reader, node.provider, &mut batch)?;
+    let is_last = !batch.is_full();
+    *txn = batch.finish();
+    if !node.is_retired() || !txn.ops.is_empty() {
+        if is_last {
+            node.endpoint.clear();
+        }
+        txn.replace(node.key(), revision, node.encode());
+    }
+    Ok(is_last)
 }
 
 fn plan_inventories(world: &World, reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Txn, DecodeError> {
@@ -253,131 +306,4 @@ fn plan_inventories(world: &World, reader: &Reader<'_>, settings: &Settings, nam
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use placement::register;
-
-    use super::*;
-
-    async fn provider_named(view: &View, name: &str) -> Option<(Provider, Revision)> {
-        let all = view.read(|reader| reader.all::<Provider>().map(Result::unwrap).collect::<Vec<_>>()).await.unwrap();
-        all.into_iter().find(|(provider, _)| provider.name == name)
-    }
-
-    async fn opened(world: &World) -> Arc<View> {
-        View::open(world, Arc::new(store::memory::open(world)), placement::indexes()).await.unwrap()
-    }
-
-    #[test]
-    fn parts_of_a_node_are_removed_once_unused() {
-        world_sim::run(async {
-            let world = world_sim::world();
-            let (view, settings) = (opened(&world).await, Settings::defaults());
-            let report = async |offer, parts: &[(&str, u64)]| {
-                let part = |(name, devices): &(&str, u64)| proto::coordinator::v1::NodePart {
-                    name: (*name).to_owned(),
-                    resources: BTreeMap::from([("CUSTOM_CARD".to_owned(), *devices)]),
-                    traits: vec!["HW_NUMA_ROOT".into()],
-                };
-                let parts = parts.iter().map(part).collect();
-                let request =
-                    SessionRequest { vcpus: 1, incarnation: Some(1), offer, parts, ..SessionRequest::default() };
-                assert_eq!(enrol(&world, &view, &settings, "n1", &request).await, Ok(Enrolment::Yes));
-            };
-            report(0, &[("a", 2), ("b", 1)]).await;
-            let (a, _) = provider_named(&view, "n1_a").await.unwrap();
-            let (root, _) = provider_named(&view, "n1").await.unwrap();
-            assert_eq!((a.parent, a.traits.len()), (Some(root.id), 1));
-            assert!(view.read(|reader| CatalogKind::Class.is_known(reader, "CUSTOM_CARD")).await.unwrap());
-            // A server that requests a vCPU and a device allocates from both providers.
-            let wanted = BTreeMap::from([("VCPU".to_owned(), 1), ("CUSTOM_CARD".to_owned(), 2)]);
-            let takes = view.read(|reader| placement::claim::divide(reader, root.id, &wanted)).await.unwrap().unwrap();
-            assert_eq!(takes.keys().copied().collect::<BTreeSet<_>>(), [root.id, a.id].into());
-            let consumer = placement::ConsumerId::random(&world);
-            let taker = placement::HolderId::random(&world);
-            let claim = placement::Claim::of_operation(consumer, taker, takes, "p".into(), "u".into());
-            let taken = view.read(|reader| {
-                let mut txn = Txn::new();
-                placement::claim::take(reader, &claim, &mut txn).map(|()| txn)
-            });
-            view.store().commit(taken.await.unwrap().unwrap()).await.unwrap();
-
-            report(1, &[]).await;
-            assert!(provider_named(&view, "n1_b").await.is_none());
-            let (a, _) = provider_named(&view, "n1_a").await.expect("it still has an allocation");
-            assert_eq!((a.inventories["CUSTOM_CARD"].capacity(), a.inventories["CUSTOM_CARD"].granted()), (0, 2));
-            let released = view.read(|reader| {
-                let mut txn = Txn::new();
-                placement::claim::release(reader, consumer, &mut txn).map(|_| txn)
-            });
-            view.store().commit(released.await.unwrap().unwrap()).await.unwrap();
-            report(2, &[]).await;
-            assert!(provider_named(&view, "n1_a").await.is_none());
-        });
-    }
-
-    #[test]
-    fn node_waits_until_a_client_frees_its_provider_name() {
-        world_sim::run(async {
-            let world = world_sim::world();
-            let (view, settings) = (opened(&world).await, Settings::defaults());
-            let part = proto::coordinator::v1::NodePart { name: "a".into(), ..Default::default() };
-            let request =
-                SessionRequest { vcpus: 1, incarnation: Some(1), parts: vec![part], ..SessionRequest::default() };
-            for name in ["n1", "n1_a"] {
-                let clients =
-                    register::ProviderSpec { id: ProviderId::random(&world), name: name.into(), parent: None };
-                let created = view.read(|reader| {
-                    let mut txn = Txn::new();
-                    register::create(reader, &clients, world.wall(), &mut txn).map(|_| txn)
-                });
-                view.store().commit(created.await.unwrap().unwrap()).await.unwrap();
-                let refused = enrol(&world, &view, &settings, "n1", &request).await.unwrap_err();
-                assert!(refused.contains(&format!("is called {name}:")), "{refused}");
-                let gone = view.read(|reader| {
-                    let mut txn = Txn::new();
-                    register::remove(reader, clients.id, &mut txn).map(|()| txn)
-                });
-                view.store().commit(gone.await.unwrap().unwrap()).await.unwrap();
-            }
-            assert_eq!(enrol(&world, &view, &settings, "n1", &request).await, Ok(Enrolment::Yes));
-        });
-    }
-
-    #[test]
-    fn node_reports_change_only_its_own_traits() {
-        world_sim::run(async {
-            let world = world_sim::world();
-            let (view, settings) = (opened(&world).await, Settings::defaults());
-            let report = async |incarnation, offer, traits: &[&str]| {
-                let traits = traits.iter().map(|name| (*name).to_owned()).collect();
-                let request = SessionRequest {
-                    vcpus: 1,
-                    incarnation: Some(incarnation),
-                    offer,
-                    traits,
-                    ..SessionRequest::default()
-                };
-                enrol(&world, &view, &settings, "n1", &request).await.unwrap()
-            };
-            let provider = async || provider_named(&view, "n1").await.unwrap();
-            assert_eq!(report(1, 0, &["A", "B"]).await, Enrolment::Yes);
-            let (created, revision) = provider().await;
-            let traits = ["A", "B", "CUSTOM_X"].map(str::to_owned).to_vec();
-            let gpu = ("CUSTOM_GPU".to_owned(), Inventory::plain(2, 1000));
-            let inventories = created.inventories.clone().into_iter().chain([gpu]).collect();
-            let mut txn = Txn::new();
-            txn.replace(created.key(), revision, Provider { traits, inventories, ..created }.encode());
-            view.store().commit(txn).await.unwrap();
-
-            assert_eq!(report(1, 2, &["A", "C"]).await, Enrolment::Yes);
-            assert_eq!(report(1, 1, &["A", "B"]).await, Enrolment::Yes, "a stale report changes nothing");
-            let (now, _) = provider().await;
-            assert_eq!(now.traits, ["A", "C", "CUSTOM_X"]);
-            assert!(now.inventories.contains_key("CUSTOM_GPU"));
-            assert_eq!(report(2, 0, &[]).await, Enrolment::Yes, "a new incarnation restarts the count");
-            assert_eq!(provider().await.0.traits, ["CUSTOM_X"]);
-        });
-    }
-}
+mod tests;

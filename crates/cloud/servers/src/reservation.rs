@@ -17,6 +17,28 @@ world::uuid_id! {
 /// The consumer type of a slot in the placement API.
 pub const CONSUMER: &str = "RESERVATION";
 
+/// The state of a reservation. Only one whose slots exceed a transaction is ever incomplete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReservationState {
+    /// Only some of its slots are claimed so far.
+    Claiming,
+    /// Servers may use it.
+    Complete,
+    /// Some of its slots are released, and the others follow.
+    Releasing,
+}
+
+impl ReservationState {
+    /// Its name in text and JSON output.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ReservationState::Claiming => "claiming",
+            ReservationState::Complete => "complete",
+            ReservationState::Releasing => "releasing",
+        }
+    }
+}
+
 /// Capacity reserved for future servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
@@ -28,7 +50,9 @@ pub struct Reservation {
     pub name: String,
     /// The id of the flavor that it was created for.
     pub flavor: String,
-    /// When it expires.
+    /// Its state.
+    pub state: ReservationState,
+    /// When coordinators release its slots: its expiry, or the timeout of the next batch while it is incomplete.
     pub expires: Wall,
     /// When it was created.
     pub created: Wall,
@@ -46,11 +70,17 @@ impl Record for Reservation {
     }
 
     fn to_stored(&self) -> stored::Reservation {
+        let state = match self.state {
+            ReservationState::Claiming => stored::ReservationState::Claiming,
+            ReservationState::Complete => stored::ReservationState::Unspecified,
+            ReservationState::Releasing => stored::ReservationState::Releasing,
+        };
         stored::Reservation {
             id: bytes(self.id.as_uuid()),
             project: self.project.to_string(),
             name: self.name.clone(),
             flavor: self.flavor.clone(),
+            state: state.into(),
             expires_us: self.expires.as_micros(),
             created_us: self.created.as_micros(),
             slots: self.slots.iter().map(|slot| bytes(slot.as_uuid())).collect(),
@@ -59,11 +89,18 @@ impl Record for Reservation {
 
     fn from_stored(stored: stored::Reservation) -> Result<Reservation, String> {
         let slot = |bytes: &Bytes| uuid(bytes).map(ConsumerId::from_uuid);
+        let state = match stored::ReservationState::try_from(stored.state) {
+            Ok(stored::ReservationState::Claiming) => ReservationState::Claiming,
+            Ok(stored::ReservationState::Unspecified) => ReservationState::Complete,
+            Ok(stored::ReservationState::Releasing) => ReservationState::Releasing,
+            Err(_) => return Err(format!("no such state: {}", stored.state)),
+        };
         Ok(Reservation {
             id: ReservationId::from_uuid(uuid(&stored.id)?),
             project: parsed(&stored.project)?,
             name: stored.name,
             flavor: stored.flavor,
+            state,
             expires: Wall::from_micros(stored.expires_us),
             created: Wall::from_micros(stored.created_us),
             slots: stored.slots.iter().map(slot).collect::<Result<_, _>>()?,

@@ -125,7 +125,7 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
             maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), request).await.map_err(failed)?
         }
         Request::Reservations(request) => {
-            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            let channel = operator.channel(&target, reservations::ANSWER_WAIT_MAX);
             reservations::ask(channel, request, world.wall()).await.map_err(failed)?
         }
         Request::Placements(request) => {

@@ -25,6 +25,9 @@ use world::World;
 
 use crate::home::Home;
 
+/// The maximum number of parts in a file. The other half of a node's limit is for its driver's.
+const FILE_PARTS_MAX: usize = nodes::PARTS_MAX / 2;
+
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
@@ -133,6 +136,11 @@ fn parse(bytes: &[u8]) -> anyhow::Result<OfferOverrides> {
     }
     let names: BTreeSet<&String> = parts.iter().map(|part| &part.name).collect();
     ensure!(names.len() == parts.len() && !names.contains(&String::new()), "each part needs a name of its own");
+    ensure!(parts.len() <= FILE_PARTS_MAX, "it has {} parts, and the limit is {FILE_PARTS_MAX}", parts.len());
+    for Part { name, resources, .. } in &parts {
+        let (count, limit) = (resources.len(), nodes::PART_CLASSES_MAX);
+        ensure!(count <= limit, "the part {name:?} has {count} resource classes, and the limit is {limit}");
+    }
     let part = |part: Part| driver::Part { name: part.name, resources: part.resources, traits: part.traits };
     Ok(OfferOverrides { adds, withholds, parts: parts.into_iter().map(part).collect() })
 }
@@ -150,6 +158,10 @@ mod tests {
         for bad in [r#"{"add": []}"#, r#"{"adds": ["custom"]}"#, r#"{"parts": [{"name": ""}]}"#, "7", ""] {
             assert!(parse(bad.as_bytes()).is_err(), "{bad}");
         }
+        let parts: Vec<_> =
+            (0..=FILE_PARTS_MAX).map(|number| serde_json::json!({ "name": number.to_string() })).collect();
+        let oversized = parse(serde_json::json!({ "parts": parts }).to_string().as_bytes()).unwrap_err();
+        assert_eq!(oversized.to_string(), "it has 1025 parts, and the limit is 1024");
         assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), OfferOverrides::default());
     }
 

@@ -1,19 +1,22 @@
 //! Reserving capacity for future servers.
 //!
-//! One manifest atomically claims a *slot* for each server, on nodes that the scheduler proposes. A create request that
-//! names the reservation consumes a slot in the commit that accepts it; no usage counter changes. Unused slots are
-//! released when the reservation expires.
+//! A reservation claims a *slot* for each server, on nodes that the scheduler proposes. Slots that exceed one transaction
+//! are claimed and released in [`batches`]; servers can use only a complete reservation. A create request that names the
+//! reservation consumes a slot in the commit that accepts it; no usage counter changes. Unused slots are released when
+//! the reservation expires.
 //!
 //! Expiry is exact and needs no polling ([`spawn_expiry()`]): no slot is handed out after the deadline, even with no
 //! coordinator running, and each coordinator has one timer, for the next expiry.
 //!
 //! Quota is not reserved: the create request that consumes a slot charges it.
 
+mod batches;
 mod expiry;
 mod slots;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,29 +25,32 @@ use placement::{Allocations, Claim, ConsumerId, HolderId, Node};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use rpc::{Peers, Target};
-use slots::{FillOrder, SlotsError};
-use store::{DecodeError, Reader, Record, Revision, Txn, TxnError};
+use store::{DECIDE_TIMEOUT, DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
-use world::Wall;
+use world::{Mono, Wall};
 
+use self::batches::ClaimOutcome;
+use self::slots::{CANDIDATES, Candidates, FillOrder};
 use super::error::AcceptError;
 use super::{Servers, flavors};
 use crate::bounds::Bounds;
 use crate::fields::bytes;
 use crate::location::GroupPlacement;
 use crate::needs::Needs;
-use crate::reservation::{Reservation, ReservationId};
+use crate::reservation::{Reservation, ReservationId, ReservationState};
 use crate::server::Server;
 
 pub use expiry::spawn_expiry;
 /// Maximum total duration of a reservation: a year.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
-/// Maximum slots per reservation, even if a transaction could fit more.
-const SLOTS_MAX: u32 = 100;
-/// Candidate nodes per scheduler call.
-const CANDIDATES: u32 = 16;
-/// Maximum number of scheduler calls for more candidates.
-const SCHEDULER_CALLS_MAX: usize = 8;
+/// Maximum slots per reservation: each server that uses one rewrites the list of the others.
+const SLOTS_MAX: u32 = 2048;
+
+const NEEDS_FORMAT: &str = "So many servers cannot be placed together before the upgrade of this cell is finished. Request \
+    fewer at a time, set min_count below max_count to place them one by one, or ask the operator to run `mainstay upgrade \
+    finish`.";
+const INTERRUPTED: &str = "The reservation was released before all its capacity was claimed, by an operator or because the \
+    claim was too slow. No capacity was reserved: try again.";
 
 /// A request to reserve capacity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +98,7 @@ impl Servers {
     /// Reserves capacity for all of the requested servers, or for none.
     ///
     /// # Errors
-    /// If the request is invalid, capacity is insufficient, or it does not fit in one transaction.
+    /// If the request is invalid, or capacity is insufficient.
     pub async fn reserve(&self, cx: &Cx, new: &NewReservation) -> Result<Reservation, AcceptError> {
         if new.count == 0 || new.count > SLOTS_MAX {
             return Err(AcceptError::Invalid(format!("a reservation is for 1 to {SLOTS_MAX} servers")));
@@ -119,6 +125,7 @@ impl Servers {
             project: new.project.clone(),
             name: new.name.clone(),
             flavor: new.flavor.clone(),
+            state: ReservationState::Complete,
             expires: created + new.duration,
             created,
             slots: (0..new.count).map(|_| ConsumerId::random(cx.world())).collect(),
@@ -134,49 +141,86 @@ impl Servers {
             project: new.project.to_string(),
             ..needs.request()
         });
-        let (mut hosts, mut shortfall) = (Vec::new(), String::new());
-        for _ in 0..SCHEDULER_CALLS_MAX {
-            let more = self.proposals(cx, SelectRequest { excluded: hosts.clone(), ..request.clone() }).await?;
-            if more.hosts.is_empty() {
-                let refusals = more.refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason));
-                shortfall = [shortfall]
-                    .into_iter()
-                    .filter(|text| !text.is_empty())
-                    .chain(refusals)
-                    .collect::<Vec<_>>()
-                    .join(", ");
-                break;
-            }
-            hosts.extend(more.hosts);
-            let taken = self.decide(cx, |reader, txn| {
-                let mut refusal = None;
-                for order in [FillOrder::RoundRobin, FillOrder::Pack] {
-                    let mut candidate = txn.clone();
-                    candidate.create(reservation.key(), reservation.encode());
-                    match slots::allocate(reader, &reservation, &group, &resources, &hosts, order) {
-                        Ok(manifest) => drop(candidate.merge(manifest)),
-                        Err(SlotsError::NoCapacity(reason)) => return Ok(Some(reason)),
-                        Err(SlotsError::Damaged(error)) => return Err(error.into()),
-                    }
-                    match candidate.check() {
-                        Ok(()) => {
-                            *txn = candidate;
-                            return Ok(None);
-                        }
-                        Err(error) => refusal = Some(txn_too_large(error)),
-                    }
-                }
-                refusal.map_or(Ok(None), Err)
-            });
-            match taken.await? {
-                None => return Ok(reservation),
-                Some(reason) => shortfall = reason,
-            }
+        let mut candidates = Candidates::new(&group, &resources, new.count);
+        let Err(error) = Box::pin(self.claim_slots(cx, &reservation, &request, &mut candidates)).await else {
+            return Ok(reservation);
+        };
+        // The undo has its own deadline: the request's may be the reason for the failure.
+        if let Err(error) = self.release_slots(cx, reservation.id, cx.world().now() + DECIDE_TIMEOUT).await {
+            tracing::warn!(reservation = %reservation.id, %error, "could not undo a failed reservation; it will expire");
         }
-        let count = new.count;
-        Err(AcceptError::Conflict(format!(
-            "No valid host was found for {count} servers together. No capacity was reserved: {shortfall}"
-        )))
+        Err(error)
+    }
+
+    /// Claims all slots of `reservation`. If others take capacity meanwhile, the remaining slots get other hosts.
+    async fn claim_slots(
+        &self,
+        cx: &Cx,
+        reservation: &Reservation,
+        request: &SelectRequest,
+        candidates: &mut Candidates<'_>,
+    ) -> Result<(), AcceptError> {
+        let (resources, mut order) = (candidates.resources(), FillOrder::RoundRobin);
+        let mut unclaimed = reservation.slots.clone();
+        while !unclaimed.is_empty() {
+            let refusals = self.find_hosts(cx, request, candidates, unclaimed.len()).await?;
+            let Some(assigned) = candidates.assign(&unclaimed, order) else {
+                let reasons: Vec<String> = candidates.shortage().into_iter().chain(refusals).collect();
+                return Err(AcceptError::Conflict(format!(
+                    "No valid host was found for {} servers together. No capacity was reserved: {}",
+                    reservation.slots.len(),
+                    reasons.join(", ")
+                )));
+            };
+            let mut pending = assigned.as_slice();
+            while !pending.is_empty() {
+                let outcome = self.decide(cx, move |reader, txn| {
+                    Ok(batches::claim(reader, reservation, resources, pending, cx.world().wall(), txn)?)
+                });
+                match outcome.await? {
+                    ClaimOutcome::Claimed(count) => {
+                        candidates.note_claimed(&pending[..count]);
+                        pending = &pending[count..];
+                    }
+                    ClaimOutcome::Shortage { host, free, reason } => {
+                        candidates.note_shortage(host, free, reason);
+                        break;
+                    }
+                    ClaimOutcome::NeedsFormat if order == FillOrder::RoundRobin => {
+                        order = FillOrder::Pack;
+                        break;
+                    }
+                    ClaimOutcome::NeedsFormat => return Err(AcceptError::Invalid(NEEDS_FORMAT.into())),
+                    ClaimOutcome::Interrupted => return Err(AcceptError::Busy(INTERRUPTED.into())),
+                }
+            }
+            let left: BTreeSet<ConsumerId> = pending.iter().map(|slot| slot.id).collect();
+            unclaimed.retain(|slot| left.contains(slot));
+        }
+        Ok(())
+    }
+
+    /// Adds hosts to `candidates` until they suffice for `wanted` slots. If the scheduler has no more, returns its reasons.
+    async fn find_hosts(
+        &self,
+        cx: &Cx,
+        request: &SelectRequest,
+        candidates: &mut Candidates<'_>,
+        wanted: usize,
+    ) -> Result<Vec<String>, AcceptError> {
+        while candidates.needs_hosts(wanted) {
+            let excluded = candidates.proposed().to_vec();
+            let SelectResponse { hosts: mut names, refusals, .. } =
+                self.proposals(cx, SelectRequest { excluded, ..request.clone() }).await?;
+            names.retain(|name| !candidates.proposed().contains(name));
+            if names.is_empty() {
+                candidates.add(names, Vec::new());
+                return Ok(refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason)).collect());
+            }
+            let hosts = self.view().read(|reader| candidates.measure(reader, &names)).await??;
+            candidates.add(names, hosts);
+        }
+        Ok(Vec::new())
     }
 
     async fn proposals(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, AcceptError> {
@@ -227,27 +271,44 @@ impl Servers {
     /// # Errors
     /// If the reservation does not exist.
     pub async fn release_reservation(&self, cx: &Cx, id: &str) -> Result<(), AcceptError> {
-        self.decide(cx, |reader, txn| {
-            let (reservation, revision) = required(reader, id, Wall::default())?;
-            txn.merge(release_txn(reader, &reservation, revision)?);
-            Ok(())
-        })
-        .await
+        let parsed = id.parse().map_err(|_| not_found(id))?;
+        if self.release_slots(cx, parsed, cx.deadline()).await? { Ok(()) } else { Err(not_found(id)) }
+    }
+
+    /// Deletes a reservation in any state, with its slots. Returns whether it existed.
+    async fn release_slots(&self, cx: &Cx, id: ReservationId, deadline: Mono) -> Result<bool, AcceptError> {
+        let mut has_begun = false;
+        loop {
+            let released = self.view().decide_until(deadline, |reader, txn| {
+                let Some(found) = reader.get::<Reservation>(&id)? else { return Ok::<_, AcceptError>(None) };
+                Ok(Some(batches::release(reader, found, cx.world().wall(), txn)?))
+            });
+            match released.await?.value {
+                Some(true) => return Ok(true),
+                Some(false) => has_begun = true,
+                // A coordinator may have released the rest.
+                None => return Ok(has_begun),
+            }
+        }
     }
 }
 
-/// A reservation that has not expired at `now`.
-fn required(reader: &Reader<'_>, id: &str, now: Wall) -> Result<(Reservation, Revision), AcceptError> {
-    let missing = || AcceptError::NotFound { kind: "Reservation", id: id.to_owned() };
-    let parsed: ReservationId = id.parse().map_err(|_| missing())?;
-    reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| reservation.expires > now).ok_or_else(missing)
+fn not_found(id: &str) -> AcceptError {
+    AcceptError::NotFound { kind: "Reservation", id: id.to_owned() }
 }
 
-fn txn_too_large(error: TxnError) -> AcceptError {
-    AcceptError::Invalid(format!(
-        "So many servers cannot be placed together: they do not fit in one transaction ({error}). Request \
-         fewer at a time, or set min_count below max_count to place them one by one"
-    ))
+/// A complete reservation that has not expired at `now`.
+fn required(reader: &Reader<'_>, id: &str, now: Wall) -> Result<(Reservation, Revision), AcceptError> {
+    let parsed: ReservationId = id.parse().map_err(|_| not_found(id))?;
+    let found = reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| reservation.expires > now);
+    let (reservation, revision) = found.ok_or_else(|| not_found(id))?;
+    match reservation.state {
+        ReservationState::Complete => Ok((reservation, revision)),
+        ReservationState::Claiming => Err(AcceptError::Conflict(format!(
+            "The reservation {id} is still claiming its capacity. Try again when it is complete."
+        ))),
+        ReservationState::Releasing => Err(not_found(id)),
+    }
 }
 
 /// Adds to `txn` the transfer of a slot of reservation `id` to the operation that builds the new server.
@@ -261,12 +322,13 @@ pub(crate) fn consume_slot(
 ) -> Result<(), AcceptError> {
     let (mut reservation, revision) = required(reader, id, now)?;
     if reservation.project != server.project {
-        return Err(AcceptError::NotFound { kind: "Reservation", id: id.to_owned() });
+        return Err(not_found(id));
     }
     let mut at = None;
-    for (number, slot) in reservation.slots.iter().enumerate() {
+    for (number, slot) in reservation.slots.iter().enumerate().rev() {
         if slot_matches(reader, *slot, server)? {
             at = Some(number);
+            break;
         }
     }
     let slot = at.map(|at| reservation.slots.remove(at)).ok_or_else(|| {
@@ -300,14 +362,4 @@ fn slot_matches(reader: &Reader<'_>, slot: ConsumerId, server: &Server) -> Resul
         server.zone.as_ref().is_none_or(|zone| node.zone == *zone)
             && server.requested_host.as_ref().is_none_or(|host| node.name == *host)
     }))
-}
-
-/// A transaction that deletes a reservation and releases its unused slots.
-fn release_txn(reader: &Reader<'_>, reservation: &Reservation, revision: Revision) -> Result<Txn, DecodeError> {
-    let mut txn = Txn::new();
-    txn.remove(reservation.key(), revision);
-    for slot in &reservation.slots {
-        placement::claim::release_guarded(reader, *slot, &mut txn)?;
-    }
-    Ok(txn)
 }

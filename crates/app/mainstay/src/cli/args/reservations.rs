@@ -22,7 +22,7 @@ pub enum ReservationsCommand {
         /// The flavor's name or id.
         #[arg(long)]
         flavor: String,
-        /// The number of servers.
+        /// The number of servers, at most 2048.
         #[arg(long, default_value = "1")]
         count: u32,
         /// How long to reserve, such as 90s, 30m, 12h or 7d.

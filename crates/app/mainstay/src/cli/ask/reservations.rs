@@ -1,19 +1,28 @@
 //! Reservations: requests and output.
 
+use std::time::Duration;
+
 use proto::reservation::v1 as wire;
 use proto::reservation::v1::reservations_service_client::ReservationsServiceClient;
 use rpc::Channel;
 use serde_json::{Value, json};
-use servers::ReservationId;
+use servers::{ReservationId, ReservationState};
 use tonic::Status;
 use world::Wall;
 
 use crate::cli::request::ReservationsRequest;
 use crate::cli::table::{columns, span};
 
+/// The timeout of a request: a large reservation takes a hundred commits or more.
+pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The maximum size of a response, which names the host of every slot.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of hosts that a row of the table names.
+const HOSTS_NAMED_MAX: usize = 16;
+
 /// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(channel: Channel, request: ReservationsRequest, now: Wall) -> Result<(String, Value), Status> {
-    let mut client = ReservationsServiceClient::new(channel);
+    let mut client = ReservationsServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let one = |reservation: Option<wire::Reservation>| {
         let reservation = reservation.unwrap_or_default();
         (table(std::slice::from_ref(&reservation), now), reservation_json(&reservation))
@@ -39,7 +48,14 @@ fn table(all: &[wire::Reservation], now: Wall) -> String {
         let mut hosts = reservation.hosts.clone();
         hosts.sort();
         hosts.dedup();
-        let (slots, hosts) = (reservation.hosts.len().to_string(), hosts.join(" "));
+        if hosts.len() > HOSTS_NAMED_MAX {
+            let others = hosts.split_off(HOSTS_NAMED_MAX).len();
+            hosts.push(format!("and {others} more (--json lists all)"));
+        }
+        let slots = match reservation.state.as_str() {
+            "" => reservation.hosts.len().to_string(),
+            state => format!("{} ({state})", reservation.hosts.len()),
+        };
         vec![
             reservation.id.clone(),
             reservation.name.clone(),
@@ -47,7 +63,7 @@ fn table(all: &[wire::Reservation], now: Wall) -> String {
             reservation.flavor.clone(),
             slots,
             left,
-            hosts,
+            hosts.join(" "),
         ]
     };
     let rows: Vec<Vec<String>> = all.iter().map(row).collect();
@@ -55,6 +71,7 @@ fn table(all: &[wire::Reservation], now: Wall) -> String {
 }
 
 fn reservation_json(reservation: &wire::Reservation) -> Value {
+    let state = if reservation.state.is_empty() { ReservationState::Complete.name() } else { &reservation.state };
     json!({ "id": reservation.id, "name": reservation.name, "project": reservation.project, "flavor": reservation.flavor,
-            "expires_us": reservation.expires_us, "hosts": reservation.hosts })
+            "expires_us": reservation.expires_us, "hosts": reservation.hosts, "state": state })
 }

@@ -3,6 +3,8 @@
 //! Every coordinator watches the records and has a timer for the next expiry. The coordinator ranked first for a
 //! reservation releases it immediately; each further one would do so a second after the previous one. The store
 //! serializes concurrent releases. Without reservations, the task is idle.
+//!
+//! The same timer undoes a reservation whose creator has stopped between two batches, and finishes an interrupted release.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use futures_util::future::{Either, select};
 use store::{DecideError, DecideOutcome, DecodeError, Reader, Record, Revision, View, WatchError};
 use world::{Wall, World};
 
-use super::release_txn;
-use crate::reservation::Reservation;
+use super::batches;
+use crate::reservation::{Reservation, ReservationState};
 
 /// The additional delay per coordinator rank.
 const STAGGER: Duration = Duration::from_secs(1);
@@ -82,19 +84,21 @@ impl ExpiryReconciler {
         reservation.expires + STAGGER * rendezvous::rank(operation, &self.own, owners.iter().map(String::as_str))
     }
 
+    /// Releases one batch of slots. The reservation stays due until the last.
     async fn expire(&self, reservation: &Reservation) -> Result<(), DecodeError> {
         let now = self.world.wall();
         let ended = self.view.decide(|reader, txn| match reader.get::<Reservation>(&reservation.id)? {
-            Some((reservation, revision)) if reservation.expires <= now => {
-                *txn = release_txn(reader, &reservation, revision)?;
-                Ok(())
-            }
+            Some(found) if found.0.expires <= now => Ok(batches::release(reader, found, now, txn)?),
             // Another coordinator has expired it, or it was extended.
-            Some(_) | None => Ok(()),
+            Some(_) | None => Ok(false),
         });
         match ended.await {
-            Ok(DecideOutcome { revision: Some(revision), .. }) => {
-                tracing::info!(reservation = %reservation.id, places = reservation.slots.len(), "a reservation has expired");
+            Ok(DecideOutcome { revision: Some(revision), value: is_last }) => {
+                if reservation.state == ReservationState::Claiming {
+                    tracing::warn!(reservation = %reservation.id, "releasing a reservation that was not completed");
+                } else if is_last {
+                    tracing::info!(reservation = %reservation.id, "a reservation has expired");
+                }
                 let _best_effort = self.view.reach(revision).await;
             }
             Ok(DecideOutcome { revision: None, .. }) => {}

@@ -2,29 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use placement::{Allocations, Claim, ClaimError, Holder, Manifest, Node};
-use store::{DecodeError, Reader, Txn};
+use placement::{ConsumerId, Node, ProviderId};
+use store::{DecodeError, Reader};
 
 use crate::location::GroupPlacement;
-use crate::reservation::{CONSUMER, Reservation};
 
+/// Candidate hosts per scheduler call.
+pub(super) const CANDIDATES: u32 = 16;
+/// How many more hosts than slots are considered: a proposed host may be full by now, or too small for an affinity group.
+const SPARE_HOSTS_MAX: usize = 128;
 /// The reason reported if no host gives a more specific one.
 const TOO_FEW: &str = "there are too few hosts";
-
-/// Why the slots cannot be allocated.
-#[derive(Debug)]
-pub(super) enum SlotsError {
-    /// These hosts lack the capacity.
-    NoCapacity(String),
-    /// A record cannot be read.
-    Damaged(DecodeError),
-}
-
-impl From<DecodeError> for SlotsError {
-    fn from(error: DecodeError) -> SlotsError {
-        SlotsError::Damaged(error)
-    }
-}
 
 /// The order in which hosts are used, unless the server group's policy decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,83 +23,140 @@ pub(super) enum FillOrder {
     Pack,
 }
 
-/// Claims a slot for each server on `hosts`, subject to capacity and the server group's policy.
-pub(super) fn allocate(
-    reader: &Reader<'_>,
-    reservation: &Reservation,
-    group: &GroupPlacement,
-    resources: &BTreeMap<String, u64>,
-    hosts: &[String],
-    order: FillOrder,
-) -> Result<Txn, SlotsError> {
-    let mut nodes = Vec::new();
-    for host in hosts {
-        nodes.extend(reader.get::<Node>(host)?.map(|(node, _)| node));
-    }
-    if group.policy != "affinity" {
-        return allocate_among(reader, reservation, group, resources, nodes, order);
-    }
-    // All on the first host that has capacity for all.
-    let mut refusal = TOO_FEW.to_owned();
-    for node in nodes {
-        match allocate_among(reader, reservation, group, resources, vec![node], order) {
-            Err(SlotsError::NoCapacity(reason)) => refusal = reason,
-            ended => return ended,
-        }
-    }
-    Err(SlotsError::NoCapacity(refusal))
+/// A slot with its host.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub(super) id: ConsumerId,
+    /// The host's position among the candidates.
+    pub(super) host: usize,
+    /// The host's provider.
+    pub(super) provider: ProviderId,
 }
 
-fn allocate_among(
-    reader: &Reader<'_>,
-    reservation: &Reservation,
-    group: &GroupPlacement,
-    resources: &BTreeMap<String, u64>,
-    mut nodes: Vec<Node>,
-    order: FillOrder,
-) -> Result<Txn, SlotsError> {
-    let mut manifest = Manifest::new(reader);
-    let mut next = 0;
-    nodes.retain(|node| group.free_slots(&node.name) > 0);
-    // How many more servers of the group each node may have.
-    let mut remaining: Vec<u32> = nodes.iter().map(|node| group.free_slots(&node.name)).collect();
-    for slot in &reservation.slots {
-        let (at, takes) = first_fit(&manifest, &nodes, next, resources)?;
-        let claim = Claim {
-            consumer: *slot,
-            holder: Holder::Consumer,
-            allocations: takes,
-            project: reservation.project.to_string(),
-            user: String::new(),
-            consumer_type: CONSUMER.into(),
-            changes: 0,
-            client_updated: None,
+/// A proposed host.
+pub(super) struct Host {
+    provider: ProviderId,
+    /// The number of further slots that its capacity and the server group allow.
+    free: u32,
+    /// The number of slots that are claimed on it.
+    claimed: u32,
+    /// The resource that it runs out of.
+    shortage: Option<String>,
+}
+
+/// The hosts that the scheduler has proposed for one reservation, best first.
+pub(super) struct Candidates<'a> {
+    group: &'a GroupPlacement,
+    resources: &'a BTreeMap<String, u64>,
+    /// The number of slots of the complete reservation.
+    count: u32,
+    hosts: Vec<Host>,
+    /// All proposals, including hosts that no longer exist.
+    proposed: Vec<String>,
+    /// Whether the scheduler had fewer hosts than it was last asked for.
+    is_last_page: bool,
+}
+
+impl<'a> Candidates<'a> {
+    /// No hosts yet, for `count` slots of `resources` each.
+    pub(super) fn new(group: &'a GroupPlacement, resources: &'a BTreeMap<String, u64>, count: u32) -> Candidates<'a> {
+        Candidates { group, resources, count, hosts: Vec::new(), proposed: Vec::new(), is_last_page: false }
+    }
+
+    /// The amounts of one slot.
+    pub(super) fn resources(&self) -> &'a BTreeMap<String, u64> {
+        self.resources
+    }
+
+    /// The names of all hosts that were proposed.
+    pub(super) fn proposed(&self) -> &[String] {
+        &self.proposed
+    }
+
+    /// Reads the free capacity of the hosts with these names, for [`Candidates::add`].
+    pub(super) fn measure(&self, reader: &Reader<'_>, names: &[String]) -> Result<Vec<Host>, DecodeError> {
+        let mut hosts = Vec::new();
+        for name in names {
+            let Some((node, _)) = reader.get::<Node>(name)? else { continue };
+            let most = self.group.free_slots(name).min(self.count);
+            let fit = placement::fit::count(reader, node.provider, self.resources, most)?;
+            let shortage = fit.shortage.map(|error| error.to_string());
+            hosts.push(Host { provider: node.provider, free: fit.count, claimed: 0, shortage });
+        }
+        Ok(hosts)
+    }
+
+    /// Adds one response of the scheduler.
+    pub(super) fn add(&mut self, names: Vec<String>, hosts: Vec<Host>) {
+        self.is_last_page = names.len() < CANDIDATES as usize;
+        self.proposed.extend(names);
+        self.hosts.extend(hosts);
+    }
+
+    /// Whether to ask the scheduler for more hosts: to fit `wanted` more slots, or to spread them further.
+    pub(super) fn needs_hosts(&self, wanted: usize) -> bool {
+        let usable = self.hosts.iter().filter(|host| host.free + host.claimed > 0).count();
+        let can_spread = !self.is_affine() && !self.is_last_page && usable < self.count as usize;
+        self.proposed.len() < self.count as usize + SPARE_HOSTS_MAX && (can_spread || self.eligible(wanted).is_empty())
+    }
+
+    fn is_affine(&self) -> bool {
+        matches!(self.group.policy.as_str(), "affinity" | "soft-affinity")
+    }
+
+    /// The hosts that `wanted` more slots are divided among, with their positions. Empty if the slots do not fit.
+    fn eligible(&self, wanted: usize) -> Vec<(usize, &Host)> {
+        let mut hosts = self.hosts.iter().enumerate().filter(|(_, host)| host.free > 0);
+        if self.group.policy == "affinity" {
+            // All on the first host that has capacity for all.
+            let has_begun = wanted < self.count as usize;
+            let first = hosts.find(|(_, host)| host.free as usize >= wanted && (host.claimed > 0) == has_begun);
+            return first.into_iter().collect();
+        }
+        let hosts: Vec<_> = hosts.collect();
+        let free: usize = hosts.iter().map(|(_, host)| host.free as usize).sum();
+        if free < wanted { Vec::new() } else { hosts }
+    }
+
+    /// Assigns a host to each of `ids`; `None` if they do not fit. The result is sorted by host, because slots on one host
+    /// share most operations of a transaction.
+    pub(super) fn assign(&self, ids: &[ConsumerId], order: FillOrder) -> Option<Vec<Slot>> {
+        let hosts = self.eligible(ids.len());
+        let chosen: Vec<(usize, &Host)> = if order == FillOrder::Pack || self.is_affine() {
+            let each = hosts.iter().flat_map(|found| std::iter::repeat_n(*found, found.1.free as usize));
+            each.take(ids.len()).collect()
+        } else {
+            // Round N gives a slot to each host that has N so far.
+            let rounds = hosts.iter().map(|(_, host)| host.claimed + host.free).max().unwrap_or(0);
+            let each = (0..rounds).flat_map(|round| {
+                hosts.iter().filter(move |(_, host)| (host.claimed..host.claimed + host.free).contains(&round))
+            });
+            each.take(ids.len()).copied().collect()
         };
-        manifest.take_new(&claim).map_err(|error| SlotsError::NoCapacity(error.to_string()))?;
-        next = if group.policy == "soft-affinity" || order == FillOrder::Pack { at } else { at + 1 };
-        remaining[at] -= 1;
-        if remaining[at] == 0 {
-            (next, _) = (at, (remaining.remove(at), nodes.remove(at)));
-        }
+        let slots = ids.iter().zip(chosen).map(|(id, (at, host))| Slot { id: *id, host: at, provider: host.provider });
+        let mut slots: Vec<Slot> = slots.collect();
+        slots.sort_by_key(|slot| slot.host);
+        (slots.len() == ids.len()).then_some(slots)
     }
-    Ok(manifest.finish())
-}
 
-/// The first of `nodes` with capacity for one more slot, starting at `next` and wrapping around.
-fn first_fit(
-    manifest: &Manifest<'_>,
-    nodes: &[Node],
-    next: usize,
-    resources: &BTreeMap<String, u64>,
-) -> Result<(usize, Allocations), SlotsError> {
-    let mut refusal = TOO_FEW.to_owned();
-    for tried in 0..nodes.len() {
-        let at = (next + tried) % nodes.len();
-        match manifest.divide(nodes[at].provider, resources) {
-            Ok(takes) => return Ok((at, takes)),
-            Err(ClaimError::Damaged(error)) => return Err(error.into()),
-            Err(error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_))) => refusal = error.to_string(),
+    /// Records that `slots` are claimed.
+    pub(super) fn note_claimed(&mut self, slots: &[Slot]) {
+        for slot in slots {
+            let host = &mut self.hosts[slot.host];
+            (host.free, host.claimed) = (host.free - 1, host.claimed + 1);
         }
     }
-    Err(SlotsError::NoCapacity(refusal))
+
+    /// Records that others have claimed capacity on a host, which now fits `free` more slots. Its share always shrinks, so
+    /// a reservation cannot be planned again forever.
+    pub(super) fn note_shortage(&mut self, host: usize, free: u32, reason: String) {
+        let host = &mut self.hosts[host];
+        (host.free, host.shortage) = (free.min(host.free.saturating_sub(1)), Some(reason));
+    }
+
+    /// Why the slots do not fit on the proposed hosts, if there are any.
+    pub(super) fn shortage(&self) -> Option<String> {
+        let last = self.hosts.iter().rev().find_map(|host| host.shortage.clone());
+        (!self.proposed.is_empty()).then(|| last.unwrap_or_else(|| TOO_FEW.to_owned()))
+    }
 }
