@@ -1,6 +1,6 @@
 //! Bloom filters over the trigrams of server names, for searches by regular expression. Pure.
 //!
-//! A name that matches a pattern has all the [`pattern_bits`] among its [`name_bits`]. The converse does not hold, so the
+//! A name that matches a pattern has all the [`pattern_bits`] among its [`name_bits`]. Other names may have them too, so the
 //! caller still runs the pattern on the candidates.
 
 /// The symbols before and after a name. No character has these numbers.
