@@ -13,6 +13,7 @@
 //!
 //! Out of scope: a second process. Others reach this store through the process that has it open.
 
+mod error;
 mod journal;
 mod load;
 mod lock;
@@ -21,7 +22,8 @@ mod open;
 mod rows;
 mod schema;
 
-pub use open::{NoObserver, Observer, OpenError, Settings, open, open_at, open_with};
+pub use error::OpenError;
+pub use open::{NoObserver, Observer, Settings, open, open_at, open_with};
 
 #[cfg(test)]
 mod tests;
