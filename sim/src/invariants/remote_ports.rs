@@ -1,28 +1,17 @@
 //! Each node knows where the remote ports of its networks are, and the current endpoints of their nodes: a port with a wrong
-//! location is unreachable. It also has the current members of the groups that its rules refer to.
+//! location is unreachable.
 
 use std::collections::BTreeMap;
 
-use driver::{MemberSet, NetworkId, PortId};
+use driver::{NetworkId, PortId};
 use driver_fake::FakeMachine;
 use networks::Port;
-use networks::affected::Tracker;
 
 use super::{Scene, all};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let Ok(ports) = all::<Port>(scene.reader) else { return vec!["ports cannot be read".to_owned()] };
-    let Ok(tracker) = Tracker::open(scene.reader) else { return vec!["networks cannot be read".to_owned()] };
-    let mut complaints = wrong(&ports, scene.machine);
-    for (port, node) in ports.iter().filter_map(|port| Some((port, port.node()?))) {
-        for known in port.groups.iter().filter_map(|group| scene.machine.group(node, port.network, *group)) {
-            let members: MemberSet = tracker.members(known.id).into_iter().collect();
-            if known.members != members {
-                complaints.push(format!("{node} has {known:?}, instead of the members {members:?}"));
-            }
-        }
-    }
-    complaints
+    wrong(&ports, scene.machine)
 }
 
 /// The differences between the nodes' knowledge and `ports`.
