@@ -3,6 +3,7 @@
 //! The message is written by the commit that records the fault, so no crash can separate them.
 
 use config::keys::LIMIT_VOLUME_MESSAGES;
+use store::Record;
 use store_format::Mark;
 use volumes::content::NOT_ON_HOST;
 use volumes::{UserMessage, VolumeRecord};
@@ -18,13 +19,15 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let mut complaints: Vec<String> =
         messages.iter().filter(names_node).map(|message| format!("a message names a node: {}", message.text)).collect();
     // Failures at the previous format have no message, and neither have those above the limit.
-    let is_new_cell = scene.reader.entry(&Mark::KEY).is_some_and(|mark| mark.created == mark.modified)
-        && store_format::mark::level(scene.reader).0 == proto::release::Format::CURRENT;
-    if !is_new_cell || messages.len() as u64 >= config::source::cell_integer(scene.reader, LIMIT_VOLUME_MESSAGES.spec())
+    let Some(raised) = scene.reader.entry(&Mark::KEY).map(|mark| mark.modified) else { return complaints };
+    if store_format::mark::level(scene.reader).0 != proto::release::Format::CURRENT
+        || messages.len() as u64 >= config::source::cell_integer(scene.reader, LIMIT_VOLUME_MESSAGES.spec())
     {
         return complaints;
     }
-    for volume in volumes.iter().filter(|volume| volume.project.as_str() == PROJECT) {
+    let is_newer =
+        |volume: &&VolumeRecord| scene.reader.entry(&volume.key()).is_some_and(|entry| entry.created > raised);
+    for volume in volumes.iter().filter(|volume| volume.project.as_str() == PROJECT).filter(is_newer) {
         let Some(fault) = volume.fault.as_ref().filter(|fault| *fault != NOT_ON_HOST) else { continue };
         if !messages.iter().any(|message| message.resource == volume.id) {
             complaints.push(format!("volume {} has the fault \"{fault}\", and no message", volume.id));
