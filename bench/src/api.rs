@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -16,6 +17,10 @@ const PAGE: usize = 1000;
 /// Enough addresses for ten million servers, far more than any benchmark needs.
 const CIDR: &str = "10.0.0.0/8";
 const GATEWAY: &str = "10.0.0.1";
+/// The placeholder for the name in a template.
+const NAME: &str = "NAME";
+const LISTED_WITHIN: Duration = Duration::from_secs(600);
+const LIST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The administrator of a cell, with an open connection.
 pub struct Admin {
@@ -80,11 +85,9 @@ impl Admin {
     }
 
     async fn lift_quotas_of(&mut self, project: &str) -> anyhow::Result<()> {
-        let compute = format!("/compute/v2.1/os-quota-sets/{project}");
-        let limits = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
-        self.send(Method::PUT, &compute, &limits).await?;
-        let network = format!("/network/v2.0/quotas/{project}");
-        self.send(Method::PUT, &network, &json!({ "quota": { "port": -1 } })).await?;
+        for (path, limits) in no_quotas(project) {
+            self.send(Method::PUT, &path, &limits).await?;
+        }
         Ok(())
     }
 
@@ -176,6 +179,25 @@ impl Admin {
         .into()
     }
 
+    /// The template for [`numbered`] of a small server in the default security group.
+    pub fn server_template(&self, networks: &Value) -> String {
+        json!({ "server": { "name": NAME, "flavorRef": "1", "imageRef": self.image, "networks": networks } })
+            .to_string()
+    }
+
+    /// Retries, on new connections, until a starting process returns a page of servers.
+    pub async fn first_page(&self) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        loop {
+            let path = "/compute/v2.1/servers/detail?all_tenants=1&limit=100";
+            match async { self.connect().await?.get(path).await?.is(200)?.json() }.await {
+                Ok(page) => return text(&page, "/servers/0/id").map(drop),
+                Err(error) if begun.elapsed() > LISTED_WITHIN => return Err(error),
+                Err(_) => tokio::time::sleep(LIST_PAUSE).await,
+            }
+        }
+    }
+
     /// The ids of all servers with a status, by paging through the list.
     pub async fn servers(&mut self, status: &str) -> anyhow::Result<Vec<String>> {
         let mut ids = Vec::new();
@@ -191,20 +213,40 @@ impl Admin {
         }
     }
 
-    /// Whether there is any server with a status.
+    /// Whether any project has a server with a status.
     pub async fn any(&mut self, status: &str) -> anyhow::Result<bool> {
-        let list = self.get(&format!("/compute/v2.1/servers?status={status}&limit=1")).await?;
+        let list = self.get(&format!("/compute/v2.1/servers?all_tenants=1&status={status}&limit=1")).await?;
         Ok(list["servers"].as_array().is_some_and(|servers| !servers.is_empty()))
     }
 
     /// The fault message of one server in the state ERROR.
     pub async fn fault(&mut self) -> anyhow::Result<String> {
-        let list = self.get("/compute/v2.1/servers/detail?status=ERROR&limit=1").await?;
+        let list = self.get("/compute/v2.1/servers/detail?all_tenants=1&status=ERROR&limit=1").await?;
         Ok(list["servers"][0]["fault"]["details"].to_string())
     }
 }
 
-fn subject_token(answer: &Answer) -> anyhow::Result<String> {
+/// The paths and bodies that lift a project's quotas on servers and on the resources that they use.
+pub fn no_quotas(project: &str) -> [(String, Value); 2] {
+    let compute = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
+    [
+        (format!("/compute/v2.1/os-quota-sets/{project}"), compute),
+        (format!("/network/v2.0/quotas/{project}"), json!({ "quota": { "port": -1 } })),
+    ]
+}
+
+/// The name of the server with this number. It is not part of another such name.
+pub fn server_name(number: usize) -> String {
+    format!("server-{number:07}")
+}
+
+/// The request for the server with this number.
+pub fn numbered(template: &str, number: usize) -> Bytes {
+    template.replacen(NAME, &server_name(number), 1).into()
+}
+
+/// The token that a login returned.
+pub fn subject_token(answer: &Answer) -> anyhow::Result<String> {
     Ok(answer.headers.get("x-subject-token").context("the response has no token")?.to_str()?.to_owned())
 }
 

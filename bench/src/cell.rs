@@ -152,10 +152,7 @@ impl Cell {
     pub async fn connected(&self, count: usize) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
-            let up = self
-                .operator(&["node", "list"])
-                .await
-                .map(|nodes| nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count());
+            let up = self.nodes_connected().await;
             if up.as_ref().is_ok_and(|up| *up == count) {
                 return Ok(());
             }
@@ -164,6 +161,12 @@ impl Cell {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+    }
+
+    /// The number of nodes that are up.
+    pub async fn nodes_connected(&self) -> anyhow::Result<usize> {
+        let nodes = self.operator(&["node", "list"]).await?;
+        Ok(nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count())
     }
 
     /// Runs an operator command with JSON output.

@@ -23,7 +23,9 @@ mod ports;
 mod reads;
 mod real_server;
 mod restarts;
+mod rounds;
 pub mod rpc;
+pub mod scale;
 mod scheduler;
 mod store;
 mod tokens;
@@ -41,6 +43,10 @@ use crate::table::Row;
 pub enum Figure {
     /// Concurrent server creates until ACTIVE: throughput, cost per server, and that none is lost.
     Creates,
+    /// Creates in consecutive rounds: rate, CPU and memory as the cell fills; then a search, and a list after a restart.
+    Rounds,
+    /// Up to 5,000 nodes and 500,000 servers in 20,000 projects: creates, lists, idle cost and recovery. Only by name.
+    Scale,
     /// Twenty times the capacity in creates: goodput, fairness, a quiet tenant's latency, memory and recovery.
     Overload,
     /// One create at a time.
@@ -99,12 +105,17 @@ pub async fn all(settings: &Settings) -> anyhow::Result<(Vec<Row>, Vec<String>)>
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     for figure in Figure::value_variants() {
         let name = figure.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
-        if !settings.only.is_empty() && !settings.only.contains(figure) {
+        if !is_chosen(*figure, settings) {
             continue;
         }
         eprintln!("=== {name}");
         // Boxed: each is a large future, and only one is alive at a time.
-        match crate::load::local(Box::pin(one(*figure, settings))).await {
+        let measure = async |settings: &Settings| crate::load::local(Box::pin(one(*figure, settings))).await;
+        let measured = match &settings.against_binary {
+            Some(other) => crate::against::compare(settings, other, measure).await,
+            None => measure(settings).await,
+        };
+        match measured {
             Ok(measured) => {
                 measured.iter().for_each(|row| eprintln!("    {}", row.line()));
                 rows.extend(measured);
@@ -120,9 +131,19 @@ pub async fn all(settings: &Settings) -> anyhow::Result<(Vec<Row>, Vec<String>)>
     Ok((rows, failed))
 }
 
+fn is_chosen(figure: Figure, settings: &Settings) -> bool {
+    match (settings.only.is_empty(), &settings.against_binary) {
+        (false, _) => settings.only.contains(&figure),
+        (true, Some(_)) => figure == Figure::Rounds,
+        (true, None) => figure != Figure::Scale,
+    }
+}
+
 async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
     match figure {
         Figure::Creates => creates::measure(settings).await,
+        Figure::Rounds => rounds::measure(settings).await,
+        Figure::Scale => scale::measure(settings).await,
         Figure::Overload => overload::measure(settings).await,
         Figure::Alone => alone::measure(settings).await,
         Figure::Reads => reads::measure(settings).await,

@@ -11,7 +11,7 @@ use cell_tests::IsolatedHost;
 
 use crate::probe::{self, Usage};
 
-const READY_WITHIN: Duration = Duration::from_secs(120);
+const READY_WITHIN: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// The processes of the cell in a home, by name. They are killed on drop.
@@ -31,12 +31,30 @@ impl Fleet {
 
     /// Starts control roles as the process `name`.
     pub async fn serve(&mut self, name: &str, roles: &str, args: &[&str]) -> anyhow::Result<()> {
+        self.spawn_control(name, roles, args)?;
+        self.ready(name).await
+    }
+
+    /// The same, without waiting until it is ready.
+    pub fn spawn_control(&mut self, name: &str, roles: &str, args: &[&str]) -> anyhow::Result<()> {
         let args = [&["serve", "--roles", roles, "--name", name], args].concat();
-        self.start(name, Command::new(&self.binary), &args).await
+        self.spawn(name, Command::new(&self.binary), &args)
     }
 
     /// Starts these fake nodes as one process.
     pub async fn agents(
+        &mut self,
+        name: &str,
+        nodes: &[String],
+        at: &str,
+        on: Option<&IsolatedHost>,
+    ) -> anyhow::Result<()> {
+        self.spawn_agents(name, nodes, at, on)?;
+        self.ready(name).await
+    }
+
+    /// The same, without waiting until it is ready.
+    pub fn spawn_agents(
         &mut self,
         name: &str,
         nodes: &[String],
@@ -55,10 +73,10 @@ impl Fleet {
             }
             None => Command::new(&self.binary),
         };
-        self.start(name, command, &args).await
+        self.spawn(name, command, &args)
     }
 
-    async fn start(&mut self, name: &str, mut command: Command, args: &[&str]) -> anyhow::Result<()> {
+    fn spawn(&mut self, name: &str, mut command: Command, args: &[&str]) -> anyhow::Result<()> {
         let dir = self.home.parent().context("a home has a parent directory")?;
         let out = dir.join(format!("{name}.out"));
         let log = File::options().create(true).append(true).open(dir.join(format!("{name}.log")))?;
@@ -66,6 +84,13 @@ impl Fleet {
         command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(log);
         let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;
         self.running.insert(name.to_owned(), child);
+        Ok(())
+    }
+
+    /// Waits until the process `name` is ready.
+    pub async fn ready(&mut self, name: &str) -> anyhow::Result<()> {
+        let dir = self.home.parent().context("a home has a parent directory")?;
+        let out = dir.join(format!("{name}.out"));
         let begun = Instant::now();
         while !std::fs::read_to_string(&out)?.lines().any(|line| line.starts_with("ready")) {
             let ended = self.running.get_mut(name).and_then(|child| child.try_wait().ok().flatten());

@@ -114,6 +114,12 @@ impl Connection {
         self.extra_header = Some((HeaderName::from_static(name), value));
     }
 
+    /// Sends this token from now on.
+    pub fn set_token(&mut self, token: &str) -> anyhow::Result<()> {
+        self.token = Some(HeaderValue::from_str(token)?);
+        Ok(())
+    }
+
     /// Sends one request and reads its whole response.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Answer> {
         let mut request =

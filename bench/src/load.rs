@@ -12,6 +12,10 @@ use serde::Deserialize;
 use crate::http_client::{Answer, Connection, Endpoint};
 use crate::probe;
 
+/// A request that is refused for this long ends the benchmark.
+const REFUSED_MAX: Duration = Duration::from_secs(120);
+const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
+
 /// The results of a load run.
 #[derive(Debug, Default)]
 pub struct Load {
@@ -116,6 +120,28 @@ pub async fn create_many(connections: &mut [Connection], count: usize, body: &By
     };
     futures_util::future::try_join_all(connections.iter_mut().map(one)).await?;
     Ok(ids.into_inner())
+}
+
+/// Sends a request until admission control accepts it. Returns the response, and the number of refusals.
+pub async fn patiently(
+    connection: &mut Connection,
+    (method, path, body): (Method, &str, &Bytes),
+) -> anyhow::Result<(Answer, usize)> {
+    let (begun, mut refusals) = (Instant::now(), 0);
+    loop {
+        let answer = connection.ask(method.clone(), path, body.clone()).await?;
+        if !answer.headers.contains_key(http::header::RETRY_AFTER) || begun.elapsed() > REFUSED_MAX {
+            return Ok((answer, refusals));
+        }
+        refusals += 1;
+        tokio::time::sleep(REFUSAL_PAUSE).await;
+    }
+}
+
+/// Creates one server, and returns the number of refusals.
+pub async fn create_patiently(connection: &mut Connection, body: &Bytes) -> anyhow::Result<usize> {
+    let (answer, refusals) = patiently(connection, (Method::POST, "/compute/v2.1/servers", body)).await?;
+    answer.is(202).map(|_| refusals)
 }
 
 /// The id in the response to a create.

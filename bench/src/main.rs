@@ -1,8 +1,9 @@
 //! `cargo xtask bench`: a cell's throughput and cost, compared with bare baselines (peers) under the same load.
 //!
 //! ```text
-//! cargo xtask bench                                   all figures, about half an hour
+//! cargo xtask bench                                   all figures but `scale`, about half an hour
 //! cargo xtask bench --only creates --seconds 20       one of them, shorter
+//! cargo xtask bench --against HEAD~5                  the ratios to an earlier revision
 //! cargo xtask bench --binary target/profiling/mainstay --only creates,alone
 //! ```
 //!
@@ -22,6 +23,7 @@
 )]
 #![expect(clippy::disallowed_methods, reason = "a benchmark is about real processes in real time")]
 
+mod against;
 mod api;
 mod cell;
 mod echo;
@@ -40,6 +42,7 @@ mod stats;
 mod syncs;
 mod table;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -50,6 +53,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use figures::Figure;
 use figures::overload::Scenario;
+use figures::scale::Layout;
 
 /// Benchmark Mainstay cells and their components.
 #[derive(Debug, Clone, Parser)]
@@ -58,7 +62,7 @@ pub struct Settings {
     /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Figure>,
-    /// How long to create servers, in seconds [default: 60; 8 for each run of `overload`].
+    /// How long to create servers, in seconds [default: 60; 10 for each of `rounds`; 8 for each run of `overload`].
     #[arg(long)]
     seconds: Option<u64>,
     /// Run only these scenarios of `overload`.
@@ -70,12 +74,34 @@ pub struct Settings {
     /// The binary to measure.
     #[arg(long)]
     binary: PathBuf,
+    /// Also measure this binary, and print ratios. `cargo xtask bench --against REV` builds it from a git revision.
+    /// Without `--only`, the benchmark is `rounds`.
+    #[arg(long)]
+    against_binary: Option<PathBuf>,
+    /// How often each of the two binaries is measured.
+    #[arg(long, default_value = "2")]
+    pairs: NonZeroUsize,
+    /// Number of rounds in `rounds`.
+    #[arg(long, default_value = "4")]
+    rounds: NonZeroUsize,
+    /// Add rounds until the cell has this many servers.
+    #[arg(long, value_name = "SERVERS")]
+    until: Option<usize>,
+    /// Create the servers of `rounds` without a network.
+    #[arg(long)]
+    no_network: bool,
+    /// Run only these layouts of `scale`.
+    #[arg(long, value_delimiter = ',')]
+    layout: Vec<Layout>,
+    /// Divide the sizes of `scale` by this number.
+    #[arg(long, default_value = "1")]
+    shrink: NonZeroUsize,
     /// Number of concurrent clients that create servers.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Number of fake nodes in the cell in which servers are created.
-    #[arg(long, default_value_t = 100)]
-    nodes: usize,
+    /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`].
+    #[arg(long)]
+    nodes: Option<usize>,
     /// Number of servers for the measurements of a full cell.
     #[arg(long, default_value_t = 10_000)]
     servers: usize,
@@ -106,6 +132,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The number of fake nodes.
+    fn nodes(&self) -> usize {
+        self.nodes.unwrap_or(100)
+    }
+
     /// How long to create servers.
     fn span(&self) -> Duration {
         Duration::from_secs(self.seconds.unwrap_or(60))

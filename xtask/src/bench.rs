@@ -5,8 +5,10 @@
 
 use std::ffi::OsString;
 
+use anyhow::Context;
+
 use crate::run::{self, cargo};
-use crate::{paths, sim};
+use crate::{paths, revision, sim};
 
 /// The profile of the load generator.
 const PROFILE: &str = "profiling";
@@ -29,6 +31,7 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
         }
         Some(_) | None => args.to_vec(),
     };
+    let args = with_other_binary(&args)?;
     let is = |words: &[&str]| args.iter().filter_map(|arg| arg.to_str()).any(|arg| words.contains(&arg));
     let asks = is(&["--help", "-h"]);
     run::check(&mut cargo(["build", "--profile", PROFILE, "--package", "bench"]))?;
@@ -46,11 +49,32 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
         command.arg("--binary").arg(paths::target().join("release/mainstay"));
     }
     let figures = args.iter().skip_while(|arg| *arg != "--only").nth(1).and_then(|only| only.to_str());
-    if !asks && figures.is_none_or(|only| only.contains("volumes")) {
+    if !asks && figures.map_or(!is(&["--against-binary"]), |only| only.contains("volumes")) {
         crate::packages::for_pools()?;
     }
     if !asks {
         guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;
     }
     run::check(&mut command)
+}
+
+/// Replaces `--against REV` with the path of that revision's optimised binary, which is built unless it is cached.
+fn with_other_binary(args: &[OsString]) -> anyhow::Result<Vec<OsString>> {
+    let (mut replaced, mut args) = (Vec::new(), args.iter());
+    while let Some(arg) = args.next() {
+        let revision = match arg.to_str() {
+            Some("--against") => {
+                Some(args.next().and_then(|next| next.to_str()).context("--against needs a git revision")?)
+            }
+            Some(other) => other.strip_prefix("--against="),
+            None => None,
+        };
+        match revision {
+            Some(name) => {
+                replaced.extend(["--against-binary".into(), revision::binary(&revision::resolve(name)?, true)?.into()]);
+            }
+            None => replaced.push(arg.clone()),
+        }
+    }
+    Ok(replaced)
 }

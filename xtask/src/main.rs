@@ -18,6 +18,7 @@ mod proto;
 mod python;
 mod qemu;
 mod released;
+mod revision;
 mod run;
 mod servers;
 mod sim;

@@ -1,15 +1,15 @@
 //! `cargo xtask upgrade`: builds the previous release and the working tree, and runs cells that switch between the two.
 //!
 //! The scenarios with fake guests are the program `upgrade` beside the tests of whole cells; [`packages`] has the one with real
-//! guests. The previous release is built from git in a temporary directory, and only its stripped binary is cached.
+//! guests.
 
 mod packages;
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 
+use crate::revision::{self, build_mainstay, profile_dir};
 use crate::{paths, run};
 
 /// The commit of release 0.1.0.
@@ -55,8 +55,8 @@ pub(crate) fn suite() -> anyhow::Result<()> {
 pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
     crate::packages::for_tests()?;
     crate::packages::for_packages()?;
-    let commit = resolve(&options.from)?;
-    let previous = previous_binary(&commit, options.release)?;
+    let commit = revision::resolve(&options.from)?;
+    let previous = revision::binary(&commit, options.release)?;
     let mut failed = Vec::new();
     for (scenario, name) in
         [(Scenario::Cluster, "cluster"), (Scenario::Single, "single"), (Scenario::Packages, "packages")]
@@ -94,50 +94,4 @@ fn with_fake_guests(scenario: &str, previous: &Path, options: &Options) -> anyho
     command.arg("--dir").arg(target.join("upgrade"));
     command.args(options.seed.map(|seed| format!("--seed={seed}")));
     run::check(&mut command)
-}
-
-/// The full hash of a revision.
-fn resolve(revision: &str) -> anyhow::Result<String> {
-    let mut git = run::command("git");
-    git.args(["rev-parse", "--verify", "--end-of-options", &format!("{revision}^{{commit}}")]);
-    let hash = run::output(&mut git).with_context(|| {
-        format!("revision {revision} is not in this repository. In a shallow clone, run `git fetch --unshallow`")
-    })?;
-    Ok(hash.trim().to_owned())
-}
-
-/// The stripped binary of a commit, which is built unless it is cached.
-fn previous_binary(commit: &str, optimised: bool) -> anyhow::Result<PathBuf> {
-    let cache = paths::target().join("releases").join(commit).join(profile_dir(optimised));
-    let binary = cache.join("mainstay");
-    if binary.exists() {
-        return Ok(binary);
-    }
-    println!("building {commit}; this takes several minutes, once");
-    let temporary = tempfile::Builder::new().prefix("mainstay-release-").tempdir()?;
-    let (source, target) = (temporary.path().join("source"), temporary.path().join("target"));
-    // A clone and not an archive, because the build asks git for its commit.
-    run::check(run::command("git").args(["clone", "--quiet", "--shared", "--no-checkout", "."]).arg(&source))?;
-    run::check(run::command("git").current_dir(&source).args(["checkout", "--quiet", "--detach", commit]))?;
-    let mut build = build_mainstay(optimised);
-    run::check(build.current_dir(&source).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
-
-    // An interrupted run must not leave a partial binary in the cache.
-    fs::create_dir_all(&cache)?;
-    let partial = binary.with_extension("partial");
-    run::check(
-        run::command("strip").arg("-o").arg(&partial).arg(target.join(profile_dir(optimised)).join("mainstay")),
-    )?;
-    fs::rename(&partial, &binary)?;
-    Ok(binary)
-}
-
-fn build_mainstay(optimised: bool) -> std::process::Command {
-    let mut build = run::cargo(["build", "--locked", "--package", "mainstay", "--bin", "mainstay"]);
-    build.args(optimised.then_some("--release"));
-    build
-}
-
-fn profile_dir(optimised: bool) -> &'static str {
-    if optimised { "release" } else { "debug" }
 }

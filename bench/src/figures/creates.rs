@@ -48,7 +48,7 @@ struct Counts {
 type Tracing = Option<(Syncs, Syncs)>;
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes)).await?;
+    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
     let rows = within(&mut cell, settings).await?;
     cell.end().await?;
     Ok(rows)
@@ -151,7 +151,7 @@ fn pace(load: &Load, seconds: f64, settings: &Settings) -> Vec<Row> {
          {last:.0}/s), the last one ACTIVE {:.1} s after the last request",
         settings.clients,
         settings.span().as_secs(),
-        settings.nodes,
+        settings.nodes(),
         load.rate(),
         seconds - load.seconds,
     );

@@ -34,7 +34,7 @@ struct Point {
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes)).await?;
+    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
     let (points, seconds) = points(&mut cell, settings).await?;
     cell.end().await?;
     let (first, last) = points.first().zip(points.last()).context("nothing was measured")?;

@@ -16,7 +16,7 @@ const CLIENTS: usize = 16;
 const REST: Duration = Duration::from_secs(3);
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let plan = Plan::fake(settings.nodes);
+    let plan = Plan::fake(settings.nodes());
     let mut new_s = Vec::new();
     for _ in 0..NEW_CELLS {
         let (cell, took) = Cell::new(settings, plan).await?;
@@ -45,11 +45,11 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let again = cell.memory()?;
     cell.end().await?;
     let servers = settings.servers;
-    let nodes = format!("PSS of control and agent process, {} fake nodes", settings.nodes);
+    let nodes = format!("PSS of control and agent process, {} fake nodes", settings.nodes());
     Ok(vec![
         Row::new("exec to ready, new cell", median(&new_s), "s")
             .aim(Aim::AtMost(2.0))
-            .against(format!("median of {NEW_CELLS}, {} fake nodes", settings.nodes)),
+            .against(format!("median of {NEW_CELLS}, {} fake nodes", settings.nodes())),
         Row::new(format!("exec to ready, {servers} servers"), median(&ready_s), "s")
             .aim(Aim::AtMost(1.0))
             .against(format!("median of {STARTS}, each after kill -9 of all daemons")),

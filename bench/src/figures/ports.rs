@@ -67,10 +67,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
 
     let mut rows = Vec::new();
     let closed = admin.closed_group().await?;
-    // The port's own node gets it with the build command, and only needs the group update.
-    for (group, label, own) in
-        [(closed, "one more port", 0), ("default", "one more port, in a group that all ports allow", 1)]
-    {
+    for (group, label) in [(closed, "one more port"), ("default", "one more port, in a group that all ports allow")] {
         let network = admin.large_network().await?;
         let body = admin.server_in(&json!([{ "uuid": network }]), group);
         fill(&mut admin, CLIENTS, &body, PORTS).await?;
@@ -78,7 +75,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         let nodes = nodes_of(&mut admin).await?;
         let mut known_ms = Vec::new();
         for _ in 0..CHANGES {
-            known_ms.push(testbed.until_known(&body, nodes - 1 + own).await?);
+            known_ms.push(testbed.until_known(&body, nodes).await?);
             testbed.settle().await?;
         }
         let alone = testbed.cost(&admin.server_in(&json!("none"), "default")).await?;

@@ -43,8 +43,8 @@ pub struct Testbed {
 
 impl Testbed {
     pub async fn start(settings: &Settings, fault: Fault) -> anyhow::Result<Testbed> {
-        let slow_count = if fault == Fault::SlowNode { settings.nodes.div_ceil(NODES_PER_SLOW_NODE) } else { 0 };
-        let normal_count = settings.nodes.saturating_sub(slow_count).max(1);
+        let slow_count = if fault == Fault::SlowNode { settings.nodes().div_ceil(NODES_PER_SLOW_NODE) } else { 0 };
+        let normal_count = settings.nodes().saturating_sub(slow_count).max(1);
         let cell = Cell::settled(settings, Plan::fake(normal_count)).await?;
         let mut testbed = Testbed { fleet: None, cell, slow_nodes: Vec::new(), slow: None };
         match fault {

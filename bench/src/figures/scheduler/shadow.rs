@@ -17,7 +17,7 @@ const SHADOW_POLICY: &str = "pack=1, balance=0.5, images=0.5";
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let cell = Cell::settled(settings, Plan::fake(settings.nodes)).await?;
+    let cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
     let mut admin = Admin::of(&cell).await?;
     admin.lift_quotas().await?;
     let network = admin.large_network().await?;

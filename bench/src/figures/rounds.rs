@@ -1,0 +1,161 @@
+//! Server creates in consecutive rounds in one cell: whether the rate and the cost stay the same as the cell fills.
+//!
+//! Each round lasts until all its servers are ACTIVE. The filled cell is then searched, killed and listed again.
+
+use std::cell::Cell as Counter;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use futures_util::future::try_join;
+use serde_json::json;
+
+use super::creates::drain;
+use crate::Settings;
+use crate::api::{self, Admin};
+use crate::cell::{Cell, Plan};
+use crate::http_client::Connection;
+use crate::stats::median;
+use crate::table::{Aim, Row};
+use crate::{load, probe};
+
+const NODES: usize = 50;
+const ROUND_SECONDS: u64 = 10;
+/// Idle time before memory is measured.
+const REST: Duration = Duration::from_secs(3);
+const SEARCHES: usize = 21;
+
+/// The results of one round.
+struct Round {
+    servers: usize,
+    refused: usize,
+    seconds: f64,
+    control_ms: f64,
+    agents_ms: f64,
+}
+
+impl Round {
+    fn rate(&self) -> f64 {
+        self.servers as f64 / self.seconds
+    }
+}
+
+pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
+    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes.unwrap_or(NODES))).await?;
+    let mut admin = Admin::of(&cell).await?;
+    admin.lift_quotas().await?;
+    let networks = if settings.no_network { json!("none") } else { json!([{ "uuid": admin.large_network().await? }]) };
+    let template = admin.server_template(&networks);
+    let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
+    if settings.no_network {
+        // The first microversion that accepts "none".
+        let version = http::HeaderValue::from_static("compute 2.37");
+        connections.iter_mut().for_each(|connection| connection.set_header("openstack-api-version", version.clone()));
+    }
+    let span = Duration::from_secs(settings.seconds.unwrap_or(ROUND_SECONDS));
+    let empty = probe::memory(cell.control()?)?;
+    let (mut rounds, mut servers) = (Vec::new(), 0);
+    while rounds.len() < settings.rounds.get() || servers < settings.until.unwrap_or_default() {
+        let round = round(&cell, &mut admin, &mut connections, span, (&template, servers)).await?;
+        servers += round.servers;
+        eprintln!(
+            "    {:.0}/s up to {servers} servers, {} refusals; control {:.2} ms, agents {:.2} ms",
+            round.rate(),
+            round.refused,
+            round.control_ms,
+            round.agents_ms
+        );
+        rounds.push(round);
+    }
+    drop(connections);
+    let mut rows = rates(&rounds, settings, span);
+    tokio::time::sleep(REST).await;
+    let grown = probe::memory(cell.control()?)?.saturating_sub(empty);
+    let agents: u64 = cell.agents().iter().map(|pid| probe::memory(*pid)).sum::<anyhow::Result<_>>()?;
+    let name = api::server_name(servers / 2);
+    rows.extend([
+        Row::new("servers at the end", servers as f64, ""),
+        Row::new("memory of the agents", agents as f64 / 1e6, "MB").against("PSS"),
+        Row::new("memory of the control process per server", grown as f64 / servers as f64 / 1e3, "kB")
+            .aim(Aim::AtMost(4.0))
+            .against("growth of its PSS, including buffers of fixed size"),
+        Row::new("search by exact name", search(&mut admin, &format!("%5E{name}$")).await?, "ms").aim(Aim::AtMost(2.0)),
+        Row::new("search by part of a name", search(&mut admin, &name).await?, "ms"),
+        Row::new("first list after a restart", first_list(&mut cell, &admin).await?, "s")
+            .aim(Aim::AtMost(0.5))
+            .against("from exec, after kill -9 of all daemons"),
+    ]);
+    cell.nodes_up().await?;
+    cell.end().await?;
+    Ok(rows)
+}
+
+/// Creates servers for `span`, numbered from `first`.
+async fn round(
+    cell: &Cell,
+    admin: &mut Admin,
+    connections: &mut [Connection],
+    span: Duration,
+    (template, first): (&str, usize),
+) -> anyhow::Result<Round> {
+    let (next, refused) = (Counter::new(first), Counter::new(0));
+    let (before, store_before, begun) = (cell.used()?, cell.store_used()?, Instant::now());
+    let create = async |_, connection: &mut Connection| {
+        let body = api::numbered(template, next.replace(next.get() + 1));
+        let refusals = load::create_patiently(connection, &body).await?;
+        refused.set(refused.get() + refusals);
+        Ok(())
+    };
+    load::each(connections, span, create).await?;
+    drain(admin).await?;
+    let (seconds, after, servers) = (begun.elapsed().as_secs_f64(), cell.used()?, next.get() - first);
+    let control_ms = after.0.since(before.0).cpu_ms + cell.store_used()?.since(store_before).cpu_ms;
+    Ok(Round {
+        servers,
+        refused: refused.get(),
+        seconds,
+        control_ms: control_ms / servers as f64,
+        agents_ms: after.1.since(before.1).cpu_ms / servers as f64,
+    })
+}
+
+fn rates(rounds: &[Round], settings: &Settings, span: Duration) -> Vec<Row> {
+    let (Some(first), Some(last)) = (rounds.first(), rounds.last()) else { return Vec::new() };
+    let how = format!(
+        "{} clients, {} fake nodes, {} rounds of {} s",
+        settings.clients,
+        settings.nodes.unwrap_or(NODES),
+        rounds.len(),
+        span.as_secs()
+    );
+    let target = if settings.no_network { 4000.0 } else { 3000.0 };
+    let mut rows = vec![
+        Row::new("first round: servers created to ACTIVE", first.rate(), "/s").aim(Aim::AtLeast(target)).against(how),
+        Row::new("last round: servers created to ACTIVE", last.rate(), "/s"),
+        Row::new("last round to first", 100.0 * last.rate() / first.rate(), "%").aim(Aim::AtLeast(90.0)),
+    ];
+    for (name, round) in [("first", first), ("last", last)] {
+        rows.push(Row::new(format!("{name} round: CPU of control and store per create"), round.control_ms, "ms"));
+        rows.push(Row::new(format!("{name} round: CPU of the agents per create"), round.agents_ms, "ms"));
+    }
+    rows
+}
+
+/// The median time of a search that finds one server, in milliseconds.
+async fn search(admin: &mut Admin, pattern: &str) -> anyhow::Result<f64> {
+    let mut took_ms = Vec::new();
+    for _ in 0..SEARCHES {
+        let begun = Instant::now();
+        let found = admin.get(&format!("/compute/v2.1/servers?name={pattern}")).await?;
+        took_ms.push(begun.elapsed().as_secs_f64() * 1e3);
+        ensure!(found["servers"].as_array().map(Vec::len) == Some(1), "the search for {pattern} found {found}");
+    }
+    Ok(median(&took_ms))
+}
+
+/// Seconds from exec to the first page of servers.
+async fn first_list(cell: &mut Cell, admin: &Admin) -> anyhow::Result<f64> {
+    cell.kill().await?;
+    let begun = Instant::now();
+    let listed = async { admin.first_page().await.map(|()| begun.elapsed().as_secs_f64()) };
+    Ok(try_join(listed, cell.start()).await?.0)
+}
