@@ -103,8 +103,9 @@ impl Identity {
 
     /// A new EC2 key pair, as [`NewUserCredential::blob`].
     pub fn new_ec2_pair(&self) -> String {
-        let word = || hex::encode(self.world.random::<16>());
-        json!({ "access": word(), "secret": word() }).to_string()
+        let random = self.world.random::<32>();
+        let (access, secret) = (hex::encode(&random[..16]), hex::encode(&random[16..]));
+        json!({ "access": access, "secret": secret }).to_string()
     }
 
     /// Updates a credential. Tokens obtained with it are invalidated if anything that they depend on changes.

@@ -123,9 +123,12 @@ fn created_response(cx: &RequestCx, parsed: &ParsedRequest, server: &Server) -> 
 /// A password with an upper-case letter, a lower-case letter and a digit, as Windows requires.
 pub(super) fn password(cloud: &Compute) -> String {
     let kinds = [&b"abcdefghijkmnpqrstuvwxyz"[..], b"ABCDEFGHJKLMNPQRSTUVWXYZ", b"23456789"];
-    let letter = |kind: &[u8]| char::from(kind[cloud.world.random_below(kind.len() as u64) as usize]);
+    // One long request: short ones are served from a reserve in memory, which is not meant for secrets.
+    let random = cloud.world.random::<{ 8 * PASSWORD_CHARS }>();
+    let numbers = random.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+    let letter = |(kind, number): (&[u8], u64)| char::from(kind[(number % kind.len() as u64) as usize]);
     let any = kinds.concat();
-    kinds.into_iter().chain(std::iter::repeat(&any[..])).take(PASSWORD_CHARS).map(letter).collect()
+    kinds.into_iter().chain(std::iter::repeat(&any[..])).zip(numbers).map(letter).collect()
 }
 
 async fn require_default_network(cloud: &Compute, caller: &Caller) -> Result<(), Fault> {
