@@ -115,12 +115,13 @@ impl NetworkStore {
         is_change(self.groups.get_mut(&update.value.id), update)
     }
 
-    /// Decides a difference. If the members already reflect it, its revision is stored.
-    pub(crate) fn decide_group_change(&mut self, change: &GroupChange) -> GroupDecision {
+    /// Decides a difference. If the members already reflect it, its revision is stored, unless another update of the
+    /// group `is_being_logged`.
+    pub(crate) fn decide_group_change(&mut self, change: &GroupChange, is_being_logged: bool) -> GroupDecision {
         match self.groups.get_mut(&change.group) {
             Some(known) if known.revision >= change.revision => GroupDecision::Known,
             Some(known) if known.revision >= change.since => {
-                if !change.is_reflected_in(&known.value.members) {
+                if is_being_logged || !change.is_reflected_in(&known.value.members) {
                     return GroupDecision::Log;
                 }
                 known.revision = change.revision;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{DriverError, NetworkId, NetworkSpec, Op};
+use driver::{DriverError, GroupId, NetworkId, NetworkSpec, Op};
 use node_spec::VersionedState;
 
 use crate::core::Core;
@@ -150,12 +150,14 @@ impl Core {
         // A network without guests would never be removed again: the description may have overtaken a removal.
         let used: Vec<_> = update.networks.into_iter().filter(|one| self.is_used(one.value.id)).collect();
         let mut entries: Vec<_> = used.into_iter().filter(|one| self.must_log(one)).map(Entry::Network).collect();
+        let being_logged = self.groups_being_logged();
         let described = &mut self.state.described;
-        let groups = update.groups.into_iter().filter(|group| described.group_changed(group)).collect::<Vec<_>>();
+        let mut groups = update.groups;
+        groups.retain(|group| being_logged.contains(&group.value.id) || described.group_changed(group));
         networks.extend(groups.iter().flat_map(|group| described.networks_naming(group.value.id)));
         entries.extend(groups.into_iter().map(Entry::Group));
         for change in update.group_changes {
-            match described.decide_group_change(&change) {
+            match described.decide_group_change(&change, being_logged.contains(&change.group)) {
                 GroupDecision::Known => {}
                 GroupDecision::Behind => skipped.groups_behind.push(change.group),
                 GroupDecision::Log => {
@@ -177,6 +179,22 @@ impl Core {
         } else {
             self.append(entries, Continuation::Networks(ticket, networks, skipped), out);
         }
+    }
+
+    /// The groups with entries that are not durable yet. An update that equals their current members must still be
+    /// logged, because it may revert such an entry.
+    fn groups_being_logged(&self) -> BTreeSet<GroupId> {
+        let mut groups = BTreeSet::new();
+        for entry in self.appends.values().flat_map(|(entries, _)| entries) {
+            if let Entry::Group(group) = entry {
+                groups.insert(group.value.id);
+            } else if let Entry::GroupChange(change) = entry {
+                groups.insert(change.group);
+            } else if let Entry::GroupGone(group) = entry {
+                groups.insert(*group);
+            }
+        }
+        groups
     }
 
     /// Applies an update about other nodes. Returns the local networks that it changes, and the networks that need a
