@@ -125,6 +125,9 @@ impl Topics {
         now: Option<&TrackedPort>,
         out: &mut ChangeSet,
     ) {
+        // A port that stays bound has a guest, which gains or loses access with the change.
+        let stays_bound = before.and_then(TrackedPort::binding).is_some() && now.is_some_and(|now| now.node.is_some());
+        let urgency = if stays_bound { Urgency::Prompt } else { Urgency::Batched };
         // The new state is counted first, so that an address that both have does not change.
         for (port, is_new) in [(now, true), (before, false)] {
             let Some(port) = port else { continue };
@@ -141,7 +144,7 @@ impl Topics {
                     if is_change {
                         tracked.history.record(out.revision, range, tracked.members.len());
                         self.recent.insert(Topic::Group(*group));
-                        out.topic(Topic::Group(*group), Urgency::Batched);
+                        out.topic(Topic::Group(*group), urgency);
                     }
                 }
                 if tracked.members.is_empty() && tracked.ports.is_empty() {
