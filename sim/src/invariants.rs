@@ -5,6 +5,7 @@ mod affinity;
 mod balance;
 mod content;
 mod copies;
+mod group_members;
 mod guests;
 mod images;
 mod leftovers;
@@ -91,6 +92,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         content::check,
         copies::check,
         remote_ports::check,
+        group_members::check,
         guests::check,
         images::check,
         messages::check,
