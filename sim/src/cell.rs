@@ -14,6 +14,7 @@ mod faulty_driver;
 mod layout;
 mod member;
 mod node;
+mod offers;
 mod power;
 mod scratch;
 mod web;
@@ -45,6 +46,7 @@ pub use control::{Control, SnapshotError, create_image, tenant};
 pub(crate) use control::{indexes, workflows};
 pub use faulty_driver::StartTimes;
 pub use layout::{Daemon, Shape, Size};
+pub use offers::Offers;
 pub(crate) use power::NoFencer;
 pub use scratch::Scratch;
 
@@ -127,6 +129,8 @@ pub struct Cell {
     pub doubts: Arc<Doubts>,
     /// The data that faults have damaged.
     pub damage: Mutex<crate::content::Damage>,
+    /// The devices that the operator has declared.
+    pub offers: Offers,
     machines: Mutex<Vec<Machine>>,
     table: Mutex<ProcessTable>,
     rng: Mutex<Rng>,
@@ -184,6 +188,7 @@ impl Cell {
             start_times: StartTimes::default(),
             machines: Mutex::new(machines.collect()),
             damage: Mutex::default(),
+            offers: Offers::default(),
             table: Mutex::default(),
             rng: Mutex::new(Rng::new(exec.seed(), "cell")),
             exec: exec.clone(),
@@ -536,6 +541,12 @@ impl Cell {
         self.table.lock().nodes.clone()
     }
 
+    /// Replaces the devices of `node` with `count` devices whose names start with `prefix`.
+    pub fn declare_devices(&self, node: &str, prefix: &str, count: usize) {
+        self.exec.note("operator", "offer", &format!("{node}: {count} devices"));
+        self.offers.declare(node, prefix, count, self.running_nodes().get(node).map(Arc::as_ref));
+    }
+
     /// The activities that kills interrupted, with counts.
     pub fn interrupted(&self) -> BTreeMap<String, u64> {
         self.table.lock().interrupted.clone()
@@ -597,6 +608,7 @@ impl Cell {
     }
 
     fn node_runs(&self, name: &str, node: &Arc<agent::Node>) {
+        self.offers.apply(node);
         self.table.lock().nodes.insert(name.to_owned(), Arc::clone(node));
     }
 }

@@ -11,7 +11,7 @@ mod migrator;
 mod operator;
 mod oracle;
 mod planner;
-pub(crate) mod requests;
+pub mod requests;
 mod storage;
 mod unknown_guests;
 
@@ -317,7 +317,7 @@ pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) 
     let files = Files { images, bucket, exports: cell.scratch.names(), restarted, damage: cell.damage.lock().clone() };
     let oracle = oracle.lock();
     view.peek(|reader| match Scene::new(reader, &cell.machine, cell.nodes(), &oracle, files) {
-        Ok(scene) => invariants::check(&scene),
+        Ok(scene) => invariants::check(&scene).into_iter().chain(cell.offers.violation(reader)).collect(),
         Err(error) => vec![format!("a record cannot be read at the end: {error}")],
     })
 }

@@ -1,9 +1,11 @@
 //! Audits the accounts at every durable commit: they must balance at all times, not only at the end.
 //!
 //! An imbalance at one revision may be gone at the next, and a crash exposes it only once in a thousand runs. The first
-//! revision that does not balance is recorded, and fails the run.
+//! revision that does not balance is recorded, and fails the run. So does a reservation that was usable before it had all its
+//! slots, or becomes usable again after its release has begun.
 
-use store::{Batch, State};
+use servers::{Reservation, ReservationState};
+use store::{Batch, Reader, Record, State};
 
 use crate::exec::Exec;
 
@@ -29,6 +31,9 @@ impl Ledger {
 
     /// Processes one durable commit.
     pub fn follow(&mut self, batch: &Batch) {
+        if self.first.is_none() {
+            self.first = self.state.read(|reader| wrong_transition(reader, batch));
+        }
         self.state.apply(batch);
         if self.first.is_some() || !batch.revision.as_u64().is_multiple_of(self.stride) {
             return;
@@ -45,6 +50,26 @@ impl Ledger {
     pub fn first(&self) -> Option<&str> {
         self.first.as_deref()
     }
+}
+
+/// A change of a reservation in `batch` that its state in `reader` does not allow.
+fn wrong_transition(reader: &Reader<'_>, batch: &Batch) -> Option<String> {
+    let mut events = batch.events.iter().filter(|it| it.key.as_bytes().starts_with(Reservation::TABLE.as_bytes()));
+    events.find_map(|event| {
+        let (now, _) = Reservation::decode_entry(event.entry.as_ref()?).ok()?;
+        let (before, _) = reader.get::<Reservation>(&now.id).ok()??;
+        let (had, has) = (before.slots.len(), now.slots.len());
+        let is_allowed = match (before.state, now.state) {
+            (_, ReservationState::Releasing) => has < had,
+            (ReservationState::Claiming, ReservationState::Claiming | ReservationState::Complete) => has > had,
+            (ReservationState::Complete, ReservationState::Complete) => has <= had,
+            (ReservationState::Complete, ReservationState::Claiming)
+            | (ReservationState::Releasing, ReservationState::Claiming | ReservationState::Complete) => false,
+        };
+        let (id, was, is) = (now.id, before.state.name(), now.state.name());
+        let text = format!("the reservation {id} was {was} with {had} slots, and is {is} with {has}");
+        (!is_allowed).then(|| format!("at revision {} {text}", batch.revision))
+    })
 }
 
 #[cfg(test)]

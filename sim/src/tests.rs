@@ -9,13 +9,15 @@ use store::conformance::{self, Fault, Faults, Subject};
 use store::engine::Engine;
 use world::World;
 
+use crate::cell::Daemon;
 use crate::disk::SimDisk;
+use crate::exec::points::Boundary;
 use crate::exec::{Exec, Limits, Process};
 use crate::overload::SMALLEST_SEED;
 use crate::run::{self, Scenario};
 use crate::store::StoreDisk;
 use crate::sweep::trial::{self, FaultKind, Injection};
-use crate::sweep::{Change, Data, Script};
+use crate::sweep::{Change, Data, Script, Wide};
 
 /// The gate tries every fifth boundary of the longest scripts. The suite `sweep` tries all of them.
 const LONG_SCRIPT_STRIDE: usize = 5;
@@ -88,6 +90,24 @@ fn corrupt_backup_never_replaces_a_volume() {
 #[test]
 fn drained_volumes_keep_their_content_across_crashes() {
     survives(Script::Data(Data::Drain), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
+}
+
+#[test]
+fn changes_in_batches_survive_crashes() {
+    for script in Wide::ALL.map(Script::Wide) {
+        let trial = trial::run(script, 1, &[]);
+        let commits = trial.points.iter().filter(|point| point.boundary == Boundary::CommitAsked).count();
+        assert!(commits >= 3, "{} has {commits} commits only", script.name());
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+        // One crash each, of the process that commits, before its second batch.
+        let is_commit = |point: &trial::Point| point.boundary == Boundary::CommitAsked;
+        let mut after = trial.points.iter().enumerate().skip_while(|(_, point)| !is_commit(point));
+        let is_writer =
+            |who| who == if script == Script::Wide(Wide::Enrol) { Daemon::Coordinator(0) } else { Daemon::Api(0) };
+        let (at, _) = after.find(|(_, point)| is_writer(point.who)).expect("it continues after its first batch");
+        let crashed = trial::run(script, 1, &[Injection { at, fault: FaultKind::Crash }]);
+        assert_eq!((crashed.violations, crashed.stuck), (Vec::new(), Vec::new()), "{} at {at}", script.name());
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The operator of the cell: occasionally raises the project's server quota or lowers it below its usage, changes a
-//! node's traits, and finishes the upgrade: a simulated cell starts in the previous format.
+//! node's traits or devices, and finishes the upgrade: a simulated cell starts in the previous format.
 //!
 //! Clients create servers meanwhile, so that a limit changes under requests that have read the old one. A new value is
 //! never one that may already be in force: so an accepted change has written, and earlier unanswered changes can no
@@ -20,6 +20,8 @@ const PAUSE_US: (u64, u64) = (200_000, 3_000_000);
 const LEAST: u64 = 2;
 /// The highest limit.
 const MOST: u64 = INSTANCES + 4;
+/// More devices than one transaction creates or deletes.
+const DEVICES: usize = 36;
 
 /// Changes limits until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
@@ -56,7 +58,7 @@ async fn finish_upgrade(storm: &Storm) {
     storm.cell.exec.note("operator", "upgrade", &outcome);
 }
 
-/// Changes the traits of a node.
+/// Changes the traits of a node, and sometimes its devices.
 fn offer(storm: &Storm, rng: &mut Rng) {
     let nodes = storm.cell.nodes();
     let traits = ["COMPUTE_NODE", "HW_CPU_X86_AVX", "HW_CPU_X86_AVX2"];
@@ -64,6 +66,10 @@ fn offer(storm: &Storm, rng: &mut Rng) {
     let node = rng.pick(&nodes);
     storm.cell.machine.set_traits(node, &traits[..count]);
     storm.cell.exec.note("operator", "offer", &format!("{node}: {count} traits"));
+    if rng.chance(1, 4) {
+        let (prefix, devices) = *rng.pick(&[("card", 0), ("card", DEVICES), ("gpu", DEVICES)]);
+        storm.cell.declare_devices(node, prefix, devices);
+    }
 }
 
 async fn change(storm: &Storm, rng: &mut Rng) {

@@ -7,6 +7,7 @@ mod create;
 mod data;
 mod disks;
 mod nics;
+mod wide;
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
 use telemetry::Cx;
+pub use wide::Wide;
 
 use super::trial;
 use crate::cell::{Answer, Cell, Control, caller};
@@ -57,6 +59,7 @@ impl Script {
             | Script::ImportStaged => {}
             Script::Change(change) => change.prepare(cell, oracle).await,
             Script::Data(data) => data.prepare(cell, oracle).await,
+            Script::Wide(wide) => wide.prepare(cell),
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
             | Script::PostPassword
@@ -212,6 +215,7 @@ impl Script {
         match self {
             Script::Change(change) => change.missed(cell),
             Script::Data(data) => data.missed(cell),
+            Script::Wide(wide) => wide.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
             Script::BootAntiAffinity if !servers(cell).iter().all(|server| server.node.is_some()) => {
@@ -341,6 +345,7 @@ impl Script {
             Script::Boot | Script::BootWithoutCapacity => create(cell, oracle, "it").await,
             Script::Change(change) => change.execute(cell, oracle).await,
             Script::Data(data) => data.execute(cell, oracle).await,
+            Script::Wide(wide) => wide.execute(cell).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,
             Script::BootAntiAffinity => create_anti_affine(cell, oracle).await,
@@ -457,6 +462,7 @@ pub fn workflows() -> Vec<coordinator::Workflow> {
     crate::cell::workflows(&servers::workflow::Context {
         sessions,
         scheduler,
+        local_scheduler: None,
         picks: networks::Picks::default(),
         vault: secrets::Vault::new(|| Err("nothing is run here".to_owned())),
     })

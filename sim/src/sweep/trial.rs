@@ -21,7 +21,8 @@ const fn size(script: Script, coordinators: usize) -> Size {
     let control = Shape::Apart { apis: 1, coordinators, instances: 1 };
     // The first version of the restore workflow runs only before `upgrade finish`, where signatures are optional.
     let upgraded = !matches!(script, Script::Restore);
-    Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded, large: false }
+    let large = matches!(script, Script::Wide(_));
+    Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded, large }
 }
 
 /// Number of coordinators that the faults of `plan` require.

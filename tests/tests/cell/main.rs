@@ -6,6 +6,7 @@ mod audit_archive;
 mod authority;
 mod backlog;
 mod backups;
+mod batches;
 mod boots_and_deletes;
 mod broken_qemu;
 mod bundle;

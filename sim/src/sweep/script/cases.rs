@@ -1,6 +1,6 @@
 //! The cases, and their names.
 
-use super::{Change, Data};
+use super::{Change, Data, Wide};
 
 /// A case to sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,12 +122,15 @@ pub enum Script {
     Change(Change),
     /// Stored data is replaced, migrated or damaged.
     Data(Data),
+    /// A reservation or a node's report exceeds one transaction.
+    Wide(Wide),
 }
 
 impl Script {
     /// All scripts.
     pub fn all() -> impl Iterator<Item = Script> {
-        Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change)).chain(Data::ALL.map(Script::Data))
+        let all = Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change));
+        all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
     const PLAIN: [Script; 56] = [
@@ -194,6 +197,7 @@ impl Script {
         match self {
             Script::Change(change) => change.name(),
             Script::Data(data) => data.name(),
+            Script::Wide(wide) => wide.name(),
             Script::Boot => "boot",
             Script::BootWithoutCapacity => "boot-without-room",
             Script::Delete => "delete",
