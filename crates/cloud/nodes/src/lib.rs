@@ -35,6 +35,7 @@ pub use aggregate::{Aggregate, AggregateChange};
 pub use enrol::{DEFAULT_ZONE, retire};
 pub use guests::{Guests, PasswordOutcome, UnknownGuest};
 pub use host::{BY_ID, HasServers, HostError, Hosts, by_id};
+pub use parts::{PART_CLASSES_MAX, PARTS_MAX};
 pub use service::{NodesContext, service};
 pub use sessions::{NodeSessions, SessionId};
 
