@@ -55,6 +55,8 @@ struct NetState {
     next: u64,
     faults: Faults,
     is_lossless: bool,
+    /// The bytes of the requests that each listener has received.
+    request_bytes: BTreeMap<String, u64>,
 }
 
 /// The network.
@@ -81,6 +83,11 @@ impl Net {
     /// Sets whether every segment arrives without a retransmission. By default, some take seconds.
     pub fn set_lossless(&self, is_lossless: bool) {
         self.inside.lock().is_lossless = is_lossless;
+    }
+
+    /// The bytes of the bodies of all requests that `name` has received.
+    pub fn request_bytes(&self, name: &str) -> u64 {
+        self.inside.lock().request_bytes.get(name).copied().unwrap_or_default()
     }
 
     /// Stalls messages from and to `name` for a while.
@@ -230,6 +237,7 @@ impl Net {
         call.served_by(process);
         let _arriving_does_not_fail = self.exec.reach(process, Boundary::CallReceived, &call.method).await;
         let (parts, body) = request.into_parts();
+        *self.inside.lock().request_bytes.entry(call.to.clone()).or_default() += body.len() as u64;
         let mut request = Request::from_parts(parts, Body::new(Full::new(body)));
         request.extensions_mut().insert(Peer(identity));
         self.exec.spawn(process, Box::pin(Arc::clone(&self).serve(call.clone(), process, server, request)));

@@ -62,6 +62,7 @@ struct DiskState {
     commit_nanos: u64,
     rng: Rng,
     lost: u64,
+    written_bytes: u64,
     ledger: Ledger,
     operations: Operations,
     epochs: StoreEpochs,
@@ -88,6 +89,7 @@ impl StoreDisk {
             commit_nanos: 0,
             rng: Rng::new(exec.seed(), "store"),
             lost: 0,
+            written_bytes: 0,
             ledger: Ledger::new(exec),
             operations: Operations::default(),
             epochs: StoreEpochs::default(),
@@ -182,6 +184,11 @@ impl StoreDisk {
         self.inside.lock().lost
     }
 
+    /// The bytes of all keys and values that durable commits have written.
+    pub fn written_bytes(&self) -> u64 {
+        self.inside.lock().written_bytes
+    }
+
     /// The first durable revision at which the accounts did not balance.
     pub fn unbalanced(&self) -> Option<String> {
         self.inside.lock().ledger.first().map(str::to_owned)
@@ -218,6 +225,8 @@ impl DiskState {
     fn apply(&mut self, batch: &Batch) {
         self.copy = None;
         for event in &batch.events {
+            let value = event.entry.as_ref().and_then(Entry::record).map_or(0, |record| record.len());
+            self.written_bytes += (event.key.as_bytes().len() + value) as u64;
             match &event.entry {
                 Some(entry) => self.state.insert(event.key.clone(), entry.clone()),
                 None => self.state.remove(&event.key),

@@ -223,6 +223,13 @@ impl ControlProcess {
             let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
+            // The format level selects the form of network updates.
+            let (followed, mut source) = (Arc::clone(&settings), config::Source::new(&view));
+            world.spawn("configuration", async move {
+                loop {
+                    followed.take(source.next().await);
+                }
+            });
             let others =
                 CellMembers { own: own_name.clone(), coordinators: owners.source(), directory: Arc::clone(directory) };
             let metadata = servers::guest::documents_of;

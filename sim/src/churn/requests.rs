@@ -14,7 +14,7 @@ use crate::cell::{Control, FLAVOR, IMAGE, PROJECT, caller};
 const MEMBERS_ON_A_HOST: u32 = 2;
 
 /// A server with one NIC, and nothing else.
-pub(crate) fn plain_server(name: &str) -> NewServer {
+pub fn plain_server(name: &str) -> NewServer {
     NewServer {
         name: name.to_owned(),
         description: None,
