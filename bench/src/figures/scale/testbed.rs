@@ -78,7 +78,8 @@ impl Testbed {
 
     /// Starts the agents of new nodes, and waits until all are up.
     pub async fn start_agents(&mut self, nodes: usize) -> anyhow::Result<()> {
-        let names: Vec<String> = (1..=nodes).map(|number| format!("host-{number}")).collect();
+        // The first is the node that the home was created with.
+        let names: Vec<String> = (1..=nodes).map(|number| format!("node-{number}")).collect();
         let groups = names.chunks(NODES_PER_PROCESS.min(nodes.div_ceil(2))).enumerate();
         self.agents = groups.map(|(number, names)| (format!("agents-{number}"), names.to_vec())).collect();
         self.spawn_agents()?;
