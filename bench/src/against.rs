@@ -17,6 +17,10 @@ pub async fn compare(
     let baseline = Settings { binary: other.to_path_buf(), ..settings.clone() };
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for pair in 0..settings.pairs.get() {
+        if pair > 0 {
+            eprintln!("  so far: this build, the other, ratio");
+            join(&ours, &theirs).iter().for_each(|row| eprintln!("    {}", row.line()));
+        }
         let mut turns = [(settings, &mut ours), (&baseline, &mut theirs)];
         if pair % 2 == 1 {
             turns.reverse();

@@ -66,9 +66,10 @@ impl Admin {
         self.endpoint.connect(Some(&self.token)).await
     }
 
-    /// `GET`, which must succeed.
+    /// `GET`, which must succeed once admission control accepts it.
     pub async fn get(&mut self, path: &str) -> anyhow::Result<Value> {
-        self.connection.get(path).await?.is(200)?.json().with_context(|| format!("GET {path}"))
+        let (answer, _) = crate::load::patiently(&mut self.connection, (Method::GET, path, &Bytes::new())).await?;
+        answer.is(200)?.json().with_context(|| format!("GET {path}"))
     }
 
     async fn send(&mut self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
@@ -198,12 +199,12 @@ impl Admin {
         }
     }
 
-    /// The ids of all servers with a status, by paging through the list.
+    /// The ids of the servers of all projects with a status, by paging through the list.
     pub async fn servers(&mut self, status: &str) -> anyhow::Result<Vec<String>> {
         let mut ids = Vec::new();
         loop {
             let marker = ids.last().map(|id| format!("&marker={id}")).unwrap_or_default();
-            let path = format!("/compute/v2.1/servers?status={status}&limit={PAGE}{marker}");
+            let path = format!("/compute/v2.1/servers?all_tenants=1&status={status}&limit={PAGE}{marker}");
             let page = self.get(&path).await?;
             let entries = page["servers"].as_array().context("the response has no list of servers")?;
             ids.extend(entries.iter().filter_map(|server| server["id"].as_str().map(str::to_owned)));

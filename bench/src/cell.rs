@@ -19,8 +19,8 @@ use world::os::OsHost;
 use crate::probe::{self, Usage};
 use crate::{Settings, StoreBackend};
 
-const READY_WITHIN: Duration = Duration::from_secs(120);
-const NODES_WITHIN: Duration = Duration::from_secs(120);
+const READY_WITHIN: Duration = Duration::from_secs(300);
+const NODES_WITHIN: Duration = Duration::from_secs(300);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(2);
 

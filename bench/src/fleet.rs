@@ -102,6 +102,16 @@ impl Fleet {
         Ok(())
     }
 
+    /// Fails if one of its processes has exited.
+    pub fn check_running(&mut self) -> anyhow::Result<()> {
+        for (name, child) in &mut self.running {
+            if let Some(status) = child.try_wait()? {
+                bail!("{name} has exited: {status}");
+            }
+        }
+        Ok(())
+    }
+
     /// `kill -9`. Returns the time just before it.
     pub fn kill(&mut self, name: &str) -> Instant {
         let begun = Instant::now();

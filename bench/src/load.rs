@@ -14,7 +14,9 @@ use crate::probe;
 
 /// A request that is refused for this long ends the benchmark.
 const REFUSED_MAX: Duration = Duration::from_secs(120);
+/// The pause after a refusal doubles up to the maximum, because refusals also cost the cell CPU time.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(320);
 
 /// The results of a load run.
 #[derive(Debug, Default)]
@@ -127,14 +129,15 @@ pub async fn patiently(
     connection: &mut Connection,
     (method, path, body): (Method, &str, &Bytes),
 ) -> anyhow::Result<(Answer, usize)> {
-    let (begun, mut refusals) = (Instant::now(), 0);
+    let (begun, mut refusals, mut pause) = (Instant::now(), 0, REFUSAL_PAUSE);
     loop {
         let answer = connection.ask(method.clone(), path, body.clone()).await?;
         if !answer.headers.contains_key(http::header::RETRY_AFTER) || begun.elapsed() > REFUSED_MAX {
             return Ok((answer, refusals));
         }
         refusals += 1;
-        tokio::time::sleep(REFUSAL_PAUSE).await;
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(REFUSAL_PAUSE_MAX);
     }
 }
 

@@ -62,7 +62,8 @@ pub struct Settings {
     /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Figure>,
-    /// How long to create servers, in seconds [default: 60; 10 for each of `rounds`; 8 for each run of `overload`].
+    /// How long to create servers, in seconds [default: 60; 10 for each of `rounds`; 8 for each run of `overload`; until
+    /// the cell is full for each layout of `scale`].
     #[arg(long)]
     seconds: Option<u64>,
     /// Run only these scenarios of `overload`.

@@ -39,10 +39,24 @@ pub fn used(pid: u32) -> anyhow::Result<Usage> {
 
 /// The process's PSS in bytes: shared pages are divided among their users.
 pub fn memory(pid: u32) -> anyhow::Result<u64> {
-    let rollup = read(pid, "smaps_rollup")?;
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
+    bytes_of(&read(pid, "smaps_rollup")?, "Pss:")
+}
+
+/// The process's RSS in bytes. Unlike its PSS, the kernel reports it without walking the page tables.
+pub fn resident(pid: u32) -> anyhow::Result<u64> {
+    bytes_of(&read(pid, "status")?, "VmRSS:")
+}
+
+/// The available and the total memory of this machine, in bytes.
+pub fn machine_memory() -> anyhow::Result<(u64, u64)> {
+    let text = std::fs::read_to_string("/proc/meminfo").context("cannot read the memory statistics")?;
+    Ok((bytes_of(&text, "MemAvailable:")?, bytes_of(&text, "MemTotal:")?))
+}
+
+fn bytes_of(text: &str, field: &str) -> anyhow::Result<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    Ok(kib.context("the kernel reports no PSS")? * 1024)
+    Ok(kib.with_context(|| format!("the kernel does not report {field}"))? * 1024)
 }
 
 /// Its threads.

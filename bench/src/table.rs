@@ -133,6 +133,13 @@ impl Row {
         vec![what, self.aimed(), measured.trim_end().to_owned(), self.verdict().to_owned(), self.beside(), against]
     }
 
+    /// Prints the row as progress, so that an interrupted run still yields it.
+    #[must_use]
+    pub fn printed(self) -> Row {
+        eprintln!("      {}", self.line());
+        self
+    }
+
     /// The row as one line of progress output.
     pub fn line(&self) -> String {
         let cells = self.cells();

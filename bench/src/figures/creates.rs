@@ -107,21 +107,26 @@ async fn within(cell: &mut Cell, settings: &Settings) -> anyhow::Result<Vec<Row>
 
 /// Waits until no server is building, and fails if any build failed.
 pub async fn drain(admin: &mut Admin) -> anyhow::Result<()> {
+    wait_for_builds(admin).await?;
+    if admin.any("ERROR").await? {
+        bail!("a server failed: {}", admin.fault().await?);
+    }
+    Ok(())
+}
+
+/// Waits until no server is being built.
+pub async fn wait_for_builds(admin: &mut Admin) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let polled = Instant::now();
         if !admin.any("BUILD").await? {
-            break;
+            return Ok(());
         }
         if begun.elapsed() > DRAINS_WITHIN {
             bail!("servers are still being built {} s after the last request", DRAINS_WITHIN.as_secs());
         }
         tokio::time::sleep((polled.elapsed() * POLL_RATIO).max(Duration::from_millis(2))).await;
     }
-    if admin.any("ERROR").await? {
-        bail!("a server failed: {}", admin.fault().await?);
-    }
-    Ok(())
 }
 
 fn counts(cell: &Cell, admin: &Admin, tracing: &Tracing) -> anyhow::Result<Counts> {

@@ -67,23 +67,22 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         rounds.push(round);
     }
     drop(connections);
-    let mut rows = rates(&rounds, settings, span);
+    let mut rows = Vec::new();
+    let mut add = |row: Row| rows.push(row.printed());
+    rates(&rounds, settings, span).into_iter().for_each(&mut add);
+    add(Row::new("servers at the end", servers as f64, ""));
     tokio::time::sleep(REST).await;
     let grown = probe::memory(cell.control()?)?.saturating_sub(empty);
     let agents: u64 = cell.agents().iter().map(|pid| probe::memory(*pid)).sum::<anyhow::Result<_>>()?;
+    add(Row::new("memory of the agents", agents as f64 / 1e6, "MB").against("PSS"));
+    let row = Row::new("memory of the control process per server", grown as f64 / servers as f64 / 1e3, "kB");
+    add(row.aim(Aim::AtMost(4.0)).against("growth of its PSS, including buffers of fixed size"));
     let name = api::server_name(servers / 2);
-    rows.extend([
-        Row::new("servers at the end", servers as f64, ""),
-        Row::new("memory of the agents", agents as f64 / 1e6, "MB").against("PSS"),
-        Row::new("memory of the control process per server", grown as f64 / servers as f64 / 1e3, "kB")
-            .aim(Aim::AtMost(4.0))
-            .against("growth of its PSS, including buffers of fixed size"),
-        Row::new("search by exact name", search(&mut admin, &format!("%5E{name}$")).await?, "ms").aim(Aim::AtMost(2.0)),
-        Row::new("search by part of a name", search(&mut admin, &name).await?, "ms"),
-        Row::new("first list after a restart", first_list(&mut cell, &admin).await?, "s")
-            .aim(Aim::AtMost(0.5))
-            .against("from exec, after kill -9 of all daemons"),
-    ]);
+    let exact_ms = search(&mut admin, &format!("%5E{name}$")).await?;
+    add(Row::new("search by exact name", exact_ms, "ms").aim(Aim::AtMost(2.0)));
+    add(Row::new("search by part of a name", search(&mut admin, &name).await?, "ms"));
+    let row = Row::new("first list after a restart", first_list(&mut cell, &admin).await?, "s");
+    add(row.aim(Aim::AtMost(0.5)).against("from exec, after kill -9 of all daemons"));
     cell.nodes_up().await?;
     cell.end().await?;
     Ok(rows)

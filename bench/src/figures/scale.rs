@@ -1,8 +1,9 @@
 //! A large cell: up to 5,000 fake nodes and 500,000 servers in 20,000 projects, each with a network and a router.
 //!
 //! Everything is created through the API. The filled cell is listed, left idle, and then loses its control process and
-//! all its agents.
+//! all its agents. A run is long, so each figure is printed at once, and a phase that fails does not end the others.
 
+mod fill;
 mod projects;
 mod testbed;
 
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use super::creates::drain;
+use super::creates::wait_for_builds;
 use crate::api::Admin;
 use crate::http_client::Connection;
 use crate::stats::median;
@@ -23,8 +24,6 @@ use testbed::Testbed;
 const NODES: usize = 5_000;
 const PROJECTS: usize = 20_000;
 const SERVERS: usize = 500_000;
-/// The servers are created in this many parts, each until all its servers are ACTIVE.
-const PARTS: usize = 5;
 const LISTS: usize = 9;
 /// The time for pushes, compactions and the audit log to finish before the cell counts as idle.
 const SETTLE: Duration = Duration::from_secs(15);
@@ -67,35 +66,46 @@ impl Layout {
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
+    // Children inherit this: if memory runs out, the kernel kills a process of the cell, and no other program.
+    let _best_effort = std::fs::write("/proc/self/oom_score_adj", "1000");
     let (mut rows, mut embedded) = (Vec::new(), None);
     let is_chosen = |layout: &Layout| settings.layout.is_empty() || settings.layout.contains(layout);
     for layout in Layout::value_variants().iter().copied().filter(is_chosen) {
-        let mut report = Report { layout, rows: Vec::new() };
-        let rate = one(&Settings { store: layout.store(), ..settings.clone() }, &mut report).await?;
-        match (layout, embedded) {
-            (Layout::Embedded, _) => embedded = Some(rate),
-            (Layout::ThreeApis, Some(embedded)) => {
+        let mut report = Report { layout, rows: Vec::new(), has_failed: false };
+        let measured = Box::pin(one(&Settings { store: layout.store(), ..settings.clone() }, &mut report)).await;
+        match (layout, report.check("the setup", measured).flatten(), embedded) {
+            (Layout::Embedded, rate, _) => embedded = rate,
+            (Layout::ThreeApis, Some(rate), Some(embedded)) => {
                 let row = Row::new("rate beside the embedded store", rate, "/s").aim(Aim::OfPeer(0.5));
                 report.add(row.peer(&[rate], &[embedded]));
             }
-            (Layout::ThreeApis | Layout::Tenth | Layout::Full, _) => {}
+            (Layout::ThreeApis | Layout::Tenth | Layout::Full, _, _) => {}
         }
         rows.extend(report.rows);
     }
     Ok(rows)
 }
 
-/// The rows of one layout. Each is printed at once, because a run is long.
+/// The rows of one layout.
 struct Report {
     layout: Layout,
     rows: Vec<Row>,
+    has_failed: bool,
 }
 
 impl Report {
     fn add(&mut self, row: Row) {
-        let row = Row { what: format!("{}: {}", self.layout.label(), row.what), ..row };
-        eprintln!("      {}", row.line());
-        self.rows.push(row);
+        self.rows.push(Row { what: format!("{}: {}", self.layout.label(), row.what), ..row }.printed());
+    }
+
+    fn add_failures(&mut self, what: &str, count: usize, reason: &str) {
+        self.has_failed = true;
+        self.add(Row::new(format!("failures of {what}"), count as f64, "").aim(Aim::AtMost(0.0)).against(reason));
+    }
+
+    /// Adds a row if the phase `what` has failed.
+    fn check<T>(&mut self, what: &str, result: anyhow::Result<T>) -> Option<T> {
+        result.map_err(|error| self.add_failures(what, 1, &format!("{error:#}"))).ok()
     }
 
     fn seconds(&mut self, what: &str, begun: Instant) {
@@ -104,7 +114,7 @@ impl Report {
 }
 
 /// Measures one layout, and returns its creates per second.
-async fn one(settings: &Settings, report: &mut Report) -> anyhow::Result<f64> {
+async fn one(settings: &Settings, report: &mut Report) -> anyhow::Result<Option<f64>> {
     let divisor = report.layout.divisor() * settings.shrink.get();
     let [nodes, projects, servers] = [NODES, PROJECTS, SERVERS].map(|full| full.div_ceil(divisor));
     let mut testbed = Testbed::start(settings, report.layout.apis()).await?;
@@ -115,29 +125,22 @@ async fn one(settings: &Settings, report: &mut Report) -> anyhow::Result<f64> {
     let mut admin = Admin::of(testbed.cell()).await?;
     let mut connections = testbed.connect(settings.clients).await?;
     let begun = Instant::now();
-    let mut tenants = Projects::create(&mut admin, &mut connections, projects, servers).await?;
+    let tenants = Projects::create(&mut admin, &mut connections, projects, servers).await?;
     report.seconds(&format!("setup of {projects} projects"), begun);
 
-    let (before, filling) = (testbed.cpu_ms()?, Instant::now());
-    let mut rates = Vec::new();
-    for part in 1..=PARTS {
-        let (begun, count) = (Instant::now(), servers * part / PARTS - servers * (part - 1) / PARTS);
-        tenants.create_servers(&mut connections, count).await?;
-        drain(&mut admin).await?;
-        rates.push(count as f64 / begun.elapsed().as_secs_f64());
-        eprintln!("      {:.0}/s up to {} servers", rates[part - 1], servers * part / PARTS);
+    let limit = settings.seconds.map(Duration::from_secs);
+    let rate = fill::measure(&testbed, &mut admin, &tenants, &mut connections, (servers, limit), report).await;
+    let rate = report.check("the creates", rate);
+    let listed = lists(&admin, &tenants, report).await;
+    report.check("the lists", listed);
+    let idled = idle(&testbed, report).await;
+    report.check("the idle phase", idled);
+    let recovered = recoveries(&mut testbed, &mut admin, &tenants, &mut connections[..1], report).await;
+    report.check("the recoveries", recovered);
+    // A dropped testbed retains its logs.
+    if !report.has_failed {
+        testbed.end().await?;
     }
-    let rate = servers as f64 / filling.elapsed().as_secs_f64();
-    let how = format!("{servers} servers; first fifth {:.0}/s, last {:.0}/s", rates[0], rates[PARTS - 1]);
-    report.add(Row::new("servers created to ACTIVE", rate, "/s").against(how));
-    for ((name, before), (_, after)) in before.into_iter().zip(testbed.cpu_ms()?) {
-        report.add(Row::new(format!("CPU per create, {name}"), (after - before) / servers as f64, "ms"));
-    }
-
-    lists(&admin, &tenants, report).await?;
-    idle(&testbed, report).await?;
-    recoveries(&mut testbed, &mut admin, &mut tenants, &mut connections[..1], report).await?;
-    testbed.end().await?;
     Ok(rate)
 }
 
@@ -177,8 +180,11 @@ async fn idle(testbed: &Testbed, report: &mut Report) -> anyhow::Result<()> {
     }
     report.add(Row::new("files of the store", testbed.cell().store_bytes() as f64 / 1e6, "MB"));
     let begun = Instant::now();
-    testbed.cell().operator(&["status"]).await?;
+    let status = testbed.cell().operator(&["status"]).await?;
     report.seconds("`mainstay status`", begun);
+    if let Some(bytes) = status["store"]["bytes"].as_f64() {
+        report.add(Row::new("records of the store", bytes / 1e6, "MB").against("as `store.size_limit_mib` counts"));
+    }
     Ok(())
 }
 
@@ -186,24 +192,38 @@ async fn idle(testbed: &Testbed, report: &mut Report) -> anyhow::Result<()> {
 async fn recoveries(
     testbed: &mut Testbed,
     admin: &mut Admin,
-    tenants: &mut Projects,
+    tenants: &Projects,
     connections: &mut [Connection],
     report: &mut Report,
 ) -> anyhow::Result<()> {
+    let failed = admin.servers("ERROR").await?.len();
     let begun = testbed.restart_control()?;
     admin.first_page().await?;
     report.seconds("control restart: first list", begun);
     testbed.wait_for_all_nodes().await?;
     report.seconds("control restart: all nodes up", begun);
-    tenants.create_servers(connections, 1).await?;
-    drain(admin).await?;
+    one_more_server(admin, tenants, connections, failed).await?;
     report.seconds("control restart: a new server is ACTIVE", begun);
 
     let begun = testbed.restart_agents().await?;
     testbed.wait_for_all_nodes().await?;
     report.seconds("restart of all agents: all nodes up", begun);
-    tenants.create_servers(connections, 1).await?;
-    drain(admin).await?;
+    one_more_server(admin, tenants, connections, failed).await?;
     report.seconds("restart of all agents: a new server is ACTIVE", begun);
+    Ok(())
+}
+
+/// Creates a server, and waits until it is ACTIVE. The cell has `failed` servers in ERROR so far.
+async fn one_more_server(
+    admin: &mut Admin,
+    tenants: &Projects,
+    connections: &mut [Connection],
+    failed: usize,
+) -> anyhow::Result<()> {
+    let (end, accepted) = (tenants.requested() + 1, tenants.accepted());
+    tenants.create_servers(connections, || end).await?;
+    ensure!(tenants.accepted() > accepted, "the request for a server failed");
+    wait_for_builds(admin).await?;
+    ensure!(admin.servers("ERROR").await?.len() == failed, "a server failed: {}", admin.fault().await?);
     Ok(())
 }

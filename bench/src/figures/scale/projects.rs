@@ -4,6 +4,7 @@
 //! [`SKEW`]. With 25 servers on average, the median is about 14, and the largest of 20,000 has some thousands.
 
 use std::cell::{Cell, RefCell};
+use std::time::Instant;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -17,6 +18,12 @@ use crate::load;
 
 const SKEW: f64 = -0.6;
 const PROJECTS_PER_USER: usize = 100;
+/// A project whose setup fails is replaced by another.
+const ATTEMPTS_MAX: usize = 3;
+/// The setup prints its progress after this many projects.
+const PROGRESS_PROJECTS: usize = 1000;
+/// More failed requests for servers end the creates.
+const FAILURES_MAX: usize = 500;
 const PASSWORD: &str = "password of the tenants";
 /// The fractional part of the golden ratio, whose multiples are spread evenly between 0 and 1.
 const STRIDE: f64 = 0.618_033_988_749_895;
@@ -32,7 +39,10 @@ pub struct Projects {
     all: Vec<Project>,
     /// The share of all servers that each project has together with the larger ones.
     shares: Vec<f64>,
-    servers: usize,
+    /// The requests for servers that were sent, accepted, and answered with an error.
+    requested: Cell<usize>,
+    accepted: Cell<usize>,
+    failed: Cell<usize>,
 }
 
 /// The resources that all projects use.
@@ -60,30 +70,59 @@ impl Projects {
             users.push(user(&mut own, number).await?);
         }
         let (setup, shares) = (Setup { admin, role, external, users }, shares(count));
-        let created = RefCell::new(Vec::with_capacity(count));
+        let (created, begun) = (RefCell::new(Vec::with_capacity(count)), Instant::now());
         let create = async |number: usize, connection: &mut Connection| {
             let share = shares[number] - number.checked_sub(1).map_or(0.0, |larger| shares[larger]);
             let prefix = if share * (servers as f64) < 200.0 { 24 } else { 16 };
-            let project = project(&setup, connection, number, prefix).await?;
-            created.borrow_mut().push((number, project));
+            let mut attempt = 1;
+            let project = loop {
+                match project(&setup, connection, (number, attempt), prefix).await {
+                    Ok(project) => break project,
+                    Err(error) if attempt == ATTEMPTS_MAX => return Err(error),
+                    Err(error) => eprintln!("        the setup of project {number} failed: {error:#}"),
+                }
+                attempt += 1;
+            };
+            let mut created = created.borrow_mut();
+            created.push((number, project));
+            if created.len().is_multiple_of(PROGRESS_PROJECTS) {
+                eprintln!("        {:.0} s: {} projects", begun.elapsed().as_secs_f64(), created.len());
+            }
             Ok(())
         };
-        for_each(connections, 0..count, create).await?;
+        for_each(connections, &Cell::new(0), || count, create).await?;
         let mut created = created.into_inner();
         created.sort_by_key(|(number, _)| *number);
-        Ok(Projects { all: created.into_iter().map(|(_, project)| project).collect(), shares, servers: 0 })
+        let all = created.into_iter().map(|(_, project)| project).collect();
+        Ok(Projects { all, shares, requested: Cell::new(0), accepted: Cell::new(0), failed: Cell::new(0) })
     }
 
-    /// Requests `count` more servers. All projects grow at the same time.
-    pub async fn create_servers(&mut self, connections: &mut [Connection], count: usize) -> anyhow::Result<()> {
+    /// Requests servers until `end` are requested in all. All projects grow at the same time.
+    pub async fn create_servers(&self, connections: &mut [Connection], end: impl Fn() -> usize) -> anyhow::Result<()> {
         let create = async |number: usize, connection: &mut Connection| {
             let project = &self.all[owner(&self.shares, number)];
             connection.set_token(&project.token)?;
-            load::create_patiently(connection, &api::numbered(&project.template, number)).await.map(drop)
+            match load::create_patiently(connection, &api::numbered(&project.template, number)).await {
+                Ok(_) => self.accepted.set(self.accepted.get() + 1),
+                Err(error) if self.failed.get() >= FAILURES_MAX => return Err(error),
+                Err(error) => {
+                    eprintln!("        the request for server {number} failed: {error:#}");
+                    self.failed.set(self.failed.get() + 1);
+                }
+            }
+            Ok(())
         };
-        for_each(connections, self.servers..self.servers + count, create).await?;
-        self.servers += count;
-        Ok(())
+        for_each(connections, &self.requested, end, create).await
+    }
+
+    /// The number of servers that were requested.
+    pub fn requested(&self) -> usize {
+        self.requested.get()
+    }
+
+    /// The number of servers that the API has accepted.
+    pub fn accepted(&self) -> usize {
+        self.accepted.get()
     }
 
     /// The token of the largest project.
@@ -113,15 +152,15 @@ fn owner(shares: &[f64], server: usize) -> usize {
     shares.partition_point(|share| *share <= position).min(shares.len() - 1)
 }
 
-/// Calls `work` once with each number, on all connections concurrently.
+/// Calls `work` once with each number from `next` to `end`, on all connections concurrently.
 async fn for_each(
     connections: &mut [Connection],
-    numbers: std::ops::Range<usize>,
+    next: &Cell<usize>,
+    end: impl Fn() -> usize,
     work: impl AsyncFn(usize, &mut Connection) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let next = Cell::new(numbers.start);
     let client = async |connection: &mut Connection| -> anyhow::Result<()> {
-        while next.get() < numbers.end {
+        while next.get() < end() {
             work(next.replace(next.get() + 1), connection).await?;
         }
         Ok(())
@@ -167,12 +206,17 @@ async fn user(admin: &mut Connection, number: usize) -> anyhow::Result<(String, 
     Ok((id, token))
 }
 
-async fn project(setup: &Setup<'_>, connection: &mut Connection, number: usize, prefix: u8) -> anyhow::Result<Project> {
+async fn project(
+    setup: &Setup<'_>,
+    connection: &mut Connection,
+    (number, attempt): (usize, usize),
+    prefix: u8,
+) -> anyhow::Result<Project> {
     let Setup { admin, role, external, users } = setup;
     let (user, unscoped) = users.get(number / PROJECTS_PER_USER).context("the project has no user")?;
     connection.set_token(&admin.token)?;
-    let id =
-        create(connection, "/identity/v3/projects", "project", json!({ "name": format!("project-{number}") })).await?;
+    let fields = json!({ "name": format!("project-{number}-{attempt}") });
+    let id = create(connection, "/identity/v3/projects", "project", fields).await?;
     send(connection, Method::PUT, &format!("/identity/v3/projects/{id}/users/{user}/roles/{role}"), Value::Null)
         .await?;
     for (path, limits) in api::no_quotas(&id) {

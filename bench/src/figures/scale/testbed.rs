@@ -19,6 +19,9 @@ const NODES_WITHIN: Duration = Duration::from_secs(900);
 /// Listing the nodes takes at most one in this many parts of the time, because it competes for CPU.
 const POLL_RATIO: u32 = 5;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Tokens must outlast the run. Of the size limit, etcd's quota leaves 3.2 GiB.
+const LIMITS: [(&str, &str); 2] = [("identity.token_hours", "24"), ("store.size_limit_mib", "4096")];
 
 /// An amount for the control processes, the agents and etcd.
 pub type ByKind = [(&'static str, f64); 3];
@@ -38,9 +41,11 @@ pub struct Testbed {
 impl Testbed {
     /// Starts a cell with this many API processes, and without agents.
     pub async fn start(settings: &Settings, apis: usize) -> anyhow::Result<Testbed> {
-        let cell_settings = ["config", "set", "network.physnets", &format!("{PHYSNET}:br-ex")];
         let mut cell = Cell::settled(settings, Plan::fake(1)).await?;
-        cell.run(&cell_settings).await?;
+        cell.run(&["config", "set", "network.physnets", &format!("{PHYSNET}:br-ex")]).await?;
+        for (key, value) in LIMITS {
+            cell.run(&["config", "set", key, value]).await?;
+        }
         // An address is free until it is bound.
         let mut reserved = Vec::new();
         for _ in 0..apis {
@@ -115,12 +120,14 @@ impl Testbed {
         for (name, _) in &self.agents {
             self.fleet.ready(name).await?;
         }
-        self.wait_for_nodes(self.agents.iter().map(|(_, nodes)| nodes.len()).sum()).await
+        let count = self.agents.iter().map(|(_, nodes)| nodes.len()).sum();
+        self.wait_for_nodes(count).await
     }
 
-    async fn wait_for_nodes(&self, count: usize) -> anyhow::Result<()> {
-        let begun = Instant::now();
+    async fn wait_for_nodes(&mut self, count: usize) -> anyhow::Result<()> {
+        let (begun, mut printed) = (Instant::now(), Instant::now());
         loop {
+            self.fleet.check_running()?;
             let polled = Instant::now();
             let up = self.cell.nodes_connected().await;
             if up.as_ref().is_ok_and(|up| *up == count) {
@@ -128,6 +135,11 @@ impl Testbed {
             }
             if begun.elapsed() > NODES_WITHIN {
                 bail!("{count} nodes should be up, but the list has {up:?}");
+            }
+            if printed.elapsed() > PROGRESS_INTERVAL {
+                let up = up.map_or_else(|error| format!("{error:#}"), |up| format!("{up} nodes are up"));
+                eprintln!("        {:.0} s: {up}", begun.elapsed().as_secs_f64());
+                printed = Instant::now();
             }
             tokio::time::sleep((polled.elapsed() * POLL_RATIO).min(POLL_PAUSE_MAX)).await;
         }
@@ -141,6 +153,11 @@ impl Testbed {
     /// The memory in use, in bytes.
     pub fn memory(&self) -> anyhow::Result<ByKind> {
         self.by_kind(|pid| Ok(probe::memory(pid)? as f64))
+    }
+
+    /// The same as RSS, which is cheaper to read.
+    pub fn resident(&self) -> anyhow::Result<ByKind> {
+        self.by_kind(|pid| Ok(probe::resident(pid)? as f64))
     }
 
     fn by_kind(&self, amount: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<ByKind> {
