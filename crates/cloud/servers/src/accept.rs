@@ -28,7 +28,7 @@ use store::{CommitHook, Hookable, Reader, Record, Txn, View, Writer};
 use telemetry::Cx;
 
 use self::error::AcceptError;
-use self::reservations::Scheduler;
+use self::reservations::{ReservationLocks, Scheduler};
 use crate::action::Action;
 use crate::server::Server;
 
@@ -39,12 +39,14 @@ pub struct Servers {
     pub(crate) owners: Owners,
     scheduler: Option<Scheduler>,
     pub(crate) backlog: Option<Arc<Backlog>>,
+    reservation_locks: Arc<ReservationLocks>,
 }
 
 impl Servers {
     /// Requests are accepted against `view`; operations are assigned to `owners`.
     pub fn new(view: &Arc<View>, owners: &Owners) -> Servers {
-        Servers { view: Writer::new(view), owners: owners.clone(), scheduler: None, backlog: None }
+        let (view, owners) = (Writer::new(view), owners.clone());
+        Servers { view, owners, scheduler: None, backlog: None, reservation_locks: Arc::default() }
     }
 
     /// Sets the scheduler that proposes nodes when several servers are placed together.

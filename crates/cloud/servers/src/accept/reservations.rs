@@ -27,6 +27,7 @@ use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use rpc::{Peers, Target};
 use store::{DECIDE_TIMEOUT, DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
+use tokio::sync::{Mutex, MutexGuard};
 use world::{Mono, Wall};
 
 use self::batches::ClaimOutcome;
@@ -51,6 +52,9 @@ const NEEDS_FORMAT: &str = "So many servers cannot be placed together before the
     finish`.";
 const INTERRUPTED: &str = "The reservation was released before all its capacity was claimed, by an operator or because the \
     claim was too slow. No capacity was reserved: try again.";
+
+/// The locks of this process for its creates from reservations. Several reservations share each.
+pub(super) type ReservationLocks = [Mutex<()>; 16];
 
 /// A request to reserve capacity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -237,6 +241,15 @@ impl Servers {
             eligible.map(|node| node.name).collect()
         });
         Ok(SelectResponse { hosts: hosts.await?, ..SelectResponse::default() })
+    }
+
+    /// Serializes the creates that use the reservation `id`. Each rewrites its record, so concurrent ones would conflict
+    /// until some run out of attempts.
+    pub(crate) async fn lock_reservation(&self, id: Option<&str>) -> Option<MutexGuard<'_, ()>> {
+        let id: ReservationId = id?.parse().ok()?;
+        let at = usize::from(id.as_uuid().as_bytes()[0]) % self.reservation_locks.len();
+        // Boxed, so that other creates have a smaller future.
+        Some(Box::pin(self.reservation_locks[at].lock()).await)
     }
 
     /// The number of unused slots in a reservation.
