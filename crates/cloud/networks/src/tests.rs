@@ -463,6 +463,11 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
 
     cell.migrate(migrant, "node-1").await;
     assert_eq!(topics(&follower.next().await), [(ports, Urgency::Prompt)]);
+
+    // A running guest that leaves a group loses its access without waiting for a sweep.
+    let leave = port::Change { groups: Some(Vec::new()), ..port::Change::default() };
+    cell.cloud.decide(&me, |plan| port::update(plan, first.id, leave.clone())).await.unwrap();
+    assert!(topics(&follower.next().await).contains(&(members, Urgency::Prompt)));
 }
 
 #[tokio::test]
