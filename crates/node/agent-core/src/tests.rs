@@ -1,6 +1,7 @@
 //! Tests of the core against a small model: a log that can lose unsynced entries, and a driver that can fail.
 
 mod codec;
+mod groups;
 mod model;
 mod recording;
 mod script;
