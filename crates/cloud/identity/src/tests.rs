@@ -11,6 +11,7 @@ mod keys;
 mod lagging_watch;
 mod links;
 mod logins;
+mod randomness;
 mod trusts;
 
 use std::sync::Arc;
