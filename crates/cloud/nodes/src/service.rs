@@ -202,3 +202,6 @@ impl NodesService for Service {
         Ok(Response::new(wire::KeepPasswordResponse { taken }))
     }
 }
+
+#[cfg(test)]
+mod tests;
