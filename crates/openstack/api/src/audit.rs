@@ -17,6 +17,8 @@ use crate::serve::ClientAddress;
 
 /// The most ids that are taken from a path; no route has more.
 const PATH_IDS_MAX: usize = 4;
+/// Longer names of methods are truncated.
+const METHOD_BYTES_MAX: usize = 16;
 /// The maximum length of the name of a server or volume action.
 const ACTION_BYTES_MAX: usize = 48;
 
@@ -29,9 +31,10 @@ pub fn origin_of<B>(request: &http::Request<B>, route: &str, request_id: String)
     let operator = actor.filter(|actor| actor.actor_type == ActorType::Operator).cloned();
     let is_uuid = |part: &&str| matches!(part.len(), 32 | 36) && world::ids::uuid::Uuid::try_parse(part).is_ok();
     let ids = request.uri().path().split('/').filter(is_uuid).take(PATH_IDS_MAX);
+    let method = request.method().as_str();
     Origin {
         request_id,
-        action: format!("{:.16} {route}", request.method().as_str()),
+        action: [&method[..method.floor_char_boundary(METHOD_BYTES_MAX)], " ", route].concat(),
         client: client.or_else(|| outer.as_ref()?.client),
         actor: operator.map(OnceLock::from).unwrap_or_default(),
         path_ids: ids.map(str::to_ascii_lowercase).collect(),
@@ -50,10 +53,10 @@ pub fn actor_of(caller: &auth::Caller) -> Actor {
     }
     Actor {
         actor_type: ActorType::User,
-        id: caller.user_id.to_string(),
+        id: caller.user_id.as_str().to_owned(),
         name: caller.user_name.clone(),
         domain: caller.user_domain.1.clone(),
-        project_id: caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default(),
+        project_id: caller.project.as_ref().map(|project| project.id.as_str().to_owned()).unwrap_or_default(),
         project_name: caller.project.as_ref().map(|project| project.name.clone()).unwrap_or_default(),
         credential,
     }

@@ -35,6 +35,9 @@ pub const JSON_READ_SPAN_MAX: std::time::Duration = std::time::Duration::from_se
 /// The maximum length of a token. Ours have a few hundred bytes.
 pub const TOKEN_BYTES_MAX: usize = 4096;
 
+/// Enough for the headers that the handler and its family add to a response.
+const RESPONSE_HEADERS: usize = 10;
+
 const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
 
@@ -259,6 +262,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
         match serde_json::to_writer(&mut out, &self.0) {
             Ok(()) => {
                 let mut response = Response::new(Body::from(out));
+                *response.headers_mut() = HeaderMap::with_capacity(RESPONSE_HEADERS);
                 response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
                 response
             }

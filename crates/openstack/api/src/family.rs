@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use api_admission::Admission;
+use audit_log::AuditLog;
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request};
@@ -20,7 +21,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
-use tower::{Layer, Service};
+use tower::{Layer, Service, ServiceExt};
 
 use crate::cors::{self, Origins};
 use crate::fault::{Dialect, Fault, PendingFault};
@@ -31,6 +32,14 @@ use crate::{admit, audit, once};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
+
+/// The settings that a site passes on to its families.
+#[derive(Clone, Default)]
+pub(crate) struct SiteOptions {
+    pub(crate) origins: Origins,
+    pub(crate) audit: Option<AuditLog>,
+    pub(crate) admission: Option<Admission>,
+}
 
 /// The configuration and state of one family.
 #[derive(Clone)]
@@ -45,41 +54,39 @@ pub(crate) struct Family {
     pub(crate) methods: Arc<BTreeMap<String, String>>,
     /// The allowed CORS origins.
     pub(crate) origins: Origins,
+    pub(crate) admission: Option<Admission>,
 }
 
 impl<S> Layer<S> for Family {
     type Service = FamilyService<S>;
     fn layer(&self, inner: S) -> FamilyService<S> {
-        FamilyService { family: Arc::new(self.clone()), inner }
+        FamilyService(Arc::new((self.clone(), inner)))
     }
 }
 
-/// A service wrapped in its family's layer.
+/// A service wrapped in its family's layer. The router clones it for each request, so its parts are shared.
 #[derive(Clone)]
-pub(crate) struct FamilyService<S> {
-    family: Arc<Family>,
-    inner: S,
-}
+pub(crate) struct FamilyService<S>(Arc<(Family, S)>);
 
 impl<S> Service<Request> for FamilyService<S>
 where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + Sync + 'static,
     S::Future: Send,
 {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(cx)
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let family = Arc::clone(&self.family);
-        // The clone stays behind for the next request: `self.inner` is the one that was polled ready.
-        let clone = self.inner.clone();
-        let inner = std::mem::replace(&mut self.inner, clone);
-        Box::pin(async move { Ok(family.handle(request, inner).await) })
+        let shared = Arc::clone(&self.0);
+        Box::pin(async move {
+            let (family, inner) = &*shared;
+            Ok(family.handle(request, inner.clone()).await)
+        })
     }
 }
 
@@ -108,10 +115,9 @@ impl Family {
         if method == Method::DELETE || (!method.is_safe() && request.body().is_end_stream()) {
             audit::note_digest(&cx.origin, &cx.head, &[]);
         }
-        let admission = request.extensions_mut().remove::<Admission>();
         // Pinned in place: the future is large, and each wrapper would copy it.
         let handled = pin!(async {
-            let (request, slot) = match &admission {
+            let (request, slot) = match &self.admission {
                 Some(admission) => {
                     let is_login = method == Method::POST && self.repeats.get(route).is_some_and(|it| it.repeat.open);
                     let (request, slot) = admit::enter(admission, &cx, request, route, is_login).await?;
@@ -161,7 +167,8 @@ impl Family {
         if let Some(answer) = self.early_response(&request, route) {
             return answer;
         }
-        match self.repeats.get(route).filter(|_| once::has_key(&request)) {
+        let Ok(inner) = inner.ready().await;
+        match once::has_key(&request).then(|| self.repeats.get(route)).flatten() {
             Some(repeatable) => {
                 let route_replay = once::RouteReplay { repeatable, replay_router: &self.replay_router };
                 Box::pin(once::answer(cx, &route_replay, request, inner)).await

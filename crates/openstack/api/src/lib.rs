@@ -44,4 +44,4 @@ pub use repeat::{IdempotentId, Repeat, ReplayInfo, ReplayPath};
 pub use request::RequestCx;
 pub use routes::{Route, Routes};
 pub use serve::serve;
-pub use site::Site;
+pub use site::{Site, SiteRouter};

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use http::header::VARY;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde_json::Value;
@@ -92,14 +93,16 @@ impl Negotiation {
 
     /// Adds the negotiated version to a response, and `Vary` for caches.
     pub fn announce(&self, version: Microversion, headers: &mut HeaderMap) {
-        if let Ok(value) = HeaderValue::from_str(&format!("{} {version}", self.service)) {
+        let text = Bytes::from(format!("{} {version}", self.service));
+        let number = text.slice(self.service.len() + 1..);
+        if let Ok(value) = HeaderValue::from_maybe_shared(text) {
             headers.insert(STANDARD, value);
         }
         if self.service != "compute" {
             headers.append(VARY, HeaderValue::from_static("openstack-api-version"));
             return;
         }
-        if let Ok(value) = HeaderValue::from_str(&version.to_string()) {
+        if let Ok(value) = HeaderValue::from_maybe_shared(number) {
             headers.insert(NOVA, value);
         }
         headers.append(VARY, HeaderValue::from_static("OpenStack-API-Version, X-OpenStack-Nova-API-Version"));

@@ -10,10 +10,11 @@ use audit_log::AuditLog;
 use auth::{AuthError, Caller};
 use axum::extract::{FromRequestParts, Request};
 use http::request::Parts;
-use http::{HeaderMap, Method, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 use origin::Origin;
 use tokio::sync::Semaphore;
 use world::Mono;
+use world::ids::uuid::fmt::Hyphenated;
 
 use crate::fault::{Dialect, ErrorFormat, Fault};
 use crate::microversion::Microversion;
@@ -29,6 +30,8 @@ const VERIFIED_SPAN: Duration = Duration::from_millis(250);
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of a request URI. Longer ones get a 414.
 pub const URI_BYTES_MAX: usize = 16 * 1024;
+
+static TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Rejects an oversized head. The HTTP parser rounds its buffers up, so it accepts more than this limit.
 pub(crate) fn check_head(uri: &http::Uri, headers: &HeaderMap) -> Result<(), Fault> {
@@ -94,6 +97,7 @@ pub(crate) struct RequestScope {
     /// The service's path on the site: `/compute`, or empty for a standalone family.
     pub(crate) root: Arc<str>,
     pub(crate) platform: Arc<Platform>,
+    pub(crate) audit: Option<AuditLog>,
     pub(crate) large_bodies: Arc<Semaphore>,
 }
 
@@ -107,14 +111,16 @@ impl Deref for RequestCx {
 impl RequestCx {
     pub(crate) fn new(scope: &RequestScope, microversion: Microversion, request: &Request, route: &str) -> RequestCx {
         let (platform, headers) = (&scope.platform, request.headers());
-        let request_id = format!("req-{}", world::ids::random_uuid(&platform.world).hyphenated());
+        let mut uuid = [0; Hyphenated::LENGTH];
+        let uuid: &str = world::ids::random_uuid(&platform.world).hyphenated().encode_lower(&mut uuid);
+        let request_id = ["req-", uuid].concat();
         let received = platform.world.now();
         RequestCx(Arc::new(RequestInfo {
             origin: Arc::new(crate::audit::origin_of(request, route, request_id.clone())),
-            audit: request.extensions().get::<AuditLog>().cloned(),
+            audit: scope.audit.clone(),
             head: (request.method().clone(), request.uri().clone()),
             request_id,
-            client_trace: short_text(headers, "traceparent", 128).as_deref().and_then(parse_trace),
+            client_trace: short_text(headers, &TRACE_PARENT, 128).and_then(parse_trace),
             received,
             deadline: received + REQUEST_SPAN_MAX,
             dialect: scope.dialect,
@@ -153,9 +159,9 @@ impl RequestCx {
     }
 }
 
-fn short_text(headers: &HeaderMap, name: &str, length_max: usize) -> Option<String> {
+fn short_text<'a>(headers: &'a HeaderMap, name: &HeaderName, length_max: usize) -> Option<&'a str> {
     let text = headers.get(name)?.to_str().ok()?;
-    (text.len() <= length_max).then(|| text.to_owned())
+    (text.len() <= length_max).then_some(text)
 }
 
 /// Parses `00-TRACE-SPAN-FLAGS`; later versions may append more fields.

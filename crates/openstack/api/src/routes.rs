@@ -16,9 +16,8 @@ use http::header::CONTENT_TYPE;
 use store::Hookable;
 use tokio::sync::Semaphore;
 
-use crate::cors::Origins;
 use crate::describe::{DescribedRoute, Description, Inputs, Param, Support, openapi};
-use crate::family::Family;
+use crate::family::{Family, SiteOptions};
 use crate::fault::{Dialect, Fault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::platform::Platform;
@@ -203,26 +202,29 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
     /// If a route is registered twice, which is a bug that shows at the first start.
     pub fn build(self, state: S, platform: &Platform) -> (Router, Vec<Route>) {
         let platform = Arc::new(platform.clone());
-        let family = self.family(&platform);
-        let (router, routes) = self.mount("", state, &platform, &Origins::default());
+        let options = SiteOptions::default();
+        let family = self.family(&platform, &options);
+        let (router, routes) = self.mount("", state, &platform, &options);
         let router = router.fallback_service(tower::Layer::layer(&family, axum::routing::any(no_such_route)));
         (router, routes)
     }
 
-    pub(crate) fn family(&self, platform: &Arc<Platform>) -> Family {
+    pub(crate) fn family(&self, platform: &Arc<Platform>, options: &SiteOptions) -> Family {
         let large_bodies = Arc::new(Semaphore::new(crate::extract::LARGE_BODIES_BYTES_MAX));
         Family {
             scope: RequestScope {
                 dialect: self.dialect,
                 root: Arc::default(),
                 platform: Arc::clone(platform),
+                audit: options.audit.clone(),
                 large_bodies,
             },
             negotiation: self.negotiation,
             repeats: Arc::default(),
             replay_router: Arc::new(|_| Router::new()),
             methods: Arc::default(),
-            origins: Origins::default(),
+            origins: options.origins.clone(),
+            admission: options.admission.clone(),
         }
     }
 
@@ -232,11 +234,10 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
         prefix: &str,
         state: S,
         platform: &Arc<Platform>,
-        origins: &Origins,
+        options: &SiteOptions,
     ) -> (Router, Vec<Route>) {
         let document = self.title.map(|title| (title, self.described()));
-        let mut family = self.family(platform);
-        family.origins = origins.clone();
+        let mut family = self.family(platform, options);
         // A service's versions are below its root: `/compute/v2.1`.
         family.scope.root = prefix.split_inclusive('/').take(2).collect::<String>().trim_end_matches('/').into();
         if self.dialect == Dialect::Placement {

@@ -18,6 +18,7 @@ mod connections;
 mod cpu;
 mod exchange;
 mod handshake;
+mod head_timer;
 mod idle;
 mod owner;
 mod pace;
@@ -25,12 +26,14 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
+use axum::extract::Request;
+use axum::routing::future::RouteFuture;
 use futures_util::future::{Either, select};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -39,6 +42,7 @@ use throttle::Report;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
+use tower::Service;
 use world::World;
 use world::permits::Permits;
 
@@ -47,9 +51,10 @@ use connections::{ConnectionGuard, Connections};
 use cpu::CpuPool;
 use exchange::Resources;
 use handshake::Handshakes;
+use head_timer::HeadTimer;
 use idle::IdleTimeoutStream;
 use owner::Owner;
-use service::ConnectionService;
+use service::{ConnectionService, RouteFn};
 
 pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
 pub(crate) use exchange::{
@@ -108,7 +113,7 @@ impl Default for Limits {
 pub async fn serve(
     listener: TcpListener,
     mut tls: ServerConfig,
-    router: Router,
+    router: impl Service<Request, Future = RouteFuture<Infallible>> + Clone + Send + Sync + 'static,
     world: World,
     limits: Limits,
     proxies: TrustedProxies,
@@ -126,6 +131,8 @@ pub async fn serve(
     let resources = Resources::new(&world, &limits.report, &limits.connections, &connections);
     let (ending, end) = watch::channel(false);
     let shutdown_grace = limits.shutdown_grace;
+    // A router is always ready.
+    let router: RouteFn = Arc::new(move |request| router.clone().call(request));
     let server = ConnectionServer { handshakes, router, world: world.clone(), resources, limits, proxies, end };
     let mut stop = pin!(stop);
     for number in 0.. {
@@ -170,7 +177,7 @@ async fn accept(
 #[derive(Clone)]
 struct ConnectionServer {
     handshakes: Handshakes,
-    router: Router,
+    router: RouteFn,
     world: World,
     resources: Arc<Resources>,
     limits: Limits,
@@ -205,7 +212,7 @@ impl ConnectionServer {
         // Fix the protocol from ALPN: auto-detection would wait for the first bytes without its own timeout.
         let builder = if h2 { builder.http2_only() } else { builder.http1_only() };
         let service = ConnectionService {
-            router: self.router.clone(),
+            router: Arc::clone(&self.router),
             resources: Arc::clone(&self.resources),
             connection: Arc::clone(&guard.connection),
             peer,
@@ -234,7 +241,8 @@ impl ConnectionServer {
 
     fn builder(&self) -> auto::Builder<TokioExecutor> {
         let mut builder = auto::Builder::new(TokioExecutor::new());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(self.limits.head).max_buf_size(2 * HEAD_BYTES_MAX);
+        let head = self.limits.head;
+        builder.http1().timer(HeadTimer::new(head)).header_read_timeout(head).max_buf_size(2 * HEAD_BYTES_MAX);
         builder
             .http2()
             .timer(TokioTimer::new())

@@ -5,14 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
+use axum::routing::future::RouteFuture;
 use futures_util::FutureExt;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, StatusCode, Version};
 use hyper::body::Incoming;
-use tower::Service;
 use world::BoxFuture;
 
 use super::bodies::{CHUNK_BYTES, RequestBody, ResponseBody, too_slow};
@@ -21,9 +20,12 @@ use super::connections::Connection;
 use super::exchange::{Exchange, Resources};
 use super::owner::Owner;
 
+/// Passes a request to its route.
+pub(super) type RouteFn = Arc<dyn Fn(Request<Body>) -> RouteFuture<Infallible> + Send + Sync>;
+
 /// The service of one connection.
 pub(super) struct ConnectionService {
-    pub(super) router: Router,
+    pub(super) router: RouteFn,
     pub(super) resources: Arc<Resources>,
     pub(super) connection: Arc<Connection>,
     pub(super) peer: IpAddr,
@@ -51,8 +53,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             true => Body::empty(),
             false => Body::new(RequestBody::new(body, &exchange)),
         });
-        // A router is always ready.
-        let handler = self.router.clone().call(request).map(|Ok(response)| response);
+        let handler = (self.router)(request).map(|Ok(response)| response);
         Box::pin(async move {
             let mut response = exchange.run(handler).await;
             // A handler cannot distinguish a slow body from a broken one.

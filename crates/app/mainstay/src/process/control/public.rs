@@ -113,7 +113,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let origins = api::Origins::default();
     let named = origins.clone();
     settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
-    let (router, table) = Site::new(&platform)
+    let (site, table) = Site::new(&platform)
         .audited(&process.audit)
         .admitted(&admission)
         .open_to(&origins)
@@ -126,11 +126,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .nest("/volume", api_volume::discovery(), Arc::clone(&storage))
         .nest("/volume/v3", api_volume::routes(), storage)
         .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]))
-        .build();
+        .build_for_server();
     plan.home.note_routes(&table)?;
     let (stopped, stopping) = tokio::sync::watch::channel(());
-    let router = api_console::router(api_console::Console {
-        site: router,
+    let pages = api_console::router(api_console::Console {
+        site: site.to_router(),
         admission,
         cell: plan.home.cell.name.clone(),
         public_url: public_url.clone(),
@@ -145,6 +145,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         ring: Arc::clone(ring),
         world: world.clone(),
     });
+    let router = site.with_pages(pages);
     let tls = certificate.served.server_config()?;
     let proxies = trusted_proxies(world, settings, listens.port());
     let (ended, api_ended) = tokio::sync::oneshot::channel();
