@@ -3,8 +3,6 @@
 //! Every header states which blocks must exist. Expiry and a restore without the files change that statement under a
 //! signature, which distinguishes them from tampering.
 
-use std::collections::BTreeMap;
-
 use audit_log::StoredEntry;
 use bytes::Bytes;
 use proto::audit::state::v1::{self as stored, BlockHeader};
@@ -90,23 +88,26 @@ impl Snapshot {
     pub(crate) fn read(reader: &Reader<'_>, through: Revision, most: usize) -> Result<Snapshot, DecodeError> {
         let head = reader.get::<Head>(&Head::ID)?;
         let keys = head.iter().flat_map(|(head, _)| &head.keys);
-        let positions: BTreeMap<&[u8], usize> = keys.enumerate().map(|(at, key)| (&key[..], at)).collect();
-        let last_key = positions.keys().next_back().copied().unwrap_or_default();
-        let (mut chained, mut unchained) = (BTreeMap::new(), Vec::new());
+        let mut positions: Vec<(&[u8], usize)> = keys.enumerate().map(|(at, key)| (&key[..], at)).collect();
+        // The keys are nearly in order, which this sort exploits. They are then merged with the range.
+        positions.sort();
+        let (mut chained, mut unchained) = (vec![None; positions.len()], Vec::new());
+        let mut positions = positions.into_iter().peekable();
         for (key, entry) in reader.range(StoredEntry::all()) {
             let value = || entry.record().cloned().unwrap_or_default();
             let pending = || Pending { key: key.clone(), value: value(), created: entry.created };
             let suffix = &key.as_bytes()[StoredEntry::TABLE.len()..];
-            match positions.get(suffix) {
-                Some(position) => drop(chained.insert(*position, pending())),
+            while positions.next_if(|(deleted, _)| *deleted < suffix).is_some() {}
+            match positions.next_if(|(listed, _)| *listed == suffix) {
+                Some((_, position)) => chained[position] = Some(pending()),
                 None if unchained.len() < most && entry.created <= through => unchained.push(pending()),
-                None if unchained.len() >= most && suffix > last_key => break,
+                None if unchained.len() >= most && positions.peek().is_none() => break,
                 None => {}
             }
         }
         unchained.sort_by_key(|entry| entry.created);
         let store_generation = reader.revision().generation().as_u64();
-        Ok(Snapshot { head, store_generation, chained: chained.into_values().collect(), unchained })
+        Ok(Snapshot { head, store_generation, chained: chained.into_iter().flatten().collect(), unchained })
     }
 
     pub(crate) fn head(&self) -> Option<&Head> {

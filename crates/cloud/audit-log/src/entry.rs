@@ -1,6 +1,10 @@
 //! An entry as it is stored, and its construction from an origin.
 
+use std::fmt::{self, Display};
+
 use origin::Origin;
+use prost::Message;
+use prost::bytes::Bytes;
 use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
 use store::{About, Key, Record, RecordLimit, WrittenBy};
 use world::World;
@@ -21,8 +25,19 @@ impl Record for StoredEntry {
     type Stored = Entry;
 
     fn id(&self) -> String {
-        let id = self.0.id.iter().fold(0_u128, |id, byte| (id << 8) | u128::from(*byte));
-        format!("{:016x}-{id:032x}", self.0.at_us)
+        self.id_text().to_string()
+    }
+
+    fn key(&self) -> Key {
+        StoredEntry::key_of(&self.id_text())
+    }
+
+    /// Without the copy of [`Record::to_stored`], which allocates for each text.
+    fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(1 + self.0.encoded_len());
+        out.push(self.version());
+        self.0.encode(&mut out).expect("a vector grows as needed");
+        out.into()
     }
 
     fn to_stored(&self) -> Entry {
@@ -31,6 +46,24 @@ impl Record for StoredEntry {
 
     fn from_stored(stored: Entry) -> Result<StoredEntry, String> {
         Ok(StoredEntry(stored))
+    }
+}
+
+impl StoredEntry {
+    fn id_text(&self) -> IdText {
+        let id = self.0.id.iter().fold(0_u128, |id, byte| (id << 8) | u128::from(*byte));
+        IdText { at_us: self.0.at_us, id }
+    }
+}
+
+struct IdText {
+    at_us: u64,
+    id: u128,
+}
+
+impl Display for IdText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{:032x}", self.at_us, self.id)
     }
 }
 

@@ -174,7 +174,11 @@ fn is_unrecorded(logged: &LoggedEntries, resource: &Resource) -> bool {
 
 fn confirm(logged: &mut LoggedEntries, recorded: Resources) {
     logged.has_entry = true;
-    logged.resources.extend(recorded);
+    if logged.resources.is_empty() {
+        logged.resources = recorded;
+    } else {
+        logged.resources.extend(recorded);
+    }
 }
 
 #[async_trait]
