@@ -6,6 +6,7 @@
 //! from its commit on. Lowering a limit below current usage is allowed and only blocks increases.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proto::placement::state::v1 as stored;
 use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
@@ -150,24 +151,26 @@ pub fn change_project_limits(
 
 /// The key of the usage counter of `resource` in `project`.
 pub fn used_key(project: &str, resource: &str) -> Key {
-    Key::from(format!("quota/used/{project}/{resource}"))
+    Key::from(["quota/used/", project, "/", resource].concat())
 }
 
 /// The effective limits of a project.
 pub struct EffectiveLimits {
     revision: Option<Revision>,
-    limits: Limits,
+    /// The key of `limits`.
+    key: Key,
+    limits: Arc<Limits>,
     defaults: (Defaults, Option<Revision>),
 }
 
 /// The effective limits of `project`.
 pub fn effective_limits(reader: &Reader<'_>, project: &str) -> Result<EffectiveLimits, DecodeError> {
-    let defaults = defaults(reader)?;
-    Ok(match reader.get::<Limits>(&project)? {
-        Some((limits, revision)) => EffectiveLimits { revision: Some(revision), limits, defaults },
+    let (key, defaults) = (Limits::key_of(&project), defaults(reader)?);
+    Ok(match reader.shared::<Limits>(&project)? {
+        Some((limits, revision)) => EffectiveLimits { revision: Some(revision), key, limits, defaults },
         None => {
-            let limits = Limits { project: project.to_owned(), ..Limits::default() };
-            EffectiveLimits { revision: None, limits, defaults }
+            let limits = Arc::new(Limits { project: project.to_owned(), ..Limits::default() });
+            EffectiveLimits { revision: None, key, limits, defaults }
         }
     })
 }
@@ -201,7 +204,7 @@ impl EffectiveLimits {
 
     /// The same for a limit that applies to each `holder` in the project separately.
     pub fn charge_to(&self, holder: &str, resource: &str, amount: u64, txn: &mut Txn) {
-        require_unchanged(Limits::key_of(&self.limits.project), self.revision, txn);
+        require_unchanged(self.key.clone(), self.revision, txn);
         if !self.limits.limits.contains_key(resource) {
             require_unchanged(Defaults::key_of(&Defaults::ID), self.defaults.1, txn);
         }

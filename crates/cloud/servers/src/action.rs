@@ -79,7 +79,7 @@ impl Action {
 
     /// The key of the action of `request` on `server`.
     pub fn key_for(server: ServerId, request: &str) -> Key {
-        Key::from(format!("{}{server}/{request}", Action::TABLE))
+        Action::key_of(&format_args!("{server}/{request}"))
     }
 
     /// Records the end of the action.
@@ -100,6 +100,11 @@ impl Action {
 /// The oldest actions of the server of the `new` action, beyond the `max` that are retained.
 fn surplus(reader: &Reader<'_>, new: &Key, _value: &[u8], max: usize) -> Vec<Key> {
     let end = new.as_bytes().iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    // A new server has no actions, and a lookup by key is cheaper than a search for the range.
+    let server = new.as_bytes().get(Action::TABLE.len()..end.saturating_sub(1)).and_then(|id| str::from_utf8(id).ok());
+    if server.is_some_and(|id| reader.entry_of::<Server>(&id).is_none()) {
+        return Vec::new();
+    }
     let stored = || reader.range(KeyRange::prefix(&new.as_bytes()[..end]));
     let excess = (stored().count() + 1).saturating_sub(max);
     if excess == 0 {
@@ -122,6 +127,10 @@ impl Record for Action {
 
     fn id(&self) -> String {
         format!("{}/{}", self.server, self.request_id)
+    }
+
+    fn key(&self) -> Key {
+        Action::key_for(self.server, &self.request_id)
     }
 
     fn to_stored(&self) -> stored::Action {

@@ -39,25 +39,19 @@ pub struct Needs {
 impl Needs {
     /// The requirements of a server with this flavor and an image that requires these traits.
     pub fn of(flavor: &Flavor, image: &[String]) -> Needs {
-        let disk = flavor.disk_gib + flavor.ephemeral_gib + flavor.swap_mib.div_ceil(1024);
-        let own = [(VCPU, u64::from(flavor.vcpus)), (MEMORY_MB, flavor.ram_mib), (DISK_GB, disk)];
         let mut needs = Needs {
-            resources: own.into_iter().map(|(class, amount)| (class.to_owned(), amount)).collect(),
+            resources: amounts(flavor).map(|(class, amount)| (class.to_owned(), amount)).collect(),
             required: image.iter().cloned().collect(),
             ..Needs::default()
         };
         for (key, value) in &flavor.extra_specs {
-            if let Some(class) = key.strip_prefix(RESOURCES) {
-                // A non-numeric value predates validation, and is ignored.
-                needs.resources.extend(value.parse().ok().map(|amount| (class.to_owned(), amount)));
-            } else if let Some(name) = key.strip_prefix(TRAIT) {
+            if let Some(name) = key.strip_prefix(TRAIT) {
                 let traits = if value == "forbidden" { &mut needs.forbidden } else { &mut needs.required };
                 traits.insert(name.to_owned());
             } else if let Some(spec) = key.strip_prefix(AGGREGATES) {
                 needs.aggregate_specs.insert(spec.to_owned(), value.clone());
             }
         }
-        needs.resources.retain(|_, amount| *amount > 0);
         needs
     }
 
@@ -71,6 +65,19 @@ impl Needs {
             ..SelectRequest::default()
         }
     }
+}
+
+/// The amount of each resource class that `flavor` requires, none of them 0.
+pub(crate) fn amounts(flavor: &Flavor) -> impl Iterator<Item = (&str, u64)> {
+    // A non-numeric value predates validation, and is ignored.
+    let specified = move || {
+        let specs = flavor.extra_specs.iter();
+        specs.filter_map(|(key, value)| Some((key.strip_prefix(RESOURCES)?, value.parse::<u64>().ok()?)))
+    };
+    let disk = flavor.disk_gib + flavor.ephemeral_gib + flavor.swap_mib.div_ceil(1024);
+    let own: [(&str, u64); 3] = [(VCPU, u64::from(flavor.vcpus)), (MEMORY_MB, flavor.ram_mib), (DISK_GB, disk)];
+    let own = own.into_iter().filter(move |(class, _)| specified().all(|(other, _)| other != *class));
+    own.chain(specified()).filter(|(_, amount)| *amount > 0)
 }
 
 /// Why a scheduling extra spec is invalid; `None` if it is valid or irrelevant to the scheduler.

@@ -21,6 +21,7 @@ use crate::accept::{Servers, limits, note_action};
 use crate::bounds::Bounds;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
+use crate::needs;
 use crate::operation::{BOOT, BOOT_WITH_VOLUMES, boot_budget, boot_version};
 use crate::reservation::Reservation;
 use crate::server::{Server, ServerId, Task, VmState};
@@ -71,7 +72,7 @@ impl Servers {
             }
             Some(_) | None => None,
         };
-        let reservation = format!("r-{}", hex::encode(cx.world().random::<4>()));
+        let reservation = format!("r-{:08x}", u32::from_be_bytes(cx.world().random()));
         let batch = match new.min_count == new.max_count && new.max_count > 1 && new.reservation.is_none() {
             true => Some(Box::pin(self.reserve_for(cx, caller, new, count, &reservation)).await?),
             false => None,
@@ -204,6 +205,7 @@ impl Servers {
         index: u32,
         reservation: &str,
     ) -> Result<Server, AcceptError> {
+        let _lock = self.lock_reservation(new.reservation.as_deref()).await;
         let id = ServerId::random(cx.world());
         self.decide(cx, |reader, txn| {
             let project = project_of(caller)?;
@@ -225,7 +227,10 @@ impl Servers {
             }
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
-            let kinds = server.resources().len();
+            let kinds = match server.boots_from_volume() {
+                true => server.resources().len(),
+                false => needs::amounts(&server.flavor).count(),
+            };
             if kinds > RESOURCES_MAX {
                 let text =
                     format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
@@ -346,14 +351,13 @@ fn record(
 /// Derives a DNS label from a server's name as Nova does, but ASCII only. `number` distinguishes the servers of one
 /// request, even if the name is truncated. If no character remains, the server's id is used.
 fn host_name_of(name: &str, number: &str, id: ServerId) -> String {
-    let lower = name.to_lowercase();
-    let dashed = lower.chars().map(|char| if matches!(char, ' ' | '_' | '.') { '-' } else { char });
-    let label: String = dashed.filter(|char| char.is_ascii_alphanumeric() || *char == '-').collect();
-    let label: String = label.trim_matches('-').chars().take(HOST_NAME_CHARS_MAX - number.len()).collect();
-    match label.trim_end_matches('-') {
-        "" => format!("server-{id}"),
-        label => format!("{label}{number}"),
-    }
+    let lower = name.chars().flat_map(char::to_lowercase);
+    let dashed = lower.map(|char| if matches!(char, ' ' | '_' | '.') { '-' } else { char });
+    let allowed = dashed.filter(|char| char.is_ascii_alphanumeric() || *char == '-');
+    let mut label = String::with_capacity(HOST_NAME_CHARS_MAX);
+    label.extend(allowed.skip_while(|char| *char == '-').take(HOST_NAME_CHARS_MAX - number.len()));
+    label.truncate(label.trim_end_matches('-').len());
+    if label.is_empty() { format!("server-{id}") } else { label + number }
 }
 
 #[cfg(test)]

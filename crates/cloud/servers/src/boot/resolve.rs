@@ -16,9 +16,8 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits;
 use crate::flavor::Flavor;
 use crate::group::ServerGroup;
-use crate::hardware;
-use crate::needs::{self, Needs};
 use crate::server::{Content, Hints, Nic};
+use crate::{hardware, needs};
 
 /// Maximum size of decoded user data, as in Nova.
 pub(crate) const USER_DATA_BYTES_MAX: usize = 65_535;
@@ -144,7 +143,7 @@ pub(crate) fn image(
     }
     let hardware = hardware::of(&image.properties, &flavor.extra_specs).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
-    if Needs::of(flavor, &traits).resources.is_empty() {
+    if needs::amounts(flavor).next().is_none() {
         return Err(invalid(format!(
             "Flavor {} takes nothing of any host's resources: no server can be created from it.",
             flavor.id
