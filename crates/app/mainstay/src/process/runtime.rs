@@ -52,9 +52,7 @@ impl Host for OtherRuntime {
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
-        for chunk in bytes.chunks_mut(32) {
-            chunk.copy_from_slice(&self.world.random::<32>()[..chunk.len()]);
-        }
+        self.world.fill_random(bytes);
     }
 
     fn disk(&self) -> Arc<dyn Disk> {
