@@ -31,8 +31,26 @@ pub struct TlsPeers {
     config: Arc<ClientConfig>,
     revoked: Arc<RevokedKeys>,
     trusted: Arc<TrustedCas>,
-    connections: Mutex<BTreeMap<Target, Arc<Connection>>>,
+    connections: Mutex<Connections>,
     local: Mutex<BTreeMap<Role, Arc<dyn Wire>>>,
+}
+
+#[derive(Default)]
+struct Connections {
+    by_target: BTreeMap<Target, Arc<Connection>>,
+    /// The size at which unused ones are removed next. It doubles, so that an insertion has a constant amortized cost.
+    sweep_at: usize,
+}
+
+impl Connections {
+    fn insert(&mut self, target: &Target, connection: &Arc<Connection>) {
+        if self.by_target.len() >= self.sweep_at {
+            // Processes change address, and nothing reports which endpoints are stale.
+            self.by_target.retain(|_, other| other.is_active() || Arc::strong_count(other) > 1);
+            self.sweep_at = 2 * self.by_target.len();
+        }
+        self.by_target.insert(target.clone(), Arc::clone(connection));
+    }
 }
 
 impl TlsPeers {
@@ -63,17 +81,15 @@ impl TlsPeers {
             return Arc::clone(wire);
         }
         let mut connections = self.connections.lock();
-        if let Some(connection) = connections.get(target) {
+        if let Some(connection) = connections.by_target.get(target) {
             return Arc::clone(connection) as Arc<dyn Wire>;
         }
         let endpoint = match self.endpoint(target) {
             Ok(endpoint) => endpoint,
             Err(why) => return Arc::new(UnreachableWire(why)),
         };
-        // Processes change address, and nothing reports which endpoints are stale.
-        connections.retain(|_, other| other.is_active() || Arc::strong_count(other) > 1);
         let connection = Arc::new(Connection::new(&self.world, endpoint));
-        connections.insert(target.clone(), Arc::clone(&connection));
+        connections.insert(target, &connection);
         connection
     }
 

@@ -8,7 +8,7 @@ use futures_util::future::{Either, select};
 use http::uri::{Authority, Scheme, Uri};
 use http::{Request, Response};
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use pki::KeyHash;
 use rustls::pki_types::ServerName;
@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use world::{BoxFuture, Wall, World};
 
+use super::keepalive::SlottedTimer;
 use super::socket::tune_outgoing;
 use super::trust::{Direction, TrustedCas, VerifiedPeer};
 use super::{EXPIRY_GRACE, STREAMS_MAX, clock, polled_when_woken};
@@ -226,7 +227,7 @@ impl Inner {
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let peer = self.endpoint.trusted.register(certificates, Direction::Outgoing, self.world.wall());
         let mut http = Builder::new(TokioExecutor::new());
-        http.timer(TokioTimer::new())
+        http.timer(SlottedTimer::new(&self.world))
             .keep_alive_interval(KEEPALIVE_EVERY)
             .keep_alive_timeout(KEEPALIVE_WAIT)
             .keep_alive_while_idle(true)

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use pki::{Identity, KeyHash};
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::body::Body;
@@ -17,6 +17,7 @@ use tower_service::Service;
 use world::{Wall, World};
 
 use super::handshakes::{Handshakes, SLOTS};
+use super::keepalive::SlottedTimer;
 use super::socket::AcceptedSocket;
 use super::trust::{Direction, VerifiedPeer};
 use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock, polled_when_woken};
@@ -38,6 +39,9 @@ const KEEPALIVE_WAIT: Duration = Duration::from_secs(5);
 const STREAMS_GRACE: Duration = Duration::from_millis(250);
 /// How long its other calls may continue, such as an image download or a live migration.
 const DRAIN_WAIT_MAX: Duration = Duration::from_secs(900);
+/// The connections that wait in the kernel: about a second of handshakes. Beyond it, the kernel drops connection requests,
+/// which are retransmitted only after seconds.
+const BACKLOG: u32 = 1024;
 /// How long to wait after a failed accept.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -67,7 +71,9 @@ impl Listener {
     /// Binds `address`; port 0 is replaced by a free one.
     pub async fn bind(address: SocketAddr) -> Result<Listener, ListenError> {
         let failed = |reason| ListenError::Address { address, reason };
-        let socket = TcpListener::bind(address).await.map_err(failed)?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
+        socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).map_err(failed)?;
+        let socket = socket.listen(BACKLOG).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         Ok(Listener { socket, address })
     }
@@ -218,7 +224,7 @@ async fn serve(
         }
     });
     let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-    http.timer(TokioTimer::new())
+    http.timer(SlottedTimer::new(world))
         .keep_alive_interval(Some(KEEPALIVE_EVERY))
         .keep_alive_timeout(KEEPALIVE_WAIT)
         .max_concurrent_streams(u32::try_from(STREAMS_MAX).ok());
