@@ -1,7 +1,7 @@
 //! Sessions with the coordinators: connects to each, and reports guest events to them.
 //!
-//! A broken stream is reopened with jittered exponential backoff; guests are unaffected. A report is sent to one
-//! coordinator after another until one acknowledges it.
+//! A broken stream is reopened with jittered exponential backoff, which ends early when its coordinator begins to serve;
+//! guests are unaffected. A report is sent to one coordinator after another until one acknowledges it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use agent_core::{Generation, Input, StatusReport};
 use bytes::Bytes;
 use driver::{GuestId, PostOutcome};
+use names::Directory;
 use node_spec::commands;
 use parking_lot::Mutex;
 use pki::Role;
@@ -20,6 +21,7 @@ use rpc::{Target, Verdict};
 use telemetry::Cx;
 use throttle::Retry;
 use tokio::sync::oneshot;
+use world::World;
 
 use crate::node::Node;
 use crate::wire;
@@ -28,6 +30,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The pause before a session is opened again with a later incarnation.
 const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
+/// The longest pause after a coordinator has begun to serve, which all nodes learn at the same time.
+const START_SPREAD: Duration = Duration::from_millis(500);
 /// The timeout of a call to a coordinator.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -81,6 +85,7 @@ impl Node {
     async fn stay_connected(self: &Arc<Self>, name: &str) {
         let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         while let Some(target) = self.coordinators().into_iter().find(|target| target.name == *name) {
+            let tried = serving_process(&self.config.directory, name);
             match self.run_session(&target, &mut backoff).await {
                 Ok(()) => tracing::info!(node = self.name(), %target, "the coordinator has closed the session"),
                 Err(error) if rpc::Error::from(error.clone()).verdict == Verdict::No => {
@@ -88,7 +93,8 @@ impl Node {
                 }
                 Err(error) => tracing::debug!(node = self.name(), %target, %error, "not connected"),
             }
-            backoff.wait(&self.world).await;
+            let started = coordinator_started(&self.world, &self.config.directory, name, tried);
+            let _started_or_due = self.world.timeout(backoff.pause(&self.world), started).await;
         }
     }
 
@@ -269,5 +275,54 @@ impl Node {
         let guests = reports.iter().map(wire::report).collect();
         let request = ReportRequest { guests, generation: self.generation().0 };
         span.note(client.report(request).await.map(|_| ()).map_err(rpc::Error::from))
+    }
+}
+
+/// The liveness instance and a session number there. A restarted instance assigns the same numbers again.
+type ProcessId = (u64, u64);
+
+/// The process that accepts calls as the coordinator `name`.
+fn serving_process(directory: &Directory, name: &str) -> Option<ProcessId> {
+    let mut listed = directory.of(Role::Coordinator).into_iter();
+    let listing = listed.find(|listing| listing.identity.name == name && listing.takes_calls())?;
+    Some((directory.version().instance, listing.session))
+}
+
+/// Completes shortly after another process than `tried` has begun to accept calls as the coordinator `name`.
+async fn coordinator_started(world: &World, directory: &Directory, name: &str, tried: Option<ProcessId>) {
+    loop {
+        let seen = directory.control_changes();
+        if serving_process(directory, name).is_some_and(|process| Some(process) != tried) {
+            return world.sleep(throttle::jitter(world, START_SPREAD)).await;
+        }
+        directory.control_changed(seen).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use names::{Listing, Version};
+    use pki::Identity;
+
+    use super::*;
+
+    #[test]
+    fn backoff_ends_when_the_coordinator_begins_to_serve() {
+        world_sim::run(async {
+            let (world, directory) = (world_sim::world(), Directory::new());
+            let list = |instance, serving| {
+                let identity = Identity { cell: "c".into(), role: Role::Control, name: "main".into() };
+                let listing = Listing { serving, ..Listing::new(identity, [Role::Coordinator], "at:1") };
+                directory.replace(Version { instance, number: 1 }, [Arc::new(listing)]);
+            };
+            list(1, true);
+            let tried = serving_process(&directory, "main");
+            let mut started = std::pin::pin!(coordinator_started(&world, &directory, "main", tried));
+            assert!(world.timeout(BACKOFF_MAX, started.as_mut()).await.is_err(), "this process has refused");
+            list(2, false);
+            assert!(world.timeout(BACKOFF_MAX, started.as_mut()).await.is_err(), "its successor is starting");
+            list(2, true);
+            assert!(world.timeout(2 * START_SPREAD, started).await.is_ok());
+        });
     }
 }
