@@ -1,6 +1,6 @@
 //! The nodes connected to this process: their open streams and agent endpoints. In memory only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use node_spec::GuestId;
@@ -9,7 +9,7 @@ use pki::Role;
 use rpc::Target;
 use signing::Signer;
 use signing::command::{Basis, SignedCommand};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use world::inputs;
 
 use crate::confirmation::Confirmations;
@@ -30,8 +30,14 @@ struct Nodes {
     /// All open streams per node, by connection number. A call from a previous agent incarnation may be served after
     /// one from the current incarnation, and end later: neither must hide the other.
     connected: BTreeMap<String, BTreeMap<u64, AgentStream>>,
+    /// The node of each connection number.
+    by_number: BTreeMap<u64, String>,
+    /// The initial guests of all streams, with their connection numbers.
+    by_guest: BTreeSet<(GuestId, u64)>,
     /// Nodes that were rejected, and why. Those accepted later are in `connected`.
     refused: BTreeMap<String, String>,
+    /// The nodes that commands have waited for. Each semaphore is closed when its node connects.
+    awaited: BTreeMap<String, Arc<Semaphore>>,
     /// The number of connects and disconnects so far.
     changes: u64,
     /// The number of each node's last change, and the reverse.
@@ -135,12 +141,15 @@ impl NodeSessions {
     /// Waits until `node` is connected. The caller must apply its own timeout.
     pub async fn arrival(&self, node: &str) -> Target {
         let endpoint = inputs::wait("node connection", async {
-            let mut seen = 0;
             loop {
-                if let Some(endpoint) = self.endpoint(node) {
-                    return endpoint;
-                }
-                seen = self.changed(seen).await;
+                let connected = {
+                    let mut nodes = self.nodes.lock();
+                    if let Some(stream) = nodes.newest(node) {
+                        return stream.endpoint.clone();
+                    }
+                    Arc::clone(nodes.awaited.entry(node.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(0))))
+                };
+                let _closed = connected.acquire().await;
             }
         });
         let endpoint = endpoint.await;
@@ -175,9 +184,12 @@ impl NodeSessions {
     /// The connected nodes that reported `guest` when they connected. It may have left them since.
     pub fn nodes_reporting(&self, guest: GuestId) -> Vec<String> {
         let nodes = self.nodes.lock();
-        let had =
-            |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.binary_search(&guest).is_ok());
-        inputs::read("nodes with the guest", || nodes.connected.keys().filter(had).cloned().collect())
+        let if_newest = |(_, number): &(GuestId, u64)| {
+            nodes.by_number.get(number).filter(|node| nodes.session(node).is_some_and(|it| it.number == *number))
+        };
+        let found: BTreeSet<&String> =
+            nodes.by_guest.range((guest, 0)..=(guest, u64::MAX)).filter_map(if_newest).collect();
+        inputs::read("nodes with the guest", || found.into_iter().cloned().collect())
     }
 
     /// Why `node` was rejected at its last connection attempt, if it was.
@@ -211,9 +223,15 @@ impl NodeSessions {
         let mut nodes = self.nodes.lock();
         nodes.refused.remove(node);
         let number = nodes.note_change(node);
+        nodes.by_number.insert(number, node.to_owned());
+        nodes.by_guest.extend(guests.all.iter().map(|guest| (*guest, number)));
         let stream = AgentStream { endpoint: endpoint.to_owned(), incarnation, guests };
         nodes.connected.entry(node.to_owned()).or_default().insert(number, stream);
+        let awaited = nodes.awaited.remove(node);
         drop(nodes);
+        if let Some(awaited) = awaited {
+            awaited.close();
+        }
         self.changed.notify_waiters();
         number
     }
@@ -221,11 +239,13 @@ impl NodeSessions {
     pub(crate) fn left(&self, node: &str, number: u64) {
         let mut nodes = self.nodes.lock();
         let Some(streams) = nodes.connected.get_mut(node) else { return };
-        if streams.remove(&number).is_none() {
-            return;
-        }
+        let Some(stream) = streams.remove(&number) else { return };
         if streams.is_empty() {
             nodes.connected.remove(node);
+        }
+        nodes.by_number.remove(&number);
+        for guest in stream.guests.all {
+            nodes.by_guest.remove(&(guest, number));
         }
         nodes.note_change(node);
         drop(nodes);
@@ -246,6 +266,37 @@ mod tests {
         assert_eq!(sessions.target("n1").map(|target| target.endpoint), Some("present:1".into()));
         sessions.left("n1", present);
         assert_eq!(sessions.all(), Vec::<String>::new());
+    }
+
+    #[test]
+    fn arrival_waits_for_a_session_that_lasts() {
+        let sessions = NodeSessions::new();
+        let mut arrival = std::pin::pin!(sessions.arrival("n1"));
+        let mut poll = || futures_util::FutureExt::now_or_never(arrival.as_mut()).map(|target| target.endpoint);
+        assert_eq!(poll(), None);
+        sessions.arrived("n2", "other:1", Some(1), InitialGuests::default());
+        sessions.left("n1", sessions.arrived("n1", "brief:1", Some(1), InitialGuests::default()));
+        assert_eq!(poll(), None);
+        sessions.arrived("n1", "lasting:1", Some(2), InitialGuests::default());
+        assert_eq!(poll(), Some("lasting:1".into()));
+    }
+
+    #[test]
+    fn only_the_newest_stream_of_a_node_reports_guests() {
+        let sessions = NodeSessions::new();
+        let guest = GuestId::from_uuid(world::ids::uuid::Uuid::from_u128(1));
+        let arrive = |node: &str, all: &[GuestId]| {
+            sessions.arrived(node, "at:1", Some(1), InitialGuests { all: all.to_vec(), unknown: Vec::new() })
+        };
+        let (second, first) = (arrive("n2", &[guest]), arrive("n1", &[guest]));
+        assert_eq!(sessions.nodes_reporting(guest), ["n1", "n2"]);
+        let newer = arrive("n1", &[]);
+        assert_eq!(sessions.nodes_reporting(guest), ["n2"]);
+        sessions.left("n1", newer);
+        sessions.left("n2", second);
+        assert_eq!(sessions.nodes_reporting(guest), ["n1"]);
+        sessions.left("n1", first);
+        assert!(sessions.nodes.lock().by_guest.is_empty());
     }
 
     #[test]
