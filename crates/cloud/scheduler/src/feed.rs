@@ -5,6 +5,7 @@ use placement::provider::USED;
 use placement::{Inventory, Node, Provider, ProviderId};
 use scheduler_core::hosts::Changes;
 use scheduler_core::{ClassInventory, input};
+use servers::placement_summary::PlacementSummary;
 use servers::{Server, ServerId};
 use store::{Entry, Key, Record};
 use world::ids::uuid::Uuid;
@@ -37,7 +38,7 @@ pub(crate) fn apply(changes: &mut Changes<'_>, key: &Key, entry: Option<&Entry>)
         }
         _ => {
             if let Ok(server) = rest.parse::<ServerId>() {
-                changes.server(id(server.as_uuid()), read(entry, self::server).flatten().as_ref());
+                changes.server(id(server.as_uuid()), entry.and_then(self::server).as_ref());
             }
         }
     }
@@ -77,9 +78,9 @@ fn aggregate(aggregate: Aggregate) -> input::Aggregate {
 }
 
 /// A server's placement; it has no node before it is built.
-fn server(server: Server) -> Option<input::Server> {
-    let Server { node, project, content, .. } = server;
-    node.map(|node| input::Server { node, project: project.to_string(), image: content.sha256 })
+fn server(entry: &Entry) -> Option<input::Server> {
+    let PlacementSummary { node, project, image } = PlacementSummary::of(entry)?;
+    Some(input::Server { node, project, image })
 }
 
 /// The bits of a UUID.

@@ -47,6 +47,7 @@ pub mod name_filter;
 pub mod needs;
 pub mod operation;
 pub mod password;
+pub mod placement_summary;
 mod port;
 mod power;
 pub mod reconcile;
@@ -108,6 +109,8 @@ pub fn indexes() -> Vec<Index> {
         Index::of(list::BY_AGE, list::terms),
         Index::of(list::BY_STATUS, list::status_terms),
         Index::of::<Server>(BY_NODE, |server, terms| terms.extend(&server.node)),
+        Index::of(location::INACTIVE_BY_NODE, location::inactive_terms),
+        Index::of(location::BUSY_BY_NODE, location::busy_terms),
         nodes::BY_ID,
         Index::of::<Server>(BY_GROUP, |server, terms| terms.extend(&server.group)),
         Index::new(group::BY_PROJECT, ServerGroup::TABLE, project),

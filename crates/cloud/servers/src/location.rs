@@ -2,16 +2,46 @@
 
 use std::collections::BTreeMap;
 
-use store::Reader;
+use store::{Reader, Terms};
 
 use crate::group::ServerGroup;
 use crate::migration::Migration;
-use crate::server::{Server, ServerId};
+use crate::server::{Server, ServerId, VmState};
 
 /// Finds servers by node.
 pub const BY_NODE: &str = "server by node";
 /// Finds servers by server group.
 pub const BY_GROUP: &str = "server by group";
+
+/// Finds the servers that are not active by node. The usual, active ones need no entry.
+pub(crate) const INACTIVE_BY_NODE: &str = "inactive server by node";
+/// Finds the servers that have a task by node.
+pub(crate) const BUSY_BY_NODE: &str = "busy server by node";
+
+pub(crate) fn inactive_terms(server: &Server, terms: &mut Terms) {
+    terms.extend(server.node.iter().filter(|_| server.state != VmState::Active));
+}
+
+pub(crate) fn busy_terms(server: &Server, terms: &mut Terms) {
+    terms.extend(server.node.iter().filter(|_| server.task.is_some()));
+}
+
+/// The numbers of servers on a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServerCounts {
+    /// Those in the state active.
+    pub active: usize,
+    /// Those with a task.
+    pub busy: usize,
+}
+
+impl ServerCounts {
+    /// Counts the servers on `node` without reading them.
+    pub fn of(reader: &Reader<'_>, node: &str) -> ServerCounts {
+        let [all, inactive, busy] = [BY_NODE, INACTIVE_BY_NODE, BUSY_BY_NODE].map(|index| reader.count_by(index, node));
+        ServerCounts { active: all.saturating_sub(inactive), busy }
+    }
+}
 
 /// Whether servers are on `node`.
 pub fn has_servers(reader: &Reader<'_>, node: &str) -> bool {

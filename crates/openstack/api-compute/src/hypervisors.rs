@@ -4,7 +4,8 @@ mod hosts;
 
 use std::sync::Arc;
 
-use ::servers::{Server, VmState};
+use ::servers::Server;
+use ::servers::location::ServerCounts;
 use api::paging::{Page, ResultPage, fill};
 use api::{Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
@@ -16,7 +17,7 @@ use world::Wall;
 
 use crate::Compute;
 use crate::common::{self, Cloud, LIMIT, MARKER, number_of, until};
-use crate::presence::{Presence, is_up, presence};
+use crate::presence::is_node_up;
 use crate::services::service_id;
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -37,13 +38,14 @@ struct Hypervisor {
     vcpus: (u64, u64),
     memory_mib: (u64, u64),
     disk_gib: (u64, u64),
+    counts: ServerCounts,
     servers: Vec<Server>,
     up: bool,
 }
 
 impl Hypervisor {
     /// Reads a node's details; its servers only on request, because there may be many.
-    fn gather(reader: &Reader<'_>, node: Node, presence: &Presence, servers: bool) -> Result<Hypervisor, DecodeError> {
+    fn gather(reader: &Reader<'_>, node: Node, cloud: &Compute, servers: bool) -> Result<Hypervisor, DecodeError> {
         let provider = reader.get::<Provider>(&node.provider)?.map(|(provider, _)| provider);
         let amount = |class: &str| {
             let total = provider.as_ref().and_then(|provider| provider.inventories.get(class));
@@ -55,7 +57,8 @@ impl Hypervisor {
             memory_mib: amount(MEMORY_MB),
             disk_gib: amount(DISK_GB),
             servers: hosted.map(|found| found.map(|(server, _)| server)).collect::<Result<_, _>>()?,
-            up: is_up(presence, &node.name),
+            counts: ServerCounts::of(reader, &node.name),
+            up: is_node_up(cloud, &node.name),
             node,
         })
     }
@@ -110,8 +113,8 @@ impl Hypervisor {
         out["local_gb_used"] = json!(self.disk_gib.1);
         out["free_disk_gb"] = json!(self.disk_gib.0.saturating_sub(self.disk_gib.1));
         out["disk_available_least"] = json!(self.disk_gib.0.saturating_sub(self.disk_gib.1));
-        out["current_workload"] = json!(self.servers.iter().filter(|server| server.task.is_some()).count());
-        out["running_vms"] = json!(self.servers.iter().filter(|server| server.state == VmState::Active).count());
+        out["current_workload"] = json!(self.counts.busy);
+        out["running_vms"] = json!(self.counts.active);
         let facts = json!(node.facts);
         out["cpu_info"] = if version.at_least(2, 28) { facts } else { json!(facts.to_string()) };
         out
@@ -131,12 +134,12 @@ fn uptime(booted: Wall, now: Wall) -> String {
     format!(" {hour:02}:{past:02}:{:02} up {days}{hours:>2}:{minutes:02}", now.as_secs() % 60)
 }
 
-/// All nodes whose names are `wanted`, with their servers.
-async fn all(cloud: &Compute, wanted: impl Fn(&str) -> bool) -> Result<Vec<Hypervisor>, Fault> {
-    let presence = presence(cloud);
+/// All nodes whose names are `wanted`.
+async fn all(cloud: &Compute, wanted: impl Fn(&str) -> bool, with_servers: bool) -> Result<Vec<Hypervisor>, Fault> {
     let found = cloud.view.read(|reader| {
         let nodes = reader.range(Node::all()).filter(|(key, _)| wanted(name_in(key)));
-        let found = nodes.map(|(_, entry)| Hypervisor::gather(reader, Node::decode_entry(entry)?.0, &presence, true));
+        let found =
+            nodes.map(|(_, entry)| Hypervisor::gather(reader, Node::decode_entry(entry)?.0, cloud, with_servers));
         found.collect::<Result<Vec<_>, DecodeError>>()
     });
     Ok(found.await??)
@@ -217,12 +220,9 @@ async fn list(
     let version = cx.microversion;
     common::check_known_params::<ListParameters>(pairs, version, 53)?;
     let with_servers = wants_servers(pairs, version)?;
-    // Until 2.88 the detailed form counts running servers.
-    let reads_servers = with_servers || (detailed && !version.at_least(2, 88));
-    let presence = presence(cloud);
     let found = cloud.view.read(|reader| {
         let ResultPage { entries, more } = page_of(reader, pairs, version)?;
-        let found = entries.into_iter().map(|node| Hypervisor::gather(reader, node, &presence, reads_servers));
+        let found = entries.into_iter().map(|node| Hypervisor::gather(reader, node, cloud, with_servers));
         Ok::<_, Fault>((found.collect::<Result<Vec<_>, _>>()?, more))
     });
     let (found, more) = found.await??;
@@ -271,11 +271,10 @@ fn wants_servers(pairs: &[(String, String)], version: Microversion) -> Result<bo
     }
 }
 
-async fn one(cloud: &Compute, cx: &RequestCx, id: &str) -> Result<Hypervisor, Fault> {
-    let presence = presence(cloud);
+async fn one(cloud: &Compute, cx: &RequestCx, id: &str, with_servers: bool) -> Result<Hypervisor, Fault> {
     let found = cloud.view.read(|reader| {
         let node = node_of(reader, id, cx.microversion)?;
-        node.map(|node| Hypervisor::gather(reader, node, &presence, true)).transpose()
+        node.map(|node| Hypervisor::gather(reader, node, cloud, with_servers)).transpose()
     });
     found.await??.ok_or_else(|| Fault::not_found(format!("Hypervisor with ID '{id}' could not be found.")))
 }
@@ -291,7 +290,7 @@ async fn show(
     common::admin(&caller, "os_compute_api:os-hypervisors:show")?;
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 53)?;
     let servers = wants_servers(&pairs, cx.microversion)?;
-    let one = one(&cloud, &cx, &id).await?;
+    let one = one(&cloud, &cx, &id, servers).await?;
     let mut out = one.detailed(cx.microversion, cloud.world.wall());
     if servers && (cx.microversion.at_least(2, 75) || !one.servers.is_empty()) {
         one.with_servers(&mut out);
@@ -312,7 +311,7 @@ async fn below(
         "uptime" => {
             until(version, 88)?;
             common::admin(&caller, "os_compute_api:os-hypervisors:uptime")?;
-            let one = one(&cloud, &cx, &id).await?;
+            let one = one(&cloud, &cx, &id, false).await?;
             let uptime = one.uptime(cloud.world.wall());
             let Some(uptime) = uptime else {
                 return Err(Fault::bad_request(format!(
@@ -327,7 +326,7 @@ async fn below(
         "search" | "servers" => {
             until(version, 53)?;
             common::admin(&caller, &format!("os_compute_api:os-hypervisors:{subresource}"))?;
-            let found = all(&cloud, |name| name.contains(&id)).await?;
+            let found = all(&cloud, |name| name.contains(&id), subresource == "servers").await?;
             if found.is_empty() {
                 return Err(Fault::not_found(format!("No hypervisor matching '{id}' could be found.")));
             }
@@ -348,7 +347,7 @@ async fn below(
 async fn statistics(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 88)?;
     common::admin(&caller, "os_compute_api:os-hypervisors:statistics")?;
-    let mut found = all(&cloud, |_| true).await?;
+    let mut found = all(&cloud, |_| true, false).await?;
     found.retain(|one| one.node.disabled.is_none());
     let shown: Vec<Value> = found.iter().map(|one| one.detailed(cx.microversion, cloud.world.wall())).collect();
     let mut out = json!({ "count": shown.len() });

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::Hypervisor;
 use crate::body_types::{Choice, OneOf};
 use crate::common::{self, Cloud, until};
-use crate::presence::Presence;
 use crate::services::{INTERNAL_ZONE, central_processes};
 use crate::{Compute, fault};
 
@@ -76,7 +75,7 @@ async fn show(
     permit(&cx, &caller, "show")?;
     let found = cloud.view.read(|reader| {
         let node = reader.get::<Node>(&host)?;
-        node.map(|(node, _)| Hypervisor::gather(reader, node, &Presence::new(), true)).transpose()
+        node.map(|(node, _)| Hypervisor::gather(reader, node, &cloud, true)).transpose()
     });
     let found = found.await??.ok_or_else(|| missing(&host))?;
     let (mut by_project, mut sum) = (BTreeMap::<&str, Amounts>::new(), Amounts::default());

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use ::servers::{Server, Task, VmState};
 use names::{Listing, Version};
 use pki::{Identity, Role};
 use placement::Node;
 use serde_json::{Value, json};
+use store::{Record, Txn};
 
 use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
@@ -25,6 +27,29 @@ async fn hypervisor_id_is_provider_id() {
     }
     let old = cloud.get(ADMIN, "2.52", "/os-hypervisors").await.is(200)["hypervisors"][0]["id"].clone();
     cloud.get(ADMIN, "2.52", &format!("/os-hypervisors/{old}")).await.is(200);
+}
+
+#[tokio::test]
+async fn hypervisor_counts_its_active_and_busy_servers() {
+    let cloud = Cloud::new().await;
+    cloud.server(BLUE, "unplaced", json!({})).await;
+    for (name, state, task) in [
+        ("running", VmState::Active, None),
+        ("rebooting", VmState::Active, Some(Task::Rebooting)),
+        ("stopped", VmState::Stopped, None),
+    ] {
+        let id = cloud.server(BLUE, name, json!({})).await;
+        let (server, revision) = cloud.view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap();
+        let server = Server { state, task, node: Some("node-1".into()), ..server };
+        let mut txn = Txn::new();
+        txn.replace(server.key(), revision, server.encode());
+        cloud.view.store().commit(txn).await.unwrap();
+    }
+    let listed = cloud.get(ADMIN, "2.1", "/os-hypervisors/detail").await.is(200);
+    let sums = cloud.get(ADMIN, "2.1", "/os-hypervisors/statistics").await.is(200);
+    for shown in [&listed["hypervisors"][0], &sums["hypervisor_statistics"]] {
+        assert_eq!((&shown["running_vms"], &shown["current_workload"]), (&json!(2), &json!(1)));
+    }
 }
 
 #[tokio::test]
