@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: claims.
 
+mod absence;
 mod feed;
 mod policies;
 mod program;

@@ -6,24 +6,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use config::{Settings, keys};
-use names::{Directory, Purpose};
+use names::Directory;
 use parking_lot::{Mutex, RwLock};
-use pki::Role;
+use placement::Node;
 use scheduler_core::{Absence, Amounts, Decision, Hosts, Offer, Policy, Refusals, Request};
 use scheduler_core::{decide, explain, offer};
-use store::{Entry, Key, KeyRange, Revision, View, WatchError};
+use store::{Entry, Key, KeyRange, Record, Revision, View, WatchError};
 use telemetry::Cx;
 use world::World;
 
+use crate::absence::AbsenceTracker;
 use crate::feed;
 use crate::policies::{Policies, weighers};
 use crate::program::{Program, ProgramConnector};
 use crate::recent::{DecisionRecord, RecentDecisions};
 use crate::shadow::{Shadow, ShadowTarget};
 
-/// While this many nodes are absent, further changes are applied in batches, so that their cost stays a small share.
-const ABSENT_MANY: u32 = 100;
-const PAUSE_PER_ABSENT: Duration = Duration::from_micros(40);
+/// With this many nodes, changes of their liveness that follow another are applied in batches, so that the pass over all
+/// nodes takes a small share of the time.
+const NODES_MANY: u32 = 100;
+const PAUSE_PER_NODE: Duration = Duration::from_micros(40);
 /// The pause before retrying the store after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Entries that are read at once, while the view is locked.
@@ -91,19 +93,8 @@ impl Scheduler {
         });
         let (configured, own) = (Arc::clone(&scheduler), world.clone());
         settings.follow(&world, move |settings| configured.configure(&own, settings, connector.as_ref()));
-        let (listener, own) = (Arc::clone(&scheduler), world.clone());
-        world.spawn("scheduler liveness", async move {
-            let mut seen = 0;
-            loop {
-                let absent = absent(&directory);
-                let count = u32::try_from(absent.len()).unwrap_or(u32::MAX);
-                listener.set_absent(absent);
-                if count >= ABSENT_MANY {
-                    own.sleep(PAUSE_PER_ABSENT.saturating_mul(count)).await;
-                }
-                seen = directory.changed(seen).await;
-            }
-        });
+        let liveness = Arc::clone(&scheduler).follow_liveness(world.clone(), Arc::clone(&view), directory);
+        world.spawn("scheduler liveness", liveness);
         // Load first: a scheduler with an empty table would report that no host fits.
         let mut seen = scheduler.list(&view);
         let (follower, own) = (Arc::clone(&scheduler), world.clone());
@@ -128,6 +119,27 @@ impl Scheduler {
         self.shadow_program.configure(connector, &address, wait);
         self.shadow.configure(tried, &address, world.wall());
         *self.policies.write() = policies;
+    }
+
+    /// A node has a listing before it has a record, so a new record needs no pass.
+    async fn follow_liveness(self: Arc<Self>, world: World, view: Arc<View>, directory: Arc<Directory>) {
+        let mut tracker = AbsenceTracker::default();
+        loop {
+            let seen = directory.changes();
+            let nodes: Vec<String> = view.peek(|reader| {
+                reader.range(Node::all()).map(|(key, _)| key.to_text()[Node::TABLE.len()..].to_owned()).collect()
+            });
+            self.set_absent(tracker.update(world.now(), &directory, &nodes));
+            let count = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
+            if count >= NODES_MANY {
+                world.sleep(PAUSE_PER_NODE.saturating_mul(count)).await;
+            }
+            let changed = directory.changed(seen);
+            let _changed_or_due = match tracker.next_change() {
+                Some(due) => world.timeout_at(due, changed).await,
+                None => Ok(changed.await),
+            };
+        }
     }
 
     fn set_absent(&self, absent: BTreeMap<String, Absence>) {
@@ -279,14 +291,4 @@ impl Scheduler {
         let real = of(&self.program, keys::POLICY_PROGRAM.spec().name);
         real.into_iter().chain(of(&self.shadow_program, keys::SHADOW_PROGRAM.spec().name)).collect()
     }
-}
-
-/// The nodes whose agent status rules out new placements. Nodes without a status are not included: after the last
-/// liveness instance restarts, no process has one for a moment.
-fn absent(directory: &Directory) -> BTreeMap<String, Absence> {
-    let agents =
-        directory.unavailable(Role::Agent).into_iter().filter(|listing| !listing.status.permits(Purpose::Place));
-    let reason = |status: &names::Status| format!("its agent is {status}: {}", status.evidence());
-    let absence = |status: &names::Status| Absence { reason: reason(status), doubtful: !status.is_final() };
-    agents.map(|listing| (listing.identity.name.clone(), absence(&listing.status))).collect()
 }

@@ -31,6 +31,7 @@ struct Cell {
     view: Arc<View>,
     settings: Arc<Settings>,
     set: BTreeMap<Slot, StoredValue>,
+    directory: Arc<Directory>,
     scheduler: Arc<Scheduler>,
     program: Arc<Stub>,
 }
@@ -148,14 +149,15 @@ async fn cell() -> Cell {
     let (settings, program) = (Settings::defaults(), Arc::new(Stub::default()));
     let stub = Arc::clone(&program);
     let connector: ProgramConnector = Arc::new(move |_| Arc::new(StubService(Arc::clone(&stub))));
+    let directory = Directory::new();
     let scheduler = Scheduler::start(Context {
         world: world.clone(),
         view: Arc::clone(&view),
-        directory: Directory::new(),
+        directory: Arc::clone(&directory),
         settings: Arc::clone(&settings),
         connector: Some(connector),
     });
-    Cell { world, view, settings, set: BTreeMap::new(), scheduler, program }
+    Cell { world, view, settings, set: BTreeMap::new(), directory, scheduler, program }
 }
 
 impl Cell {
@@ -204,6 +206,25 @@ async fn scheduler_follows_store_and_records_decisions() {
     let nowhere = Request { host: Some("n9".into()), ..Request::default() };
     let decided = cell.scheduler.choose(&cell.cx(), &SUBJECT, &nowhere, false).await;
     assert_eq!(decided.refusals.as_ref().unwrap().by_reason.len(), 1);
+}
+
+#[tokio::test]
+async fn node_without_a_listing_gets_no_servers() {
+    let cell = cell().await;
+    let agent = |name: &str| {
+        let identity = pki::Identity { cell: "c".into(), role: pki::Role::Agent, name: name.into() };
+        Arc::new(names::Listing::new(identity, [pki::Role::Agent], "at:1"))
+    };
+    let becomes = async |expected: [&str; 2]| {
+        while cell.choose().await != expected {
+            tokio::task::yield_now().await;
+        }
+    };
+    cell.directory.replace(names::Version::default(), ["n1", "n3"].map(agent));
+    cell.directory.vouch(Some(cell.world.now() + Duration::from_millis(5)));
+    becomes(["n1", "n3"]).await;
+    cell.directory.replace(names::Version::default(), ["n1", "n2", "n3"].map(agent));
+    becomes(["n2", "n1"]).await;
 }
 
 #[tokio::test]
