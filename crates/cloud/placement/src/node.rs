@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use node_spec::health::NodeHealth;
 use proto::placement::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -13,6 +13,30 @@ use crate::provider::{ProviderId, bytes, uuid};
 
 /// The index of nodes by availability zone.
 pub const BY_ZONE: &str = "node by zone";
+
+/// Whether a node is in `zone`, even one that was removed from the cell.
+pub fn has_zone(reader: &Reader<'_>, zone: &str) -> bool {
+    reader.keys_by(BY_ZONE, zone).next().is_some()
+}
+
+/// The zones that have such a node, by name. The cost does not depend on the number of nodes.
+pub fn zones<'r>(reader: &'r Reader<'_>) -> impl Iterator<Item = &'r str> {
+    let next = move |after: Option<&str>| reader.terms_under(BY_ZONE, "", (after, None)).next().map(|(zone, _)| zone);
+    std::iter::successors(next(None), move |zone| next(Some(*zone)))
+}
+
+/// Whether a node in `zone` meets `condition`. The nodes after the first such one are not read.
+///
+/// # Errors
+/// If a node before it cannot be decoded.
+pub fn any_in_zone(reader: &Reader<'_>, zone: &str, condition: impl Fn(&Node) -> bool) -> Result<bool, DecodeError> {
+    for found in reader.by::<Node>(BY_ZONE, zone) {
+        if condition(&found?.0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 /// A machine that runs guests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,4 +185,36 @@ impl Record for Node {
 
 fn time(micros: u64) -> Option<Wall> {
     (micros > 0).then(|| Wall::from_micros(micros))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use store::{Txn, View};
+
+    use super::*;
+
+    #[test]
+    fn zone_lookups_read_one_node_per_zone() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+            let mut txn = Txn::new();
+            for number in 0..30 {
+                let zone = ["west", "east", "east-2"][number % 3].to_owned();
+                let node = Node { zone, ..Node::new(format!("n{number}"), ProviderId::random(&world)) };
+                txn.create(node.key(), node.encode());
+            }
+            view.store().commit(txn).await.unwrap();
+            let checked = view.read(|reader| {
+                assert_eq!(Vec::from_iter(zones(reader)), ["east", "east-2", "west"]);
+                assert_eq!(["east", "eas"].map(|zone| has_zone(reader, zone)), [true, false]);
+                let reads = std::cell::Cell::new(0);
+                assert_eq!(any_in_zone(reader, "west", |_| reads.replace(reads.get() + 1) == 0), Ok(true));
+                assert_eq!((reads.get(), any_in_zone(reader, "west", |node| node.zone != "west")), (1, Ok(false)));
+            });
+            checked.await.unwrap();
+        });
+    }
 }

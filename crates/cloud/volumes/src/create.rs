@@ -6,7 +6,7 @@ use auth::{Caller, ProjectId};
 use config::pools;
 use images::{Image, Status, Viewer};
 use node_spec::VolumeId;
-use placement::Node;
+use placement::node::has_zone;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
@@ -53,11 +53,8 @@ pub fn new_volume(
         return Err(VolumeError::Invalid(format!("The size of a volume must be between 1 and {GIB_MAX} GiB.")));
     }
     check_metadata(&new.metadata)?;
-    if let Some(zone) = &new.zone {
-        let known = reader.all::<Node>().filter_map(Result::ok).any(|(node, _)| node.zone == *zone);
-        if !known {
-            return Err(VolumeError::Invalid(format!("Availability zone {zone} does not exist.")));
-        }
+    if let Some(zone) = new.zone.as_ref().filter(|zone| !has_zone(reader, zone)) {
+        return Err(VolumeError::Invalid(format!("Availability zone {zone} does not exist.")));
     }
     let image = match &new.image {
         Some(image) => {

@@ -1,6 +1,7 @@
 //! The availability zone of a volume. It is set at creation and never changes: Terraform replaces a volume whose zone differs.
 
 use placement::Node;
+use placement::node::{any_in_zone, zones};
 use store::{DecodeError, Reader};
 
 use crate::volume::VolumeRecord;
@@ -19,12 +20,7 @@ pub fn of(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<String, DecodeEr
 
 /// The zone of a new volume whose request names none: the default one, or the first by name if no node is in that.
 pub(crate) fn for_new_volume(reader: &Reader<'_>) -> String {
-    let mut first: Option<String> = None;
-    for (node, _) in reader.all::<Node>().filter_map(Result::ok).filter(|(node, _)| !node.is_retired()) {
-        if node.zone == Node::DEFAULT_ZONE {
-            return node.zone;
-        }
-        first = first.into_iter().chain([node.zone]).min();
-    }
-    first.unwrap_or_else(|| Node::DEFAULT_ZONE.to_owned())
+    let is_used = |zone: &&str| any_in_zone(reader, zone, |node| !node.is_retired()).unwrap_or(false);
+    let zone = Some(Node::DEFAULT_ZONE).filter(is_used).or_else(|| zones(reader).find(is_used));
+    zone.unwrap_or(Node::DEFAULT_ZONE).to_owned()
 }

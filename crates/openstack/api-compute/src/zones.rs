@@ -6,7 +6,9 @@ use std::sync::Arc;
 use api::{Caller, Dialect, Fault, Json, Routes};
 use axum::extract::State;
 use placement::Node;
+use placement::node::{any_in_zone, zones};
 use serde_json::{Value, json};
+use store::DecodeError;
 
 use crate::Compute;
 use crate::common::{self, Cloud};
@@ -34,10 +36,14 @@ fn zone_state(nodes: &[Node]) -> Value {
 /// `GET /os-availability-zone`
 async fn list(State(cloud): Cloud, caller: Caller) -> Result<Json<Value>, Fault> {
     caller.project()?;
-    let zones = by_zone(&cloud).await?;
-    let shown =
-        zones.iter().map(|(name, nodes)| json!({ "zoneName": name, "zoneState": zone_state(nodes), "hosts": null }));
-    Ok(Json(json!({ "availabilityZoneInfo": shown.collect::<Vec<_>>() })))
+    let shown = cloud.view.read(|reader| {
+        let show = |name: &str| {
+            let is_available = any_in_zone(reader, name, |node| node.disabled.is_none())?;
+            Ok(json!({ "zoneName": name, "zoneState": { "available": is_available }, "hosts": null }))
+        };
+        zones(reader).map(show).collect::<Result<Vec<_>, DecodeError>>()
+    });
+    Ok(Json(json!({ "availabilityZoneInfo": shown.await?? })))
 }
 
 /// `GET /os-availability-zone/detail`

@@ -73,7 +73,9 @@ struct Site {
 async fn site() -> Site {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
     let engine = store::memory::open(&world);
-    let view = store::View::open(&world, Arc::new(engine), networks::indexes()).await.unwrap();
+    let view = store::View::open(&world, Arc::new(engine), [networks::indexes(), placement::indexes()].concat())
+        .await
+        .unwrap();
     let replays = api::Replays::new(&world, &view);
     let cloud = Networks::new(&world, view);
     let directory = Directory::new();

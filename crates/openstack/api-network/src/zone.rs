@@ -1,10 +1,8 @@
 //! Availability zones, the same as those of the compute service. Every node serves its own networks and routers, so
 //! both resource types exist in all zones.
 
-use std::collections::BTreeMap;
-
 use networks::{NetError, NetResourceKind};
-use placement::Node;
+use placement::node::{any_in_zone, has_zone, zones};
 use store::Reader;
 
 use crate::list::{Listable, Query};
@@ -20,34 +18,21 @@ pub(crate) struct Zone {
     is_available: bool,
 }
 
-/// The zones of all nodes, each with whether it has an enabled node.
-fn zones(reader: &Reader<'_>) -> Result<BTreeMap<String, bool>, NetError> {
-    let mut zones = BTreeMap::new();
-    for found in reader.all::<Node>() {
-        let (node, _) = found?;
-        *zones.entry(node.zone).or_default() |= node.disabled.is_none();
-    }
-    Ok(zones)
-}
-
 /// Each zone for each kind of resource, by id.
 fn all(reader: &Reader<'_>) -> Result<Vec<Zone>, NetError> {
-    let all = zones(reader)?
-        .into_iter()
-        .flat_map(|(name, is_available)| RESOURCES.map(|resource| Zone { name: name.clone(), resource, is_available }));
-    let mut all: Vec<Zone> = all.collect();
+    let mut all = Vec::new();
+    for name in zones(reader) {
+        let is_available = any_in_zone(reader, name, |node| node.disabled.is_none())?;
+        all.extend(RESOURCES.map(|resource| Zone { name: name.to_owned(), resource, is_available }));
+    }
     all.sort_by_cached_key(Zone::id_text);
     Ok(all)
 }
 
 /// Rejects zones that the cell does not have.
 pub(crate) fn check_hints(reader: &Reader<'_>, hints: &[String]) -> Result<(), NetError> {
-    if hints.is_empty() {
-        return Ok(());
-    }
-    let zones = zones(reader)?;
     for (position, hint) in hints.iter().enumerate() {
-        if !zones.contains_key(hint) {
+        if !has_zone(reader, hint) {
             return Err(NetError::NotFound { kind: NetResourceKind::Zone, id: hint.clone() });
         }
         if hints.iter().take(position).any(|other| other == hint) {

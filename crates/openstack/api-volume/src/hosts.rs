@@ -10,6 +10,7 @@ use axum::extract::State;
 use names::{Listing, Status};
 use node_spec::CEPH;
 use pki::Role;
+use placement::node::any_in_zone;
 use placement::provider::{DISK_GB, used_key};
 use placement::{Node, Provider};
 use serde::Deserialize;
@@ -45,12 +46,17 @@ fn nodes(reader: &Reader<'_>) -> Result<Vec<Node>, DecodeError> {
 
 /// `GET /os-availability-zone`
 async fn zones(State(cloud): Cloud, _caller: ScopedCaller) -> Result<Json<Value>, Fault> {
-    let mut zones: BTreeMap<String, bool> = BTreeMap::new();
-    for node in cloud.volumes.read(nodes).await?? {
-        *zones.entry(node.zone).or_default() |= node.disabled.is_none();
-    }
-    let shown = zones.iter().map(|(name, open)| json!({ "zoneName": name, "zoneState": { "available": open } }));
-    Ok(Json(json!({ "availabilityZoneInfo": shown.collect::<Vec<_>>() })))
+    let shown = cloud.volumes.read(|reader| {
+        let mut shown = Vec::new();
+        for name in placement::node::zones(reader) {
+            if any_in_zone(reader, name, |node| !node.is_retired())? {
+                let is_open = any_in_zone(reader, name, |node| !node.is_retired() && node.disabled.is_none())?;
+                shown.push(json!({ "zoneName": name, "zoneState": { "available": is_open } }));
+            }
+        }
+        Ok::<_, DecodeError>(shown)
+    });
+    Ok(Json(json!({ "availabilityZoneInfo": shown.await?? })))
 }
 
 /// The query parameters of the service list.
@@ -70,12 +76,11 @@ async fn services(
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     check_known_params::<ServiceParameters>(&pairs, cx.microversion)?;
-    let agents = cloud.directory.of(Role::Agent);
     let all = cloud.volumes.read(nodes).await??;
     let volume = all.iter().map(|node| {
-        let listing = agents.iter().find(|listing| listing.identity.name == node.name);
+        let listing = cloud.directory.get(Role::Agent, &node.name);
         let name = format!("{}@{BACKEND}", node.name);
-        service(&cx, "cinder-volume", (&name, &node.zone), node.disabled.as_deref(), listing)
+        service(&cx, "cinder-volume", (&name, &node.zone), node.disabled.as_deref(), listing.as_ref())
     });
     let schedulers = cloud.directory.of(Role::Scheduler);
     let scheduler = schedulers

@@ -194,7 +194,10 @@ pub(crate) fn migration_blocker(
 fn check_destination(reader: &Reader<'_>, server: &Server, host: Option<&str>) -> Result<(), AcceptError> {
     let is_in_zone = |node: &Node| server.zone.as_ref().is_none_or(|zone| *zone == node.zone);
     let Some(host) = host else {
-        let is_known = reader.all::<Node>().filter_map(Result::ok).any(|(node, _)| is_in_zone(&node));
+        let is_known = match &server.zone {
+            Some(zone) => placement::node::has_zone(reader, zone),
+            None => reader.range(Node::all()).next().is_some(),
+        };
         let unknown = || AcceptError::Invalid("The requested availability zone is not available".into());
         return is_known.then_some(()).ok_or_else(unknown);
     };

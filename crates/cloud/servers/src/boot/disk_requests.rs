@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use auth::Caller;
 use images::Image;
-use placement::Node;
+use placement::node::has_zone;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, AttachmentId, NewVolume, Phase, ResourceKind, VolumeId, VolumeRecord};
@@ -93,8 +93,7 @@ pub(super) fn assign_volumes(
             }
             VolumeSource::New { image, gib, volume_type: kind } => {
                 let (image, kind) = (image.clone(), kind.clone());
-                let is_known = |zone: &String| reader.all::<Node>().flatten().any(|(node, _)| node.zone == *zone);
-                let zone = server.zone.clone().filter(is_known);
+                let zone = server.zone.clone().filter(|zone| has_zone(reader, zone));
                 let new = NewVolume { gib: *gib, image, volume_type: kind, zone, ..NewVolume::default() };
                 let made = (VolumeId::random(cx.world()), server.created);
                 (volumes::new_volume(reader, txn, caller, &new, made)?, true)
