@@ -80,7 +80,7 @@ impl Provider for RecordFiles {
                 reader.skip_unreadable();
                 let newest = list::in_order(reader, Existence::All, ListScope::All, None, now, |_| true).flatten();
                 let newest: Vec<String> = newest.take(SUBJECTS_MAX).map(|server| server.id.to_string()).collect();
-                (newest, reader.range(Server::all()).count())
+                (newest, reader.count(Server::all()))
             });
             subjects.extend(newest);
             if count > SUBJECTS_MAX {

@@ -32,7 +32,7 @@ fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wire::Node {
         };
         provider.inventories.iter().map(amount).collect()
     });
-    let servers = reader.keys_by(servers::BY_NODE, &node.name).count();
+    let servers = reader.count_by(servers::BY_NODE, &node.name);
     let unknown = context.sessions.unknown_guests(&node.name);
     let listing = context.directory.get(Role::Agent, &node.name);
     let status = listing.as_ref().map(|listing| &listing.status);

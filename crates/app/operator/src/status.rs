@@ -81,7 +81,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
     let (revision, servers, nodes) = context.view.peek(|reader| {
         overload::add_names(reader, &mut limited);
         let nodes = reader.all::<placement::Node>().filter(|it| !it.as_ref().is_ok_and(|(node, _)| node.is_retired()));
-        (reader.revision().as_u64(), reader.range(servers::Server::all()).count(), nodes.count())
+        (reader.revision().as_u64(), reader.count(servers::Server::all()), nodes.count())
     });
     let skews: BTreeMap<String, i64> = survey.clock_skews.into_iter().collect();
     let row = |process: &Process| wire::Process {

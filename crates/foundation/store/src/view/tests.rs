@@ -59,6 +59,38 @@ async fn check(view: &View, tag: &str, expected: &[&str]) {
 }
 
 #[tokio::test]
+async fn counts_equal_the_lengths_of_lists() {
+    let (world, store) = (world(), Arc::new(memory::open(&world())));
+    let name = |number: usize| format!("pet/{number:03}");
+    for number in 0..700 {
+        put(&*store, &name(number), if number == 5 { "cat" } else { "dog" }).await;
+    }
+    let view = View::open(&world, store, indexes()).await.unwrap();
+    view.peek(|reader| {
+        assert_eq!(["dog", "cat", "eel"].map(|tag| reader.count_by("tag", tag)), [699, 1, 0]);
+        for from in [0, 1, 127, 128, 129, 256, 699, 700] {
+            for to in [0, 128, 129, 400, 700] {
+                let range = KeyRange { start: Key::from(name(from)), end: Some(Key::from(name(to))) };
+                assert_eq!(reader.count(range), to.saturating_sub(from), "{from}..{to}");
+            }
+        }
+    });
+}
+
+#[tokio::test]
+async fn end_of_the_load_counts_as_a_change() {
+    let (world, store) = (world(), Arc::new(memory::open(&world())));
+    let revision = put(&*store, "pet/rex", "dog").await;
+    let view = View::opening(&world, store, indexes());
+    view.reach(revision).await.unwrap();
+    let seen = [view.peek(|reader| reader.revision()), view.revision()];
+    let mut waiting = seen.map(|seen| Box::pin(view.changed(&["pet/"], seen)));
+    assert_eq!(waiting.each_mut().map(FutureExt::now_or_never), [None, None]);
+    view.complete().await;
+    assert_eq!(waiting.map(FutureExt::now_or_never), [Some(revision); 2]);
+}
+
+#[tokio::test]
 async fn indexes_follow_the_records() {
     let (world, store) = (world(), Arc::new(memory::open(&world())));
     put(&*store, "pet/rex", "big dog").await;

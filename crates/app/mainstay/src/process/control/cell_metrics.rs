@@ -54,7 +54,7 @@ async fn survey(operator: Operator, view: Arc<View>, directory: Arc<Directory>) 
         clock_skews: survey.clock_skews,
         images_lacking: survey.images_lacking,
         failing_operations: survey.failing_operations,
-        servers: view.peek(|reader| reader.range(servers::Server::all()).count()),
+        servers: view.peek(|reader| reader.count(servers::Server::all())),
         nodes,
     }
 }
@@ -73,7 +73,7 @@ fn node_state(reader: &Reader<'_>, directory: &Directory, node: &Node) -> NodeSt
         is_up: directory.get(Role::Agent, &node.name).is_some_and(|listing| listing.status == Status::Alive),
         is_disabled: node.disabled.is_some(),
         fails_self_check: node.health().self_check_failure.is_some(),
-        servers: reader.keys_by(servers::BY_NODE, &node.name).count(),
+        servers: reader.count_by(servers::BY_NODE, &node.name),
         amounts: amounts.collect(),
     }
 }
