@@ -66,7 +66,7 @@ pub(crate) async fn run(archive: Arc<Archive>) {
         if !has_entries && view.peek(head_revision) == archiver.finished {
             archiver.archive.problems.set(Topic::Chain, None);
             archiver.waiting = None;
-            view.advanced(seen).await;
+            view.changed(&[StoredEntry::TABLE, Head::TABLE], seen).await;
             continue;
         }
         world.sleep(BATCH_DELAY).await;

@@ -74,7 +74,7 @@ pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
     let topic = Topic::Export(sink.name());
     let mut retry = throttle::Retry::new(RETRY_FIRST, RETRY_LAST);
     loop {
-        let (configuration, listings) = (settings.revision(), directory.changes());
+        let (configuration, listings) = (settings.revision(), directory.control_changes());
         let (destination, key, wake) = match sink {
             Sink::S3 => (settings.get(&keys::AUDIT_BUCKET).map(|it| it.to_string()), "audit.bucket", &archive.wake_s3),
             Sink::Syslog => {
@@ -104,7 +104,7 @@ pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
                 }
             }
             Ok(false) => {
-                let (woken, relisted) = (pin!(wake.notified()), pin!(directory.changed(listings)));
+                let (woken, relisted) = (pin!(wake.notified()), pin!(directory.control_changed(listings)));
                 select(reconfigured, select(woken, relisted)).await;
             }
             Err(_) => {

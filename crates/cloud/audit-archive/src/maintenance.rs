@@ -21,7 +21,7 @@ pub(crate) async fn run(archive: Arc<Archive>) {
     loop {
         let is_healthy = match archive.peek_head() {
             Some(head) => {
-                let changes = Some(archive.context.directory.changes());
+                let changes = Some(archive.context.directory.control_changes());
                 // A host that joins may bring blocks that were given up after a restore.
                 let with_lost = std::mem::replace(&mut directory_changes, changes) != changes;
                 let is_complete = catch_up(&archive, &head, with_lost).await;

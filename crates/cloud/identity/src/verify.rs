@@ -17,7 +17,7 @@ use crate::keys;
 use crate::privilege::{ADMIN, MANAGER, administers_cloud};
 use crate::record::credential::{EC2, TOTP};
 use crate::record::{
-    ApplicationCredential, Domain, Project, RevokedToken, Target, TokenKey, Trust, User, UserCredential,
+    ApplicationCredential, Domain, Epoch, Project, RevokedToken, Target, TokenKey, Trust, User, UserCredential,
 };
 use crate::rights::{self, Roles};
 use crate::service::Identity;
@@ -121,6 +121,11 @@ impl Identity {
             self.cache.put(digest, Arc::clone(&verified));
         }
         Ok(verified)
+    }
+
+    /// Completes when a commit after revision `seen` may have changed rights.
+    pub async fn rights_changed(&self, seen: Revision) {
+        self.view.changed(&[Epoch::TABLE], seen).await;
     }
 
     /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store

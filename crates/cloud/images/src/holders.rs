@@ -156,9 +156,13 @@ fn readable<R: Record>(found: Result<(R, store::Revision), store::DecodeError>) 
     }
 }
 
-/// A fingerprint of the records behind [`ReplicaIndex`]: equal as long as none of them has changed.
+/// The tables behind [`ReplicaIndex`].
+pub(crate) const TABLES: [&str; 4] = [Image::TABLE, Replica::TABLE, Holder::TABLE, Object::TABLE];
+
+/// A fingerprint of the records in [`TABLES`]: equal as long as none of them has changed.
 pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 4] {
-    [Image::all(), Replica::all(), Holder::all(), Object::all()].map(|range| {
+    TABLES.map(|table| {
+        let range = KeyRange::prefix(table.as_bytes());
         reader.range(range).fold((0, 0), |(count, newest), (_, entry)| (count + 1, newest.max(entry.modified.as_u64())))
     })
 }

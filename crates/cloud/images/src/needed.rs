@@ -95,13 +95,22 @@ impl Images {
     }
 }
 
+fn retained() -> ImageList {
+    let part = Part::Owned(Project::new(RETAINED_OWNER), Visibility::Private);
+    ImageList { parts: vec![part], hidden: true, name: None }
+}
+
+/// Whether any image is retained.
+pub(crate) fn has_retained(reader: &Reader<'_>) -> bool {
+    retained().keys(reader).next().is_some()
+}
+
 /// The retained images that are no longer needed.
 pub(crate) fn unneeded(reader: &Reader<'_>) -> Vec<ImageId> {
     if reader.has_unreadable() {
         return Vec::new();
     }
-    let retained = Part::Owned(Project::new(RETAINED_OWNER), Visibility::Private);
-    let list = ImageList { parts: vec![retained], hidden: true, name: None };
+    let list = retained();
     let ids = list.keys(reader).filter_map(|key| key.to_text().strip_prefix(Image::TABLE)?.parse().ok());
     ids.filter(|id: &ImageId| reader.keys_by(NEEDED, &id.to_string()).next().is_none()).collect()
 }

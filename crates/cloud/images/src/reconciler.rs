@@ -21,9 +21,9 @@ use store::{Reader, View};
 use world::{Mono, Wall, World};
 
 use crate::error::ImageError;
-use crate::holders::{Object, ObjectState, ReplicaIndex, fingerprint};
+use crate::holders::{Object, ObjectState, ReplicaIndex, TABLES, fingerprint};
 use crate::image::{Image, ImageId, Status, Upload};
-use crate::needed::unneeded;
+use crate::needed::{has_retained, unneeded};
 use crate::replica::{ReplicaError, unconfirmed};
 use crate::replication::{Membership, is_bucket};
 use crate::rules::Viewer;
@@ -85,11 +85,17 @@ fn input_fingerprint(reader: &Reader<'_>) -> Fingerprint {
 
 async fn records_changed(world: &World, view: &View, seen: Fingerprint) {
     loop {
-        let revision = view.revision();
-        if view.peek(input_fingerprint) != seen {
+        let (revision, now, depends_on_others) = view.peek(|reader| {
+            (reader.revision(), input_fingerprint(reader), has_retained(reader) || reader.has_unreadable())
+        });
+        if now != seen {
             return;
         }
-        view.advanced(revision).await;
+        // The records that need a retained image, and unreadable ones, are in the tables of other crates.
+        match depends_on_others {
+            true => view.advanced(revision).await,
+            false => view.changed(&TABLES, revision).await,
+        };
         world.sleep(DEBOUNCE).await;
     }
 }

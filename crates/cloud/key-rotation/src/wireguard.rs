@@ -8,7 +8,7 @@ use placement::Node;
 use proto::keys::v1 as wire;
 use proto::keys::v1::node_keys_service_client::NodeKeysServiceClient;
 use rpc::Peers;
-use store::{Reader, View};
+use store::{Reader, Record, View};
 use telemetry::Cx;
 
 /// The node fact with the public key.
@@ -33,7 +33,7 @@ pub(crate) async fn rotate(cx: &Cx, view: &View, peers: &dyn Peers, agent: &rpc:
     let stored = async {
         let mut seen = view.revision();
         while !view.peek(is_stored) {
-            seen = view.advanced(seen).await;
+            seen = view.changed(&[Node::TABLE], seen).await;
         }
     };
     let late = |_| rpc::Error::unknown("it has a new key, which its peers have not received yet");

@@ -41,7 +41,7 @@ impl Follower {
                     self.ring.world().spawn("network status stream", Arc::clone(&self).follow(role, name));
                 }
             }
-            seen = self.directory.changed(seen).await;
+            seen = self.directory.control_changed(seen).await;
         }
     }
 
@@ -59,14 +59,14 @@ impl Follower {
         }
     }
 
-    /// Waits until `find`, which reads the directory, has a result.
+    /// Waits until `find`, which reads the listings of control processes, has a result.
     async fn wait_for<T>(&self, find: impl Fn() -> Option<T>) -> T {
         loop {
-            let seen = self.directory.changes();
+            let seen = self.directory.control_changes();
             if let Some(found) = find() {
                 return found;
             }
-            self.directory.changed(seen).await;
+            self.directory.control_changed(seen).await;
         }
     }
 

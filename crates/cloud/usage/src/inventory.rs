@@ -13,6 +13,7 @@ use proto::audit::state::v1::InventoryBatch;
 use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
 use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Txn, View, WrittenBy};
+use store_format::Mark;
 use world::{Wall, World};
 
 use crate::month::Month;
@@ -69,7 +70,7 @@ pub fn start(world: &World, view: &Arc<View>, process: &str) {
 
 async fn run(world: &World, view: &View, process: &str) {
     while let Some(seen) = view.peek(|reader| (!has_log(reader)).then(|| reader.revision())) {
-        view.advanced(seen).await;
+        view.changed(&[Mark::TABLE], seen).await;
     }
     let mut pause = RETRY_PAUSE_MIN;
     loop {

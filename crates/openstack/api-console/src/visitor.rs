@@ -99,13 +99,19 @@ impl Visitor {
         let (world, view) = (&console.world, console.servers.view());
         loop {
             let seen = view.revision();
-            match console.identity.authenticate(&self.token).await {
-                Ok(caller) if caller.roles == self.caller.roles => {}
-                Err(AuthError::Unavailable(_)) => {}
+            let is_verified = match console.identity.authenticate(&self.token).await {
+                Ok(caller) if caller.roles == self.caller.roles => true,
+                Err(AuthError::Unavailable(_)) => false,
                 Ok(_) | Err(AuthError::Invalid(_)) => return,
-            }
+            };
+            let changed = async {
+                match is_verified {
+                    true => console.identity.rights_changed(seen).await,
+                    false => drop(view.advanced(seen).await),
+                }
+            };
             let left = Duration::from_micros(self.caller.expires.as_micros().saturating_sub(world.wall().as_micros()));
-            let _either_is_a_reason_to_look = world.timeout(left, view.advanced(seen)).await;
+            let _either_is_a_reason_to_look = world.timeout(left, changed).await;
             world.sleep(RECHECK_INTERVAL).await;
         }
     }

@@ -140,7 +140,7 @@ impl RunningControl {
             if known.is_ok_and(|known| known >= count) {
                 return;
             }
-            view.advanced(seen).await;
+            view.changed(&[placement::Node::TABLE], seen).await;
         }
     }
 

@@ -12,6 +12,7 @@ use proto::release::Format;
 use signing::operation::SignedOperation;
 use signing::{Refusal, Signatures, VerifyError};
 use store::{DecideError, Reader, Record, Revision, View};
+use store_format::Mark;
 use tokio::sync::Notify;
 use world::World;
 
@@ -65,7 +66,7 @@ impl Admitter {
             if self.view.peek(|reader| self.required_after(reader)).is_some() {
                 break;
             }
-            self.view.advanced(seen).await;
+            self.view.changed(&[Mark::TABLE], seen).await;
         }
         loop {
             let retired = self.retired.lock().clone();
@@ -115,7 +116,7 @@ impl Admitter {
             let signer = verify::signer_of(&self.signatures.verifier, id, operation);
             let decided = self.view.peek(|reader| {
                 self.signatures.signer.enter_period(period::current(reader).0);
-                let created = reader.entry(&Operation::key_of(&id))?.created;
+                let created = reader.entry_of::<Operation>(&id)?.created;
                 // Commits may share a revision, so one that shares the mark's may precede it.
                 if self.required_after(reader).is_none_or(|since| created <= since) {
                     return Some(Ok(operation.signature.clone().filter(|_| signer.is_ok())));

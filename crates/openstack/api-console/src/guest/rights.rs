@@ -9,7 +9,7 @@ use store::Reader;
 
 use crate::Console;
 
-/// The minimum interval between checks of an open console while the store changes.
+/// The minimum interval between checks of an open console while rights change.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum interval: credentials and trusts expire without a commit.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -29,7 +29,7 @@ pub(super) async fn lost(console: &Console, ticket: &ConsoleTicket) {
         if matches!(checked, Err(AuthError::Invalid(_))) {
             return;
         }
-        let _changed_or_due = world.timeout(EXPIRY_INTERVAL, view.advanced(seen)).await;
+        let _changed_or_due = world.timeout(EXPIRY_INTERVAL, console.identity.rights_changed(seen)).await;
         world.sleep(RECHECK_INTERVAL).await;
     }
 }
