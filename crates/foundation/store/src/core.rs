@@ -7,7 +7,7 @@
 //!
 //! State, history, watchers and views share the bytes of their values, so a value is in memory only once.
 
-mod entries;
+mod snapshot;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,11 +16,13 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 use planted::Bug;
 
-use self::entries::{Entries, KeyHash};
+use crate::dictionary::{Dictionary, KeyHash};
 use crate::port::{
     Batch, COUNTER_MAX, CommitError, Entry, Event, Key, KeyRange, Op, Page, Precondition, Revision, Txn, TxnError,
     Value,
 };
+
+pub use snapshot::SortedEntries;
 
 /// Commits that are retained for watchers. A watcher that is further behind must list again.
 ///
@@ -35,7 +37,7 @@ const EVENT_BYTES: usize = 128;
 /// The newest state and the recent commits.
 #[derive(Debug, Default)]
 pub struct Core {
-    state: Entries,
+    state: Dictionary<Key, Entry>,
     revision: Revision,
     /// The batches with their weights.
     history: VecDeque<(Arc<Batch>, usize)>,
@@ -93,15 +95,15 @@ impl Pending {
         self.positions.find(hash.spread(), |position| self.changes[*position].key == *key).copied()
     }
 
-    fn record(&mut self, state: &Entries, event: &Event) {
-        let (hash, after) = (state.hash(&event.key), event.entry.clone());
+    fn record(&mut self, core: &Core, event: &Event) {
+        let (hash, after) = (core.hash(&event.key), event.entry.clone());
         if let Some(position) = self.position(hash, &event.key) {
             self.changes[position].after = after;
             return;
         }
         let Pending { changes, positions, .. } = self;
         positions.insert_unique(hash.spread(), changes.len(), |position| changes[*position].hash.spread());
-        let before = state.find(hash, &event.key).map(|(_, entry)| entry.clone());
+        let before = core.find(hash, &event.key).map(|(_, entry)| entry.clone());
         changes.push(KeyChange { key: event.key.clone(), before, after, hash });
     }
 }
@@ -109,15 +111,14 @@ impl Pending {
 impl Core {
     /// The state that an engine found on its disk, in any order.
     pub fn open(entries: impl IntoIterator<Item = (Key, Entry)>, revision: Revision) -> Core {
-        Core { state: entries.into_iter().collect(), revision, ..Core::default() }
+        let mut core = Core { revision, ..Core::default() };
+        entries.into_iter().for_each(|(key, entry)| drop(core.recover(key, Some(entry))));
+        core
     }
 
     /// Corrects the opened state by a change that the engine found in its log. Returns the replaced entry.
     pub fn recover(&mut self, key: Key, entry: Option<Entry>) -> Option<Entry> {
-        let hash = self.state.hash(&key);
-        let before = self.state.find(hash, &key).map(|(_, entry)| entry.clone());
-        self.state.set(hash, key, entry);
-        before
+        self.set(self.hash(&key), key, entry)
     }
 
     /// The newest applied commit.
@@ -135,23 +136,26 @@ impl Core {
                 modified: self.revision,
             });
         }
-        self.state.find(self.state.hash(key), key).map(|(_, entry)| entry.clone())
+        self.find(self.hash(key), key).map(|(_, entry)| entry.clone())
     }
 
     /// At most `limit` entries of `range`.
     pub fn range(&self, range: &KeyRange, limit: usize) -> Page {
-        let is_inside = |(key, _): &&(Key, Entry)| range.end.as_ref().is_none_or(|end| key < end);
-        let mut found = self.state.starting_at(&range.start).take_while(is_inside).fuse();
-        let entries = found.by_ref().take(limit).cloned().collect();
+        let (start, end) = (range.start.as_bytes(), range.end.as_ref().map(Key::as_bytes));
+        // A view that is loading asks for single keys, which must not cause a sort of their table.
+        let is_one_key = end.and_then(|end| end.strip_suffix(b"\0")) == Some(start);
+        let one = is_one_key.then(|| self.state.find(start)).flatten();
+        let mut found =
+            one.into_iter().chain((!is_one_key).then(|| self.state.range(start, end)).into_iter().flatten());
+        let items = found.by_ref().take(limit).map(|id| self.state.item(id));
+        let entries = items.map(|(key, entry)| (key.clone(), entry.clone())).collect();
         let more = found.next().is_some();
         Page { entries, more, revision: self.revision }
     }
 
     /// All entries: for a snapshot. Shares the bytes.
-    pub fn entries(&self) -> Vec<(Key, Entry)> {
-        let mut entries = Vec::with_capacity(self.state.len());
-        entries.extend(self.state.starting_at(&Key::from_static(b"")).cloned());
-        entries
+    pub fn snapshot(&self) -> SortedEntries {
+        SortedEntries::new(self.state.copy_by_group(|key, entry| Some((key.clone(), entry.clone()))))
     }
 
     /// The applied commits after `after`, at most `limit`; `None` if the history does not reach back that far.
@@ -177,7 +181,7 @@ impl Core {
             events.extend(self.event(pending, revision, op)?);
         }
         for event in &events {
-            pending.record(&self.state, event);
+            pending.record(self, event);
         }
         pending.batches.push(Arc::new(Batch { revision, events }));
         Ok(revision)
@@ -186,7 +190,7 @@ impl Core {
     /// Makes everything prepared in `pending` visible: it is durable now.
     pub fn apply(&mut self, pending: Pending) {
         for KeyChange { key, after, hash, .. } in pending.changes {
-            self.state.set(hash, key, after);
+            self.set(hash, key, after);
         }
         for batch in pending.batches {
             let bytes = weight(&batch);
@@ -200,12 +204,34 @@ impl Core {
         }
     }
 
+    fn hash(&self, key: &Key) -> KeyHash {
+        self.state.hash(key.as_bytes())
+    }
+
+    /// The stored key and its applied entry.
+    fn find(&self, hash: KeyHash, key: &Key) -> Option<(&Key, &Entry)> {
+        self.state.find_hashed(hash, key.as_bytes()).map(|id| self.state.item(id))
+    }
+
+    /// Sets the entry of `key`; `None` removes it. Returns the replaced entry.
+    fn set(&mut self, hash: KeyHash, key: Key, entry: Option<Entry>) -> Option<Entry> {
+        match (self.state.find_hashed(hash, key.as_bytes()), entry) {
+            (Some(id), Some(entry)) => Some(std::mem::replace(self.state.value_mut(id), entry)),
+            (Some(id), None) => self.state.remove(id),
+            (None, Some(entry)) => {
+                self.state.insert(key, entry);
+                None
+            }
+            (None, None) => None,
+        }
+    }
+
     /// The stored key and its entry after `pending`, if it exists then.
     fn current<'a>(&'a self, pending: &'a Pending, key: &Key) -> Option<(&'a Key, &'a Entry)> {
-        let hash = self.state.hash(key);
+        let hash = self.hash(key);
         match pending.position(hash, key).map(|position| &pending.changes[position]) {
             Some(change) => change.after.as_ref().map(|entry| (&change.key, entry)),
-            None => self.state.find(hash, key).map(|(key, entry)| (key, entry)),
+            None => self.find(hash, key),
         }
     }
 

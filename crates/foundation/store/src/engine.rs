@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::core::{Core, Pending};
+use crate::core::{Core, Pending, SortedEntries};
 use crate::port::{
     CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
 };
@@ -153,7 +153,7 @@ impl Store for Engine {
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
         self.readable()?;
         let core = self.shared.core.read();
-        Ok(Box::new(EngineSnapshot { revision: core.revision(), rest: core.entries().into_iter() }))
+        Ok(Box::new(EngineSnapshot { revision: core.revision(), rest: core.snapshot() }))
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
@@ -175,7 +175,7 @@ impl Store for Engine {
 
 struct EngineSnapshot {
     revision: Revision,
-    rest: std::vec::IntoIter<(Key, Entry)>,
+    rest: SortedEntries,
 }
 
 #[async_trait]

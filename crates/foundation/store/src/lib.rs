@@ -20,6 +20,7 @@ pub mod about;
 pub mod commit_hook;
 pub mod conformance;
 pub mod core;
+mod dictionary;
 pub mod double;
 pub mod engine;
 pub mod heads;

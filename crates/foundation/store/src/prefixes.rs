@@ -43,7 +43,8 @@ impl<T> Prefixes<T> {
     }
 }
 
-fn head(text: &[u8]) -> u128 {
+/// The first bytes of `text`, padded with zeros. A smaller number means an earlier text.
+pub(crate) fn head(text: &[u8]) -> u128 {
     u128::from_be_bytes(text.first_chunk().copied().unwrap_or_else(|| {
         let mut padded = [0; 16];
         padded[..text.len()].copy_from_slice(text);

@@ -19,10 +19,8 @@
 mod cache;
 mod changes;
 mod decide;
-mod dictionary;
 mod index;
 mod loading;
-mod order;
 mod pages;
 mod postings;
 mod read_set;
@@ -39,6 +37,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::select;
 use parking_lot::{Mutex, RwLock};
 use planted::Bug;
 use throttle::RetryBudget;
@@ -173,6 +172,11 @@ impl View {
     /// Completes when everything is loaded.
     pub async fn complete(&self) {
         self.load_requested.notify_one();
+        self.loaded().await;
+    }
+
+    /// [`View::complete`], without requesting the load.
+    async fn loaded(&self) {
         loop {
             let mut advanced = std::pin::pin!(self.advanced.notified());
             advanced.as_mut().enable();
@@ -296,9 +300,18 @@ impl View {
     }
 
     /// [`View::advanced`] for commits that change a key under one of `prefixes`. It may also return after other commits.
+    ///
+    /// The end of the load counts as a change. After a [peek](View::peek), pass the revision of its reader, which is zero
+    /// until then.
     pub async fn changed(&self, prefixes: &'static [&'static str], seen: Revision) -> Revision {
         let subscription = self.changes.subscribe(prefixes, || self.revision());
-        subscription.changed_after(seen).await;
+        if self.is_complete() {
+            subscription.changed_after(seen).await;
+        } else if seen == Revision::ZERO {
+            self.loaded().await;
+        } else {
+            select(std::pin::pin!(subscription.changed_after(seen)), std::pin::pin!(self.loaded())).await;
+        }
         self.revision()
     }
 

@@ -117,15 +117,15 @@ proptest! {
         let mut states = vec![model.clone()];
         for group in groups {
             let mut pending = Pending::default();
-            let before = core.entries();
+            let before = Vec::from_iter(core.snapshot());
             for txn in &group {
                 prop_assert_eq!(core.prepare(&mut pending, txn), model.commit(txn), "{:?}", txn);
                 if model.revision > states.last().unwrap().revision {
                     states.push(model.clone());
                 }
             }
-            prop_assert_eq!(core.entries(), before, "prepared changes must not be visible");
-            let mut written: BTreeMap<Key, Entry> = core.entries().into_iter().collect();
+            prop_assert_eq!(Vec::from_iter(core.snapshot()), before, "prepared changes must not be visible");
+            let mut written: BTreeMap<Key, Entry> = core.snapshot().collect();
             for (key, entry) in pending.changes() {
                 match entry {
                     Some(entry) => written.insert(key.clone(), entry.clone()),
@@ -133,7 +133,7 @@ proptest! {
                 };
             }
             core.apply(pending);
-            prop_assert_eq!(core.entries(), model.entries());
+            prop_assert_eq!(Vec::from_iter(core.snapshot()), model.entries());
             prop_assert_eq!(written.into_iter().collect::<Vec<_>>(), model.entries(), "the changes a journal writes");
             prop_assert_eq!(core.revision().as_u64(), model.revision);
         }
@@ -156,7 +156,7 @@ fn check_history(core: &Core, states: &[Model]) -> Result<(), TestCaseError> {
                 None => state.remove(&event.key),
             };
         }
-        prop_assert_eq!(state.into_iter().collect::<Vec<_>>(), core.entries());
+        prop_assert_eq!(state.into_iter().collect::<Vec<_>>(), Vec::from_iter(core.snapshot()));
     }
     Ok(())
 }
@@ -166,6 +166,9 @@ fn check_reads(core: &Core, model: &Model) -> Result<(), TestCaseError> {
     for (key, entry) in &all {
         let found = core.get(key);
         prop_assert_eq!(found.as_ref(), Some(entry));
+        let [none, one] = [0, 1].map(|limit| core.range(&KeyRange::one(key), limit));
+        prop_assert!(none.more && none.entries.is_empty() && !one.more);
+        prop_assert_eq!(one.entries, [(key.clone(), entry.clone())]);
     }
     for prefix in ["", "a", "b", "b/", "x"] {
         let inside: Vec<_> = all.iter().filter(|(key, _)| key.as_bytes().starts_with(prefix.as_bytes())).collect();

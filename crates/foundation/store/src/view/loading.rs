@@ -1,15 +1,15 @@
 //! How a view is loaded, kept up to date, and read meanwhile.
 //!
 //! A view that is opened at once begins with one request, for the newest revision. From there on it follows the store, while a
-//! listing adds the other entries to the same state. A listing that fails begins again, and skips the entries that are
-//! there. A second task loads the large ranges that reads wait for, so that a list of servers needs only their table.
+//! listing adds the other entries to the same state. A listing that fails is continued in pages of the newest state,
+//! because a busy store may never retain one revision for long enough. A second task loads the large ranges that reads wait for, so that a list of servers needs only their table.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{OptionFuture, join};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::oneshot;
 use world::World;
@@ -138,13 +138,30 @@ impl View {
     /// Loads the large ranges that reads have asked for.
     async fn load_large(&self) -> Result<(), ReadError> {
         while let Some(rest) = self.ask_pages(Pages::next_large).flatten() {
-            let page = self.plain.range(&rest, LARGE_PAGE_ENTRIES).await?;
-            self.reach(page.revision).await?;
-            let end = if page.more { end_of(&page.entries, &rest.start) } else { rest.end };
-            self.admit_range(KeyRange { start: rest.start, end }, page.entries, page.revision).await?;
-            *self.fetched.lock() = Some(self.world.now());
+            let mut page = Some(self.page_of(rest).await?);
+            while let Some(current) = page {
+                page = self.admit_page(current).await?;
+                *self.fetched.lock() = Some(self.world.now());
+            }
         }
         Ok(())
+    }
+
+    /// The first page of `range`, at a revision that the view has reached.
+    async fn page_of(&self, range: KeyRange) -> Result<(KeyRange, Page), ReadError> {
+        let page = self.plain.range(&range, LARGE_PAGE_ENTRIES).await?;
+        self.reach(page.revision).await?;
+        Ok((range, page))
+    }
+
+    /// Adds the first page of `range`. Meanwhile it fetches the next one that is unknown.
+    async fn admit_page(&self, (range, page): (KeyRange, Page)) -> Result<Option<(KeyRange, Page)>, ReadError> {
+        let end = if page.more { end_of(&page.entries, &range.start) } else { range.end.clone() };
+        let rest = end.clone().map(|start| KeyRange { start, end: range.end });
+        let rest = rest.and_then(|rest| self.ask_pages(|pages| pages.unknown_part(&rest)).flatten());
+        let admitting = self.admit_range(KeyRange { start: range.start, end }, page.entries, page.revision);
+        let (admitted, next) = join(admitting, OptionFuture::from(rest.map(|rest| self.page_of(rest)))).await;
+        admitted.and(next.transpose())
     }
 
     /// Completes a range that had `entries` at `revision`, which the view has reached. Other tasks decode them.
@@ -224,6 +241,32 @@ impl View {
 
     /// Adds all other entries to the incomplete state, while the view follows the store.
     async fn load(&self) -> Result<(), ReadError> {
+        match self.ask_pages(|pages| pages.unknown_part(&KeyRange::all())).flatten() {
+            Some(rest) if rest == KeyRange::all() => self.load_snapshot().await?,
+            Some(rest) => self.load_rest(rest).await?,
+            None => {}
+        }
+        let mut inner = self.inner.write();
+        let _freed_without_the_lock = inner.pages.take();
+        self.is_complete.store(true, Ordering::SeqCst);
+        drop(inner);
+        self.range_requested.notify_one();
+        self.advanced.notify_waiters();
+        Ok(())
+    }
+
+    /// Continues a listing that has failed.
+    async fn load_rest(&self, rest: KeyRange) -> Result<(), ReadError> {
+        let mut page = Some(self.page_of(rest).await?);
+        while let Some(current) = page {
+            self.loaded_entries.fetch_add(current.1.entries.len(), Ordering::Relaxed);
+            page = self.admit_page(current).await?;
+            self.yield_to_reads().await;
+        }
+        Ok(())
+    }
+
+    async fn load_snapshot(&self) -> Result<(), ReadError> {
         let seen = self.revision();
         let mut snapshot = self.plain.snapshot().await?;
         let revision = snapshot.revision();
@@ -240,12 +283,6 @@ impl View {
             page = next?;
             self.yield_to_reads().await;
         }
-        let mut inner = self.inner.write();
-        let _freed_without_the_lock = inner.pages.take();
-        self.is_complete.store(true, Ordering::SeqCst);
-        drop(inner);
-        self.range_requested.notify_one();
-        self.advanced.notify_waiters();
         Ok(())
     }
 

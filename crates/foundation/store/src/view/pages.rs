@@ -110,7 +110,7 @@ impl Pages {
     }
 
     /// `range` from its first unknown key on.
-    fn unknown_part(&self, range: &KeyRange) -> Option<KeyRange> {
+    pub(super) fn unknown_part(&self, range: &KeyRange) -> Option<KeyRange> {
         let start = self.around(&range.start).map_or(Some(&range.start), |(_, end)| end.as_ref())?;
         let is_open = range.end.as_ref().is_none_or(|end| start < end);
         is_open.then(|| KeyRange { start: start.clone(), end: range.end.clone() })

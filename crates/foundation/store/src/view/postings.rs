@@ -5,9 +5,8 @@ use std::ops::Bound;
 
 use foldhash::fast::FixedState;
 
-use super::dictionary::Dictionary;
 use super::index::Terms;
-use super::order::{Id, Ids, Order, Texts};
+use crate::dictionary::{Dictionary, Id, IdSet, Ids, Texts};
 use crate::port::Key;
 
 /// By the number of the index's name.
@@ -24,7 +23,7 @@ struct IndexPostings {
 /// The entries of a term. Most terms have one.
 enum Members {
     One(Id),
-    Many(Box<Order>),
+    Many(Box<IdSet>),
 }
 
 impl Postings {
@@ -69,28 +68,47 @@ impl Postings {
         match name.and_then(|name| self.0[name].terms.get(term)) {
             None => member_ids(None, Ids::default()),
             Some(Members::One(id)) => member_ids(Some(*id).filter(is_between), Ids::default()),
-            Some(Members::Many(order)) => {
-                member_ids(None, order.range(after.map_or(Bound::Unbounded, Bound::Excluded), before, keys))
+            Some(Members::Many(ids)) => {
+                member_ids(None, ids.order(keys).range(after.map_or(Bound::Unbounded, Bound::Excluded), before, keys))
             }
         }
     }
 
     /// The entries of a term, without the first `passed`.
-    pub(super) fn skipping<'p>(&'p self, name: Option<usize>, term: &str, passed: usize) -> MemberIds<'p> {
+    pub(super) fn skipping<'p>(
+        &'p self,
+        name: Option<usize>,
+        term: &str,
+        passed: usize,
+        keys: &impl Texts,
+    ) -> MemberIds<'p> {
         let members = name.and_then(|name| self.0[name].terms.get(term.as_bytes()));
-        members.map_or_else(|| member_ids(None, Ids::default()), |members| members.skipping(passed))
+        members.map_or_else(|| member_ids(None, Ids::default()), |members| members.skipping(passed, keys))
+    }
+
+    /// The number of entries of a term.
+    pub(super) fn count(&self, name: Option<usize>, term: &str) -> usize {
+        match name.and_then(|name| self.0[name].terms.get(term.as_bytes())) {
+            None => 0,
+            Some(Members::One(_)) => 1,
+            Some(Members::Many(ids)) => ids.len(),
+        }
     }
 
     /// The terms of an index in `from..to`, with their entries.
-    pub(super) fn terms<'p>(
+    pub(super) fn terms<'p, T: Texts>(
         &'p self,
         name: Option<usize>,
         from: &str,
         to: &str,
-    ) -> impl DoubleEndedIterator<Item = (&'p str, Id)> + use<'p> {
+        keys: &'p T,
+    ) -> impl DoubleEndedIterator<Item = (&'p str, Id)> + use<'p, T> {
         let terms = name.map(|name| &self.0[name].terms);
         let found = terms.map(|terms| terms.range(from.as_bytes(), Some(to.as_bytes())).map(move |id| terms.item(id)));
-        found.into_iter().flatten().flat_map(|(term, members)| members.skipping(0).map(move |id| (&**term, id)))
+        found
+            .into_iter()
+            .flatten()
+            .flat_map(move |(term, members)| members.skipping(0, keys).map(move |id| (&**term, id)))
     }
 
     /// The entries whose filters have all of `bits`.
@@ -113,10 +131,10 @@ fn halves(bits: u128) -> [u64; 2] {
 }
 
 impl Members {
-    fn skipping(&self, passed: usize) -> MemberIds<'_> {
+    fn skipping(&self, passed: usize, keys: &impl Texts) -> MemberIds<'_> {
         match self {
             Members::One(id) => member_ids((passed == 0).then_some(*id), Ids::default()),
-            Members::Many(order) => member_ids(None, order.skipping(passed)),
+            Members::Many(ids) => member_ids(None, ids.order(keys).skipping(passed)),
         }
     }
 }
@@ -129,13 +147,13 @@ impl IndexPostings {
         };
         let members = self.terms.value_mut(found);
         match members {
-            Members::Many(order) => order.insert(id, keys),
+            Members::Many(ids) => ids.insert(id, keys),
             Members::One(only) if *only == id => {}
             Members::One(only) => {
-                let mut order = Box::<Order>::default();
-                order.insert(*only, keys);
-                order.insert(id, keys);
-                *members = Members::Many(order);
+                let mut ids = Box::<IdSet>::default();
+                ids.insert(*only, keys);
+                ids.insert(id, keys);
+                *members = Members::Many(ids);
             }
         }
     }
@@ -144,9 +162,9 @@ impl IndexPostings {
         let Some(found) = self.terms.find(term.as_bytes()) else { return };
         let is_empty = match self.terms.value_mut(found) {
             Members::One(only) => *only == id,
-            Members::Many(order) => {
-                order.remove(id, keys);
-                order.is_empty()
+            Members::Many(ids) => {
+                ids.remove(id, keys);
+                ids.is_empty()
             }
         };
         if is_empty {

@@ -1,7 +1,6 @@
 //! The part of a state that one read used: enough to give the same read the same result without the store. Pure.
 
-use super::dictionary::Dictionary;
-use super::order::Id;
+use crate::dictionary::{Dictionary, Id};
 use crate::port::{Entry, Key, KeyRange};
 
 /// The most entries, keys and ranges in a set.

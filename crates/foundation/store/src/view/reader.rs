@@ -8,12 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::index::{Derived, IndexKind};
-use super::order::Id;
 use super::pages::MissingRanges;
 use super::read_set::{Observations, ReadSet};
 use super::state::State;
 use super::tally::{Share, Tally, UsageChange};
 use super::unreadable::{self, UnreadableRecord};
+use crate::dictionary::Id;
 use crate::port::{Entry, Key, KeyRange, Op, ReadError, Revision, Txn};
 use crate::table::{DecodeError, KeyText, Record, record_of};
 
@@ -185,6 +185,23 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// The number of entries in `range`. It reads none of them, unless the read is observed or some are unreadable.
+    pub fn count(&self, range: KeyRange) -> usize {
+        if self.has_unreadable() || self.observations.borrow().is_some() {
+            return self.range(range).count();
+        }
+        self.need(|| range.clone());
+        self.state.entries.range(range.start.as_bytes(), range.end.as_ref().map(Key::as_bytes)).count()
+    }
+
+    /// The number of keys that index `name` holds under exactly `term`. It reads none of them, unless the read is observed.
+    pub fn count_by(&self, name: &'static str, term: &str) -> usize {
+        if self.observations.borrow().is_some() {
+            return self.keys_by(name, term).count();
+        }
+        self.state.postings.count(self.need_index(name), term)
+    }
+
     /// All records of a table, in the order of their keys. One that cannot be decoded is an error of its own.
     pub fn all<R: Record>(&self) -> impl Iterator<Item = Result<(R, Revision), DecodeError>> {
         self.range(R::all()).map(|(_, entry)| R::decode_entry(entry))
@@ -208,7 +225,10 @@ impl<'a> Reader<'a> {
 
     /// The keys that index `name` holds under `term`, without the first `passed`, however many these are.
     pub fn keys_from<'r>(&'r self, name: &'static str, term: &'r str, passed: usize) -> impl Iterator<Item = &'r Key> {
-        self.state.postings.skipping(self.need_index(name), term, passed).map(|id| self.indexed(id).0)
+        self.state
+            .postings
+            .skipping(self.need_index(name), term, passed, &self.state.entries)
+            .map(|id| self.indexed(id).0)
     }
 
     /// The keys whose [filters](crate::Terms::set_filter) in index `name` have all of `bits`, in no particular order. It
@@ -229,7 +249,7 @@ impl<'a> Reader<'a> {
         // The smallest possible term after `after`.
         let from = after.map_or_else(|| prefix.to_owned(), |after| format!("{after}\0"));
         let to = before.map_or_else(|| prefix_end(prefix), str::to_owned);
-        self.state.postings.terms(name, &from, &to).map(|(term, id)| (term, self.indexed(id).0))
+        self.state.postings.terms(name, &from, &to, &self.state.entries).map(|(term, id)| (term, self.indexed(id).0))
     }
 
     /// The records that index `name` holds under exactly `term`.
@@ -251,7 +271,7 @@ impl<'a> Reader<'a> {
     }
 
     fn entries_by(&self, name: &'static str, term: &str) -> impl Iterator<Item = &Entry> {
-        self.state.postings.skipping(self.need_index(name), term, 0).map(|id| {
+        self.state.postings.skipping(self.need_index(name), term, 0, &self.state.entries).map(|id| {
             let (key, entry) = self.indexed(id);
             self.check_readable(key);
             entry

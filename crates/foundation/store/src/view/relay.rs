@@ -29,17 +29,19 @@ pub(crate) struct Relay {
 struct RecentBatches {
     /// All batches after this revision are retained. `None`: the view is not following.
     since: Option<Revision>,
-    batches: VecDeque<Arc<Batch>>,
+    /// Each with its weight, so that dropping one does not read it.
+    batches: VecDeque<(Arc<Batch>, usize)>,
     bytes: usize,
 }
 
 impl RecentBatches {
     fn keep(&mut self, batch: &Arc<Batch>) {
-        self.bytes += weight(batch);
-        self.batches.push_back(Arc::clone(batch));
+        let bytes = weight(batch);
+        self.bytes += bytes;
+        self.batches.push_back((Arc::clone(batch), bytes));
         while self.batches.len() > BATCHES_MAX || self.bytes > BYTES_MAX {
-            let Some(oldest) = self.batches.pop_front() else { return };
-            self.bytes -= weight(&oldest);
+            let Some((oldest, bytes)) = self.batches.pop_front() else { return };
+            self.bytes -= bytes;
             self.since = Some(oldest.revision);
         }
     }
@@ -50,8 +52,9 @@ impl RecentBatches {
 
     /// The batches after a revision.
     fn after(&self, after: Revision) -> impl Iterator<Item = &Arc<Batch>> {
-        let skipped = self.batches.partition_point(|batch| batch.revision <= after);
-        self.batches.range(skipped..)
+        // Most watchers are nearly current, and older batches have left the cache.
+        let newer = self.batches.iter().rev().take_while(|(batch, _)| batch.revision > after).count();
+        self.batches.range(self.batches.len() - newer..).map(|(batch, _)| batch)
     }
 }
 

@@ -9,15 +9,14 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 
 use super::cache::Caching;
-use super::dictionary::Dictionary;
 use super::index::{Derived, Index, Terms};
-use super::order::Id;
 use super::pages::{MissingRanges, Pages};
 use super::postings::Postings;
 use super::reader::Reader;
 use super::schema::{Plan, PreparedChange, Schema};
 use super::tally::Tally;
 use super::unreadable::UnreadableRecord;
+use crate::dictionary::{Dictionary, Id};
 use crate::port::{Batch, Entry, Key, ReadError, Revision};
 
 /// All entries at one revision, with their indexes: the content of a view, also for code that has the entries from elsewhere.
@@ -168,7 +167,7 @@ impl State {
         }
         for (name, joined) in &plan.dependents {
             let term = entries.item(id).0.to_text();
-            for dependent in Vec::from_iter(self.postings.skipping(Some(*name), &term, 0)) {
+            for dependent in Vec::from_iter(self.postings.skipping(Some(*name), &term, 0, entries)) {
                 let Some(value) = entries.item(dependent).1.record() else { continue };
                 let [old, new] = values.map(|other| collect(*name, (joined.terms)(value, other)));
                 self.postings.change(dependent, &old, &new, entries);

@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::dictionary::Dictionary;
 use crate::about::Table;
 use crate::about::limit::RecordLimit;
+use crate::dictionary::Dictionary;
 use crate::port::{Entry, Key};
 
 pub use crate::about::limit::OwnerKind;

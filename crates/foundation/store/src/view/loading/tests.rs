@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::port::Snapshot;
 use crate::view::pages::RANGES_MAX;
 use crate::view::{Index, Reader, View};
-use crate::{Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError, memory};
+use crate::{Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError, memory};
 
 fn world() -> World {
     world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"))
@@ -191,6 +191,53 @@ async fn large_table_is_loaded_ahead_of_the_listing() {
     store.listings.add_permits(1);
     view.complete().await;
     assert_eq!(view.peek(|reader| (dogs(reader), text(reader, "toy/ball"))), (7, None));
+}
+
+/// A store whose snapshots fail after their first page.
+struct CompactingStore(Engine);
+
+struct CompactedSnapshot(Revision, Option<Vec<(Key, Entry)>>);
+
+#[async_trait]
+impl crate::double::Double for CompactingStore {
+    fn real(&self) -> &dyn Store {
+        &self.0
+    }
+
+    async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
+        let mut snapshot = self.0.snapshot().await?;
+        let first = snapshot.next().await?;
+        Ok(Box::new(CompactedSnapshot(snapshot.revision(), Some(first))))
+    }
+}
+
+#[async_trait]
+impl Snapshot for CompactedSnapshot {
+    fn revision(&self) -> Revision {
+        self.0
+    }
+
+    async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError> {
+        self.1.take().ok_or_else(|| ReadError { reason: "compacted".into() })
+    }
+}
+
+#[tokio::test]
+async fn load_completes_although_every_snapshot_is_compacted() {
+    const PETS: usize = 40 * (LARGE_PAGE_ENTRIES / 32);
+    let world = world();
+    let store = Arc::new(CompactingStore(memory::open(&world)));
+    for first in (0..PETS).step_by(40) {
+        let mut txn = Txn::new();
+        for number in first..first + 40 {
+            txn.create(Key::from(format!("pet/{number}")), "cat");
+        }
+        store.commit(txn).await.unwrap();
+    }
+    let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
+    futures_util::future::join(view.complete(), put(&*store, "pet/999", "dog")).await;
+    let counts = view.read(|reader| ["cat", "dog"].map(|tag| tagged(reader, tag).len())).await;
+    assert_eq!((counts, view.loaded_entries()), (Ok([PETS - 1, 1]), PETS));
 }
 
 #[tokio::test]
