@@ -154,7 +154,8 @@ impl SqliteJournal {
             }
         };
         // On a full disk, a flush frees the pages of deleted rows. If it needs more than it frees, the group alone may fit.
-        if self.full || self.log.is_long() {
+        let deletes = || changes.iter().any(|change| change.after.is_none());
+        if (self.full || self.log.is_long()) && self.log.attempts_flush(deletes()) {
             let mut log = self.log.clone();
             add_to(&mut log);
             let flush = log.into_flush();
@@ -164,7 +165,10 @@ impl SqliteJournal {
                     self.full = false;
                     return Ok(());
                 }
-                Err(AppendError::Refused(_)) => self.full = true,
+                Err(AppendError::Refused(_)) => {
+                    self.full = true;
+                    self.log.postpone_flush();
+                }
                 Err(error @ AppendError::Unknown(_)) => return Err(error),
             }
         }

@@ -1,6 +1,7 @@
-//! Reads the whole file: the sorted table, the heap, and then the log.
+//! Reads the whole file: the sorted table, the heap, and then the log. A second thread indexes the entries meanwhile.
 
 use std::path::Path;
+use std::sync::mpsc;
 
 use bytes::{Bytes, BytesMut};
 use rusqlite::{Connection, Row, types::ValueRef};
@@ -15,6 +16,9 @@ use crate::schema::{self, COUNTER, HEAP, LOG, RECORD, TOMBSTONE};
 /// all its entries are deleted, so the memory that they retain never exceeds the size of the opened state.
 const BUFFER_BYTES: usize = 16 << 10;
 const SHARED_BYTES_MAX: usize = 1024;
+/// Entries that are passed to the indexing thread at once, and the number of such chunks that may wait for it.
+const CHUNK_ENTRIES: usize = 4096;
+const CHUNKS_WAITING_MAX: usize = 16;
 
 /// The state of the file, and the content of its log.
 pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Result<(Core, Log), OpenError> {
@@ -26,18 +30,25 @@ pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Resul
     let columns = "key, kind, value, created, modified";
     let select = format!("SELECT {columns} FROM entry UNION ALL SELECT {columns} FROM {HEAP}");
     let mut statement = connection.prepare(&select).map_err(sqlite)?;
-    let (mut rows, mut failure) = (statement.query([]).map_err(sqlite)?, None);
-    let entries = std::iter::from_fn(|| {
-        let decoded = match rows.next() {
-            Ok(row) => decoder.entry(row?).map_err(damaged),
-            Err(error) => Err(sqlite(error)),
-        };
-        decoded.map_err(|error| failure = Some(error)).ok()
-    });
-    let mut core = Core::open(entries, revision);
-    if let Some(error) = failure {
-        return Err(error);
+    let mut rows = statement.query([]).map_err(sqlite)?;
+    let (sender, chunks) = mpsc::sync_channel(CHUNKS_WAITING_MAX);
+    let index = move || Core::open(chunks.into_iter().flatten(), revision);
+    let indexer = std::thread::Builder::new().name("store-indexer".into()).spawn(index);
+    let indexer = indexer.map_err(|source| OpenError::Io { path: path.to_path_buf(), source })?;
+    let mut is_last = false;
+    while !is_last {
+        let mut chunk = Vec::with_capacity(CHUNK_ENTRIES);
+        while chunk.len() < CHUNK_ENTRIES
+            && let Some(row) = rows.next().map_err(sqlite)?
+        {
+            chunk.push(decoder.entry(row).map_err(damaged)?);
+        }
+        is_last = chunk.len() < CHUNK_ENTRIES;
+        // The channel closes only if the thread panics.
+        is_last |= sender.send(chunk).is_err();
     }
+    drop(sender);
+    let mut core = indexer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 
     let mut log = Log::new(rows_max);
     let mut statement = connection.prepare(&format!("SELECT {columns}, n FROM {LOG} ORDER BY n")).map_err(sqlite)?;

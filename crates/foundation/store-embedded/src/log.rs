@@ -13,6 +13,7 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
+use foldhash::fast::RandomState;
 use store::{Entry, Key, Revision, Value};
 
 /// The number of the log's first row. It exceeds those of the heap, because a higher number means a newer row.
@@ -27,6 +28,8 @@ const LARGE_BYTES: usize = 2048;
 const FREED_BYTES_MAX: usize = 512 << 10;
 /// The log is flushed when this fraction of its row limit replaces rows of the heap, each of which may cost a page.
 const REPLACED_DIVISOR: u64 = 8;
+/// After a flush has failed for lack of space, one group for this many rows skips the attempt.
+const RETRY_ROWS: u64 = 256;
 
 /// The location of a key's row outside the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +66,10 @@ pub(crate) struct Log {
     bytes: usize,
     freed_bytes: usize,
     replaced_rows: u64,
+    /// The number of groups that will not attempt a flush.
+    postponed: u64,
     /// Without keys that were created and deleted within the log.
-    changes: HashMap<Key, LoggedChange>,
+    changes: HashMap<Key, LoggedChange, RandomState>,
 }
 
 /// The writes of a flush, in the order in which they must be made.
@@ -87,8 +92,17 @@ pub(crate) fn heap_rows(revision: Revision) -> RangeInclusive<i64> {
 impl Log {
     /// An empty log, which is to be flushed at `rows_max` rows.
     pub(crate) fn new(rows_max: u64) -> Log {
-        let changes = HashMap::new();
-        Log { rows_max, rows: 0, next_row: FIRST_LOG_ROW, bytes: 0, freed_bytes: 0, replaced_rows: 0, changes }
+        let changes = HashMap::default();
+        Log {
+            rows_max,
+            rows: 0,
+            next_row: FIRST_LOG_ROW,
+            bytes: 0,
+            freed_bytes: 0,
+            replaced_rows: 0,
+            postponed: 0,
+            changes,
+        }
     }
 
     /// The number of the next row.
@@ -107,6 +121,18 @@ impl Log {
             || self.bytes >= BYTES_MAX
             || self.freed_bytes >= FREED_BYTES_MAX
             || self.replaced_rows > self.rows_max / REPLACED_DIVISOR
+    }
+
+    /// Notes that a flush has failed for lack of space.
+    pub(crate) fn postpone_flush(&mut self) {
+        self.postponed = self.rows / RETRY_ROWS;
+    }
+
+    /// Whether a group should attempt a flush that is due. One that `deletes` always does, because it may free the space.
+    pub(crate) fn attempts_flush(&mut self, deletes: bool) -> bool {
+        let attempts = deletes || self.postponed == 0;
+        self.postponed = self.postponed.saturating_sub(1);
+        attempts
     }
 
     /// Adds a row that changes `key` from `before` to `after`.

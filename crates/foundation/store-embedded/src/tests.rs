@@ -17,6 +17,7 @@ use world::World;
 
 use crate::journal::{SqliteJournal, pause};
 use crate::load::load;
+use crate::log::Log;
 use crate::open::{connect, open_with, start};
 use crate::{NoObserver, OpenError, Settings, lock::Lock, open, open_at, schema};
 
@@ -303,6 +304,7 @@ async fn flush_of_new_records_is_independent_of_size() {
     let small = written_by(4).await;
     written_by(100).await;
     let large = written_by(4).await;
+    assert_eq!(found_in(dir.path()).await.0.len(), 110 * 50, "more than one chunk is loaded");
     assert!(large < small + small / 4, "{small} bytes in a small store, {large} in a large one");
 }
 
@@ -418,6 +420,16 @@ async fn without_space_commits_are_refused_until_there_is_some() {
     let before = everything(&store).await;
     store.close().await;
     assert_eq!(everything(&open_in(dir.path())).await, before);
+}
+
+#[test]
+fn refused_flush_is_retried_rarely_or_for_a_delete() {
+    let mut log = Log::new(1000);
+    (0..1024).for_each(|_| log.add(&Key::from("a"), None, None));
+    assert!(log.attempts_flush(false));
+    log.postpone_flush();
+    let attempts = [false, true, false, false, false].map(|deletes| log.attempts_flush(deletes));
+    assert_eq!(attempts, [false, true, false, false, true]);
 }
 
 #[tokio::test]
