@@ -104,6 +104,8 @@ struct Job<'a, T> {
     purpose: Purpose,
     call_fn: &'a CallFn<'a, T>,
     is_idempotent: bool,
+    /// The timeout of an attempt.
+    wait_max: Duration,
     /// An attempt timed out, and the budget allows no other.
     is_exhausted: bool,
 }
@@ -134,7 +136,8 @@ impl Cluster {
     /// A transaction that changes something.
     pub(crate) async fn change(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
         let call_fn = |call| txn(call, request.clone());
-        let mut job = Job { purpose: Purpose::Calls, call_fn: &call_fn, is_idempotent: false, is_exhausted: false };
+        let (purpose, wait_max) = (Purpose::Calls, self.call_wait_max);
+        let mut job = Job { purpose, call_fn: &call_fn, is_idempotent: false, wait_max, is_exhausted: false };
         let (_, response) = self.round(&mut job).await?;
         self.health.lock().observe_term(term(&response));
         Ok(response)
@@ -142,7 +145,17 @@ impl Cluster {
 
     /// A transaction that only reads.
     pub(crate) async fn read(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-        let response = self.query(&|call| txn(call, request.clone())).await?;
+        self.read_within(request, 1).await
+    }
+
+    /// The same, if an attempt may take this many call timeouts.
+    pub(crate) async fn read_within(
+        &self,
+        request: pb::TxnRequest,
+        timeouts: u32,
+    ) -> Result<pb::TxnResponse, CallError> {
+        let call_fn = |call| txn(call, request.clone());
+        let (_, response) = self.with_retries(Purpose::Calls, &call_fn, self.call_wait_max * timeouts).await?;
         self.health.lock().observe_term(term(&response));
         Ok(response)
     }
@@ -159,7 +172,7 @@ impl Cluster {
 
     /// An idempotent query to any member.
     pub(crate) async fn query<T: Send>(&self, call_fn: &CallFn<'_, T>) -> Result<T, CallError> {
-        self.with_retries(Purpose::Calls, call_fn).await.map(|(_, answer)| answer)
+        self.with_retries(Purpose::Calls, call_fn, self.call_wait_max).await.map(|(_, answer)| answer)
     }
 
     /// An idempotent call without a result.
@@ -180,7 +193,7 @@ impl Cluster {
             let mut client = WatchClient::new(call.connection.clone()).max_decoding_message_size(usize::MAX);
             async move { created(client.watch(call.with(requests)?).await?.into_inner()).await }.boxed()
         };
-        self.with_retries(Purpose::Watches, &watch).await
+        self.with_retries(Purpose::Watches, &watch, self.call_wait_max).await
     }
 
     /// Waits until calls go to another member than `member`. A watch follows them, because it cannot distinguish a hanging
@@ -216,9 +229,14 @@ impl Cluster {
     }
 
     /// Retries an idempotent call until a member answers, or the timeout or the budget is used up.
-    async fn with_retries<T: Send>(&self, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<(usize, T), CallError> {
+    async fn with_retries<T: Send>(
+        &self,
+        purpose: Purpose,
+        call_fn: &CallFn<'_, T>,
+        wait_max: Duration,
+    ) -> Result<(usize, T), CallError> {
         let until = self.world.now() + RETRY_TIMEOUT;
-        let mut job = Job { purpose, call_fn, is_idempotent: true, is_exhausted: false };
+        let mut job = Job { purpose, call_fn, is_idempotent: true, wait_max, is_exhausted: false };
         loop {
             match self.round(&mut job).await {
                 Err(CallError::NotSent(_) | CallError::Lost(_)) if !job.is_exhausted && self.world.now() < until => {}
@@ -265,7 +283,7 @@ impl Cluster {
         for index in ranking {
             let (member, is_sent) = (&members[index], AtomicBool::new(false));
             let attempt = self.health.lock().begin(index, self.world.now());
-            let call = pin!(self.try_one(member, job.purpose, job.call_fn, &is_sent));
+            let call = pin!(self.try_one(member, job.purpose, job.call_fn, job.wait_max, &is_sent));
             let status = match select(call, pin!(self.supervise(members, &attempt, budget))).await {
                 Either::Left((Ok(answer), _)) => {
                     budget.succeeded();
@@ -349,13 +367,14 @@ impl Cluster {
         member: &Member,
         purpose: Purpose,
         call_fn: &CallFn<'_, T>,
+        wait_max: Duration,
         is_sent: &AtomicBool,
     ) -> Result<T, Status> {
         let connection = member.connection(&self.world, purpose).await?;
         let token = self.token(&connection).await?;
         let call = Call { connection: connection.clone(), token };
         is_sent.store(true, Ordering::Relaxed);
-        match self.world.timeout(self.call_wait_max, call_fn(call)).await {
+        match self.world.timeout(wait_max, call_fn(call)).await {
             Ok(answer) => answer,
             Err(_) => {
                 // Other calls to this member will not be answered either, and a watch would not notice.

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use store::tally::Tally;
 use store::{CommitError, Key, Revision, Txn, Value, View};
 use tokio::sync::{mpsc, oneshot};
 use world::{Mono, World};
@@ -270,7 +271,9 @@ impl Committer {
     }
 
     fn compact(&mut self, revision: u64) {
-        let Some(before) = self.compactor.committed(revision, self.lane.plan().bytes()) else { return };
+        let view = self.view.get().and_then(Weak::upgrade);
+        let stored = view.and_then(|view| view.peek(|reader| reader.tally().map(Tally::total))).unwrap_or_default();
+        let Some(before) = self.compactor.committed(revision, self.lane.plan().bytes(), stored) else { return };
         let etcd = Arc::clone(&self.reader.etcd);
         self.world.spawn("etcd compaction", async move {
             match etcd.compact(before).await {

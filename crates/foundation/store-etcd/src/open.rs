@@ -63,7 +63,7 @@ pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
 
 /// The store that uses the client `cluster`.
 pub(crate) fn over(world: &World, cluster: Cluster, keys: Keys, generation: Generation) -> EtcdStore {
-    let reader = Reader { etcd: Arc::new(cluster), keys, generation };
+    let reader = Reader { etcd: Arc::new(cluster), keys, generation, unfinished: Arc::default() };
     let (queue, requests) = mpsc::channel(WAITING_COMMITS_MAX);
     let waiting_bytes = Arc::new(AtomicUsize::new(0));
     let view = SharedView::default();

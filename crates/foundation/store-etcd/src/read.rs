@@ -1,9 +1,11 @@
 //! Reads: all of them linearizable, and pages of one state at one revision.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use store::port::Snapshot;
 use store::{Entry, Key, KeyRange, Page, ReadError, Revision, Value};
 
@@ -19,6 +21,8 @@ const PAGE_FIRST: usize = 64;
 const PAGE_MAX: usize = 4096;
 /// Bytes that a page should have.
 const PAGE_BYTES: usize = 1024 * 1024;
+/// A page of a bulk read may take this many call timeouts.
+const BULK_TIMEOUTS: u32 = 4;
 
 /// Reads one cell.
 #[derive(Clone)]
@@ -26,6 +30,9 @@ pub(crate) struct Reader {
     pub(crate) etcd: Etcd,
     pub(crate) keys: Keys,
     pub(crate) generation: Generation,
+    /// The rest of the last bulk read that ended at its limit, and its page size. Without it, each call of a caller that
+    /// reads a table in parts would make etcd scan the rest of that table.
+    pub(crate) unfinished: Arc<Mutex<Option<(Walk, usize)>>>,
 }
 
 /// A range of keys that is read page by page at one etcd revision.
@@ -35,6 +42,8 @@ struct Pages {
     rest: Option<Walk>,
     at: u64,
     size: usize,
+    /// Whether the caller asked for more than a page. etcd may have to scan millions of keys for the first one.
+    is_bulk: bool,
     /// The newest commit of the state.
     head: Revision,
 }
@@ -66,7 +75,12 @@ impl Reader {
     }
 
     pub(crate) async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
-        let mut pages = Pages::new(self, self.keys.range(range));
+        let bounds = self.keys.range(range);
+        let mut pages = Pages::new(self, bounds.clone(), limit > PAGE_MAX);
+        let unfinished = self.unfinished.lock().take_if(|(walk, _)| bounds.as_ref().is_some_and(|it| walk.is_of(it)));
+        if let Some((walk, size)) = unfinished {
+            (pages.rest, pages.size) = (Some(walk), size);
+        }
         let mut entries: Vec<(Key, Entry)> = Vec::new();
         // Reading one entry past the limit shows whether there are more.
         loop {
@@ -78,11 +92,18 @@ impl Reader {
         }
         let more = entries.len() > limit;
         entries.truncate(limit);
+        if let Some((_, end)) = bounds.filter(|_| more && pages.is_bulk) {
+            let sample = &entries[limit - PAGE_MAX..];
+            let bytes = sample.iter().map(|(key, entry)| key.as_bytes().len() + entry.record().map_or(0, Bytes::len));
+            let size = size_after(PAGE_MAX, bytes.sum());
+            let [first, last] = [limit - size, limit - 1].map(|at| self.keys.data(&entries[at].0));
+            *self.unfinished.lock() = Some((Walk::after(&first, &last, end), size));
+        }
         Ok(Page { entries, more, revision: pages.head })
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        let mut pages = Pages::new(self, self.keys.range(&KeyRange::all()));
+        let mut pages = Pages::new(self, self.keys.range(&KeyRange::all()), true);
         let first = pages.next(usize::MAX).await?;
         Ok(Box::new(EtcdSnapshot { pages, ready: first.into() }))
     }
@@ -93,17 +114,33 @@ impl Reader {
 
     /// Reads several ranges of one state, and returns that state's etcd revision.
     async fn ask(&self, ranges: Vec<pb::RangeRequest>) -> Result<(u64, Vec<pb::RangeResponse>), ReadError> {
-        let success = ranges.into_iter().map(wire::read).collect();
+        self.ask_for(ranges, false).await
+    }
+
+    async fn ask_for(
+        &self,
+        ranges: Vec<pb::RangeRequest>,
+        is_bulk: bool,
+    ) -> Result<(u64, Vec<pb::RangeResponse>), ReadError> {
+        let request =
+            pb::TxnRequest { success: ranges.into_iter().map(wire::read).collect(), ..pb::TxnRequest::default() };
         let response =
-            self.etcd.read(pb::TxnRequest { success, ..pb::TxnRequest::default() }).await.map_err(unreadable)?;
+            self.etcd.read_within(request, if is_bulk { BULK_TIMEOUTS } else { 1 }).await.map_err(unreadable)?;
         let at = keys::number(response.header.map_or(0, |header| header.revision));
         Ok((at, wire::ranges(response.responses).collect()))
     }
 }
 
 impl Pages {
-    fn new(reader: &Reader, rest: Option<(Bytes, Bytes)>) -> Pages {
-        Pages { reader: reader.clone(), rest: rest.map(Walk::new), at: 0, size: PAGE_FIRST, head: Revision::ZERO }
+    fn new(reader: &Reader, rest: Option<(Bytes, Bytes)>, is_bulk: bool) -> Pages {
+        Pages {
+            reader: reader.clone(),
+            rest: rest.map(Walk::new),
+            at: 0,
+            size: PAGE_FIRST,
+            is_bulk,
+            head: Revision::ZERO,
+        }
     }
 
     /// The next entries, at most `limit`. Nothing is left when `rest` is empty.
@@ -136,7 +173,7 @@ impl Pages {
             let revision = self.at.cast_signed();
             ranges.push(pb::RangeRequest { range_end, limit, revision, ..wire::range(key) });
         }
-        self.reader.ask(ranges).await
+        self.reader.ask_for(ranges, self.is_bulk).await
     }
 
     fn take(&mut self, page: pb::RangeResponse) -> Result<Vec<(Key, Entry)>, ReadError> {
@@ -148,7 +185,10 @@ impl Pages {
                 entries.push((key, keys::entry(kv, self.reader.generation).map_err(damaged)?));
             }
         }
-        self.size = size_after(page.kvs.len(), bytes);
+        // The first short page only ends a prefix within a table. After more of them, another table may begin.
+        let ends_prefix = !page.more && self.rest.as_ref().is_some_and(|rest| !rest.is_widened());
+        self.size =
+            if ends_prefix { self.size.min(fitting(page.kvs.len(), bytes)) } else { size_after(page.kvs.len(), bytes) };
         let ends = page.kvs.first().zip(page.kvs.last()).map(|(first, last)| (&first.key[..], &last.key[..]));
         self.rest = self.rest.take().and_then(|rest| rest.advance(ends, page.more));
         Ok(entries)
@@ -158,8 +198,13 @@ impl Pages {
 /// The size of the next page, given the last one. It at most doubles: later entries may be larger, and a short or empty
 /// page is a poor sample.
 fn size_after(entries: usize, bytes: usize) -> usize {
+    fitting(entries, bytes).min((2 * entries).clamp(PAGE_FIRST, PAGE_MAX))
+}
+
+/// The number of entries like these that fill a page.
+fn fitting(entries: usize, bytes: usize) -> usize {
     let average = bytes / entries.max(1);
-    (PAGE_BYTES / average.max(1)).clamp(1, (2 * entries).clamp(PAGE_FIRST, PAGE_MAX))
+    (PAGE_BYTES / average.max(1)).max(1)
 }
 
 struct EtcdSnapshot {

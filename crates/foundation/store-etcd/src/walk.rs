@@ -25,6 +25,22 @@ impl Walk {
         Walk { start, end, common: Bytes::new(), wider: 1 }
     }
 
+    /// The range up to `end` that follows a full page with keys from `first` to `last`.
+    pub(crate) fn after(first: &[u8], last: &[u8], end: Bytes) -> Walk {
+        let same = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+        Walk { start: [last, b"\0"].concat().into(), end, common: Bytes::copy_from_slice(&last[..same]), wider: 1 }
+    }
+
+    /// Whether its unread part is exactly this range.
+    pub(crate) fn is_of(&self, (start, end): &(Bytes, Bytes)) -> bool {
+        self.start == *start && self.end == *end
+    }
+
+    /// Whether the previous page was not full.
+    pub(crate) fn is_widened(&self) -> bool {
+        self.wider > 1
+    }
+
     /// The start and the exclusive end of the next page.
     pub(crate) fn page(&self) -> (Bytes, Bytes) {
         let behind = KeyRange::prefix(&self.common).end.map(|key| Bytes::copy_from_slice(key.as_bytes()));
@@ -36,9 +52,7 @@ impl Walk {
     /// limit.
     pub(crate) fn advance(self, ends: Option<(&[u8], &[u8])>, full: bool) -> Option<Walk> {
         if let Some((first, last)) = ends.filter(|_| full) {
-            let same = first.iter().zip(last).take_while(|(one, other)| one == other).count();
-            let (start, common) = ([last, b"\0"].concat().into(), Bytes::copy_from_slice(&last[..same]));
-            return Some(Walk { start, common, wider: 1, ..self });
+            return Some(Walk::after(first, last, self.end));
         }
         let (_, start) = self.page();
         let common = self.common.slice(..self.common.len().saturating_sub(self.wider));

@@ -146,6 +146,32 @@ async fn user_logs_in_again_after_an_invalid_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bulk_read_continues_with_a_bounded_page() {
+    const LIMIT: usize = 4200;
+    let etcd = start(1);
+    let store = store(&etcd, "bulk");
+    let name = |number: usize| format!("table/{number:06}");
+    for first in (0..9000).step_by(90) {
+        let mut txn = create(&name(first));
+        for number in first + 1..first + 90 {
+            txn.put(Key::from(name(number)), "");
+        }
+        store.commit(txn).await.unwrap();
+    }
+    let (mut range, mut read) = (KeyRange::prefix(b"table/"), Vec::new());
+    for has_more in [true, true, false] {
+        let page = store.range(&range, LIMIT).await.unwrap();
+        range = range.after(&page.entries.last().unwrap().0);
+        read.extend(page.entries.iter().map(|(key, _)| key.to_string()));
+        let rest = store.reader.keys.range(&range).unwrap();
+        let walk = store.reader.unfinished.lock().clone();
+        let is_bounded = walk.is_some_and(|(walk, _)| walk.is_of(&rest) && walk.page().1 < rest.1);
+        assert_eq!((page.more, is_bounded), (has_more, has_more));
+    }
+    assert!(read.into_iter().eq((0..9000).map(name)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_fails_if_compacted_while_read() {
     let etcd = start(1);
     let store = store(&etcd, "slow");
@@ -227,7 +253,7 @@ async fn committers_remove_their_fences() {
     drop(brief);
     world()
         .timeout(Duration::from_secs(10), async {
-            while store.fences().await > 1 {
+            while Box::pin(store.fences()).await > 1 {
                 tokio::task::yield_now().await;
             }
         })
