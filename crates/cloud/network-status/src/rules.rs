@@ -5,6 +5,7 @@ use std::sync::Arc;
 use config::Settings;
 use names::{Directory, Status};
 use networks::keys::PortTerm;
+use networks::router_nodes::{KnownIndex, StoredNodes};
 use networks::{FloatingIp, Holder, NetError, Network, Port, Router, RouterId, RouterNodes, plan, usage};
 use nodes::confirmation::Confirmation;
 use parking_lot::Mutex;
@@ -85,12 +86,17 @@ impl Statuses {
         if !interfaces.iter().any(|(interface, _)| usage::any_node(reader, interface.network, |_| true)) {
             return Ok(true);
         }
-        let Some((router_nodes, _)) = reader.get::<RouterNodes>(&id)? else { return Ok(false) };
+        let Some(router_nodes) = StoredNodes::of(reader, id)? else { return Ok(false) };
         if reader.get::<Router>(&id)?.is_some_and(|(router, _)| router.gateway.is_some()) {
             return self.gateway_confirms(reader, &router_nodes, 0, |_| true);
         }
         let revision = assigned_at(reader, id).unwrap_or_default();
-        Ok(router_nodes.nodes.values().any(|node| self.confirms(node, revision, |it| it.covers(id.as_uuid()))))
+        for page in router_nodes.pages() {
+            if page?.nodes.values().any(|node| self.confirms(node, revision, |it| it.covers(id.as_uuid()))) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a floating IP is active: on the node of its port, or on its router's gateway node if that port is unbound
@@ -98,7 +104,7 @@ impl Statuses {
     pub fn is_floating_ip_active(&self, reader: &Reader<'_>, ip: &FloatingIp) -> Result<bool, NetError> {
         let Some(target) = &ip.target else { return Ok(false) };
         let Some((port, port_revision)) = reader.get::<Port>(&target.port)? else { return Ok(false) };
-        let Some((router_nodes, _)) = reader.get::<RouterNodes>(&target.router)? else { return Ok(false) };
+        let Some(router_nodes) = StoredNodes::of(reader, target.router)? else { return Ok(false) };
         let is_routed = reader.get::<Router>(&target.router)?.is_some_and(|(router, _)| router.admin_state_up);
         if !is_routed || (port.server().is_some() && !self.is_port_active(reader, &port)?) {
             return Ok(false);
@@ -112,7 +118,10 @@ impl Statuses {
             provider.as_ref().and_then(|provider| bridge(&provider.physical)).is_some()
         };
         match port.node().filter(has_bridge) {
-            Some(node) => Ok(router_nodes.index_of(node).is_some() && self.confirms(node, revision, covers)),
+            Some(node) => {
+                Ok(self.confirms(node, revision, covers)
+                    && router_nodes.index_of(node, KnownIndex::default())?.is_some())
+            }
             None => self.gateway_confirms(reader, &router_nodes, revision, covers),
         }
     }
@@ -121,15 +130,15 @@ impl Statuses {
     fn gateway_confirms(
         &self,
         reader: &Reader<'_>,
-        router_nodes: &RouterNodes,
+        router_nodes: &StoredNodes<'_>,
         revision: u64,
         test: impl Fn(&Confirmation) -> bool,
     ) -> Result<bool, NetError> {
-        let node = router_nodes.gateway_node.and_then(|index| router_nodes.nodes.get(&index));
-        let port = plan::ports(reader, PortTerm::Gateway(router_nodes.router))?.pop();
+        let node = router_nodes.first.gateway_node.map(|index| router_nodes.name(index)).transpose()?.flatten();
+        let port = plan::ports(reader, PortTerm::Gateway(router_nodes.first.router))?.pop();
         let (Some(node), Some((port, port_revision))) = (node, port) else { return Ok(false) };
-        let router = router_nodes.router.as_uuid();
-        Ok(self.confirms(node, revision.max(port_revision.as_u64()), |it| {
+        let router = router_nodes.first.router.as_uuid();
+        Ok(self.confirms(&node, revision.max(port_revision.as_u64()), |it| {
             it.gateways.contains(router) && it.covers(router) && it.covers(port.id.as_uuid()) && test(it)
         }))
     }

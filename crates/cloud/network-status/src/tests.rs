@@ -108,7 +108,7 @@ impl Cell {
         let new =
             NewFloatingIp { target: Some(TargetRequest { port: port.id, fixed: None }), ..NewFloatingIp::of(external) };
         let ip = self.cloud.decide(&self.admin, |plan| floating::create(plan, new.clone())).await.unwrap();
-        self.put(&RouterNodes::none(router).with_nodes(&NODES.into(), Some("gateway"), &<_>::default())).await;
+        self.put(&RouterNodes::numbered(router, &NODES.into(), Some("gateway"), &<_>::default())).await;
         Resources { port, interface, router, ip }
     }
 

@@ -9,12 +9,15 @@
 //! and sent as differences.
 
 mod activation;
+mod assignment;
 mod associations;
 mod changes;
 mod history;
 mod maps;
+mod node_plan;
 mod topics;
 mod tracked;
+mod uplinks;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ipnet::IpNet;
 use proto::agent::v1 as wire;
-use store::{Batch, Event, Key, KeyRange, Reader, Record};
+use store::{Batch, Event, Key, KeyRange, Reader, Record, Revision};
 use world::ids::uuid::Uuid;
 
 use crate::error::NetError;
@@ -32,40 +35,46 @@ use crate::name::{FloatingIpId, GroupId, NetworkId, PortId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::port::Port;
 use crate::router::Router;
-use crate::router_nodes::RouterNodes;
+use crate::router_nodes::{RouterNodes, parse_page_id};
 use crate::segment::Segment;
 use crate::subnet::Subnet;
 
 use activation::Activations;
 pub use activation::ResourcesByNode;
+use assignment::{Assignment, ChangedPage};
 use associations::Associations;
 pub use changes::{ChangeMark, ChangeSet, NodeChanges, NodeName, Topic, Urgency};
 use maps::{decrease_in, increase, remove};
+pub use node_plan::NodePlan;
 use topics::{Subject, Topics};
 use tracked::{Profiles, TrackedPort};
+use uplinks::Uplinks;
 
 /// The undecoded records that a [`Tracker`] starts from. Copying them blocks a view far shorter than decoding them.
 #[derive(Debug)]
 pub struct TrackedRecords {
     revision: u64,
     groups: Vec<Bytes>,
+    networks: Vec<Bytes>,
     subnets: Vec<Bytes>,
     ports: Vec<Bytes>,
     floating_ips: Vec<Bytes>,
-    router_nodes: Vec<Bytes>,
+    router_nodes: Vec<(Bytes, Revision)>,
 }
 
 impl TrackedRecords {
     /// Copies them from this state.
     pub fn read(reader: &Reader<'_>) -> TrackedRecords {
         let all = |table: KeyRange| reader.range(table).filter_map(|(_, entry)| entry.record().cloned()).collect();
+        let pages = reader.range(RouterNodes::all());
         TrackedRecords {
             revision: reader.revision().as_u64(),
             groups: all(SecurityGroup::all()),
+            networks: all(Network::all()),
             subnets: all(Subnet::all()),
             ports: all(Port::all()),
             floating_ips: all(FloatingIp::all()),
-            router_nodes: all(RouterNodes::all()),
+            router_nodes: pages.filter_map(|(_, entry)| Some((entry.record()?.clone(), entry.modified))).collect(),
         }
     }
 }
@@ -84,9 +93,10 @@ pub struct Tracker {
     referencing: BTreeMap<GroupId, BTreeMap<NodeName, u32>>,
     /// The groups that a group's rules reference.
     remotes: BTreeMap<GroupId, Vec<GroupId>>,
-    subnets: BTreeMap<SubnetId, NetworkId>,
+    uplinks: Uplinks,
     interfaces: BTreeMap<RouterId, BTreeMap<NetworkId, u32>>,
     routers: BTreeMap<NetworkId, BTreeMap<RouterId, u32>>,
+    assignments: BTreeMap<RouterId, Assignment>,
     /// Floating IP associations.
     floating: Associations,
     activations: Activations,
@@ -107,9 +117,12 @@ impl Tracker {
             let group = SecurityGroup::decode(&bytes)?;
             tracker.group(group.id, Some(&group), &mut ignored());
         }
+        for network in records.networks.iter().filter_map(|bytes| Network::decode(bytes).ok()) {
+            tracker.uplinks.network(network.id, Some(network), &mut ignored());
+        }
         for bytes in records.subnets {
             let subnet = Subnet::decode(&bytes)?;
-            tracker.subnets.insert(subnet.id, subnet.network);
+            tracker.uplinks.subnet(subnet.id, Some(&subnet), &mut ignored());
         }
         for bytes in records.ports {
             let port = Port::decode(&bytes)?;
@@ -121,9 +134,9 @@ impl Tracker {
             let ip = FloatingIp::decode(&bytes)?;
             tracker.floating.note(ip.id, ip.target.map(|to| (to.port, to.router)));
         }
-        for bytes in records.router_nodes {
-            let nodes = RouterNodes::decode(&bytes)?;
-            tracker.assign(nodes.router, Some(&nodes), &mut ignored());
+        for (bytes, modified) in records.router_nodes {
+            let page = RouterNodes::decode(&bytes)?;
+            tracker.assign(page.router, &[(page.page, Some((page, modified)))], &mut ignored());
             // The complete state, which each node receives first, confirms them.
             tracker.take_activated();
         }
@@ -156,10 +169,9 @@ impl Tracker {
         self.interfaces.get(&router).into_iter().flat_map(BTreeMap::keys).copied()
     }
 
-    /// The networks that a router joins, each with the nodes that have it.
-    pub fn nodes_of(&self, router: RouterId) -> BTreeMap<NetworkId, BTreeSet<&str>> {
-        let nodes = |network| self.topics.nodes(network).map(|node| &**node).collect::<BTreeSet<_>>();
-        self.joined_by(router).map(|network| (network, nodes(network))).filter(|(_, nodes)| !nodes.is_empty()).collect()
+    /// The nodes that have a network.
+    pub fn nodes_with(&self, network: NetworkId) -> impl Iterator<Item = &NodeName> {
+        self.topics.nodes(network)
     }
 
     /// The nodes that run a router, once for each of its networks that they have.
@@ -167,9 +179,9 @@ impl Tracker {
         self.joined_by(router).flat_map(|network| self.topics.nodes(network))
     }
 
-    /// All routers with an interface.
+    /// All routers with an interface or with stored nodes.
     pub fn routers(&self) -> BTreeSet<RouterId> {
-        self.interfaces.keys().copied().collect()
+        self.interfaces.keys().chain(self.assignments.keys()).copied().collect()
     }
 
     /// The nodes that need a topic, some perhaps repeatedly: those that have a network or one that a router joins to it,
@@ -219,7 +231,10 @@ impl Tracker {
         since: u64,
         write_peer: impl FnMut(&str, &mut Vec<u8>),
     ) -> wire::LocationUpdate {
-        self.topics.location_update(&self.ports, network, (since, self.revision), write_peer)
+        let (update, changed) = self.topics.location_update(&self.ports, network, (since, self.revision), write_peer);
+        let has_all_routers = changed.is_none();
+        let routers = self.router_updates(network, changed).into_iter().map(Into::into).collect();
+        wire::LocationUpdate { routers, has_all_routers, ..update }
     }
 
     /// The update of a group's members since a [base](Tracker::base).
@@ -230,6 +245,11 @@ impl Tracker {
     /// Frees the changes up to `revision`. A node that lacks any of them gets a complete update.
     pub fn forget_changes(&mut self, revision: u64) {
         self.topics.forget(revision);
+    }
+
+    /// The revision of the last commit.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Whether a change of `key` can affect a tracker.
@@ -251,8 +271,21 @@ impl Tracker {
     pub fn apply(&mut self, batch: &Batch, out: &mut ChangeSet) {
         self.revision = batch.revision.as_u64();
         out.revision = self.revision;
+        let mut pages: BTreeMap<RouterId, Vec<ChangedPage>> = BTreeMap::new();
         for event in &batch.events {
-            self.event(event, out);
+            let Some((router, number)) = id_text::<RouterNodes>(&event.key).and_then(parse_page_id) else {
+                self.event(event, out);
+                continue;
+            };
+            let bytes = event.entry.as_ref().and_then(store::Entry::record);
+            if let Ok(page) = bytes.map(|bytes| RouterNodes::decode(bytes)).transpose() {
+                pages.entry(router).or_default().push((number, page.map(|page| (page, batch.revision))));
+            }
+            // The commit may have only a part of the changes, and an earlier release drops fields that it does not know.
+            out.router_nodes.insert(router);
+        }
+        for (router, pages) in pages {
+            self.assign(router, &pages, out);
         }
     }
 
@@ -311,17 +344,13 @@ impl Tracker {
             let group = bytes.and_then(|bytes| SecurityGroup::decode(bytes).ok());
             self.group(id, group.as_ref(), out);
         } else if let Some(id) = id_of::<Network, NetworkId>(&event.key) {
+            if let Ok(network) = bytes.map(|bytes| Network::decode(bytes)).transpose() {
+                self.uplinks.network(id, network, out);
+            }
             self.network_and_ports(id, out);
         } else if let Some(id) = id_of::<Subnet, SubnetId>(&event.key) {
-            let known = match bytes.map(|bytes| Subnet::decode(bytes)) {
-                None => self.subnets.remove(&id),
-                Some(Ok(subnet)) => {
-                    self.subnets.insert(id, subnet.network);
-                    Some(subnet.network)
-                }
-                Some(Err(_)) => None,
-            };
-            if let Some(network) = known {
+            let subnet = bytes.map(|bytes| Subnet::decode(bytes)).transpose().ok();
+            if let Some(network) = subnet.and_then(|subnet| self.uplinks.subnet(id, subnet.as_ref(), out)) {
                 self.network_and_ports(network, out);
             }
         } else if let Some(id) = id_of::<Router, RouterId>(&event.key) {
@@ -329,13 +358,6 @@ impl Tracker {
                 self.network(network, out);
             }
             out.router(id, Urgency::Prompt);
-        } else if let Some(id) = id_of::<RouterNodes, RouterId>(&event.key) {
-            out.router(id, Urgency::Batched);
-            if let Ok(nodes) = bytes.map(|bytes| RouterNodes::decode(bytes)).transpose() {
-                self.assign(id, nodes.as_ref(), out);
-            }
-            // A coordinator of an earlier release drops fields that it does not know.
-            out.router_nodes.insert(id);
         } else if let Some(id) = id_of::<FloatingIp, FloatingIpId>(&event.key) {
             if let Ok(ip) = bytes.map(|bytes| FloatingIp::decode(bytes)).transpose() {
                 self.floating(id, ip.and_then(|ip| ip.target).map(|to| (to.port, to.router)), out);
@@ -476,16 +498,19 @@ impl Tracker {
                     count_reference(&mut self.referencing, *remote, node, is_new, out);
                 }
             }
-            match profile.router {
-                Some(router) if is_new => {
-                    increase(self.interfaces.entry(router).or_default(), &profile.network);
-                    increase(self.routers.entry(profile.network).or_default(), &router);
-                }
-                Some(router) => {
-                    decrease_in(&mut self.interfaces, &router, &profile.network);
-                    decrease_in(&mut self.routers, &profile.network, &router);
-                }
-                None => {}
+            if let Some(router) = profile.gateway_of {
+                self.uplinks.count(profile.network, router, is_new);
+            }
+            let Some(router) = profile.router else { continue };
+            let is_change = if is_new {
+                increase(self.interfaces.entry(router).or_default(), &profile.network);
+                increase(self.routers.entry(profile.network).or_default(), &router)
+            } else {
+                decrease_in(&mut self.interfaces, &router, &profile.network);
+                decrease_in(&mut self.routers, &profile.network, &router)
+            };
+            if is_change {
+                self.attachment_changed(router, profile.network, out);
             }
         }
         let (was, is) = (before.and_then(TrackedPort::binding), now.and_then(TrackedPort::binding));
@@ -496,13 +521,13 @@ impl Tracker {
         if let Some((network, node)) = was {
             remove(&mut self.on_node, node, &id);
             if self.topics.unbind(id, network, node, is.is_some_and(|(now, _)| now == network)) {
-                out.router_nodes.extend(self.routers_of(network));
+                self.membership_changed(network, node, out);
             }
         }
         if let Some((network, node)) = is {
             self.on_node.entry(Arc::clone(node)).or_default().insert(id);
             if is_first {
-                out.router_nodes.extend(self.routers_of(network));
+                self.membership_changed(network, node, out);
             }
         }
         is_first
@@ -550,5 +575,9 @@ fn count_reference(
 }
 
 fn id_of<R: Record, I: std::str::FromStr>(key: &Key) -> Option<I> {
-    std::str::from_utf8(key.as_bytes().strip_prefix(R::TABLE.as_bytes())?).ok()?.parse().ok()
+    id_text::<R>(key)?.parse().ok()
+}
+
+fn id_text<R: Record>(key: &Key) -> Option<&str> {
+    std::str::from_utf8(key.as_bytes().strip_prefix(R::TABLE.as_bytes())?).ok()
 }

@@ -23,7 +23,7 @@ use crate::plan;
 use crate::port::with_prefix;
 use crate::port::{FixedIp, Holder, Port};
 use crate::router::{Router, gateway_port};
-use crate::router_nodes::RouterNodes;
+use crate::router_nodes::{KnownIndex, RouterNodes, StoredNodes};
 use crate::segment;
 use crate::subnet::{Ipv6Mode, Subnet};
 
@@ -33,6 +33,15 @@ pub struct Describer<'a> {
     reader: &'a Reader<'a>,
     networks: BTreeMap<NetworkId, Option<CachedNetwork>>,
     rules: BTreeMap<GroupId, Vec<Rule>>,
+}
+
+/// The nodes that the description of a router names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeList {
+    /// All, as below format 3.
+    All,
+    /// Only the receiver. The others are sent with the port locations.
+    Own(KnownIndex),
 }
 
 struct CachedNetwork {
@@ -69,26 +78,35 @@ impl<'a> Describer<'a> {
         &mut self,
         id: RouterId,
         node: &str,
+        list: NodeList,
         bridge: impl Fn(&str, &str) -> Option<String>,
     ) -> Result<Option<RouterState>, NetError> {
         let reader = self.reader;
         let Some((router, _)) = reader.shared::<Router>(&id)? else { return Ok(None) };
-        let router_nodes = reader.shared::<RouterNodes>(&id)?;
-        let router_nodes =
-            router_nodes.map_or_else(|| Arc::new(RouterNodes::none(id)), |(router_nodes, _)| router_nodes);
+        let stored = StoredNodes::of(reader, id)?;
+        let (mut node_index, mut peers) = (None, BTreeMap::new());
+        match (&stored, list) {
+            (None, _) => {}
+            (Some(stored), NodeList::Own(known)) => node_index = stored.index_of(node, known)?,
+            (Some(stored), NodeList::All) => {
+                for page in stored.pages() {
+                    let page = page?;
+                    node_index = node_index.or_else(|| page.index_of(node));
+                    let others = page.nodes.iter().filter(|(_, name)| *name != node);
+                    peers.extend(others.map(|(index, name)| (*index, name.clone())));
+                }
+            }
+        }
+        let router_nodes = stored.map_or_else(|| Arc::new(RouterNodes::none(id)), |stored| stored.first);
         let interfaces = cached_ports(reader, PortTerm::Router(id))?;
         let networks: BTreeSet<NetworkId> = interfaces.iter().map(|(port, _)| port.network).collect();
         Ok(Some(RouterState {
             id: id.to_string(),
             segment: segment::of(reader, id.as_uuid())?,
             networks: networks.into_iter().collect(),
-            node_index: router_nodes.index_of(node),
-            peers: router_nodes
-                .nodes
-                .iter()
-                .filter(|(_, name)| *name != node)
-                .map(|(node_index, name)| (*node_index, name.clone()))
-                .collect(),
+            node_index,
+            peers,
+            has_network_peers: list != NodeList::All,
             gateway: self.gateway(&router, node, router_nodes.gateway_node, bridge)?,
             finders: self.finders(&interfaces, &router_nodes)?,
             routes: router.routes.clone(),

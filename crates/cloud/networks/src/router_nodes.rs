@@ -2,20 +2,53 @@
 //! network.
 //!
 //! Coordinators update this record as servers are created and deleted, so that all nodes get the same assignment.
+//!
+//! From format 3 on it is stored in pages, so that a change writes a bounded size. The first page has the roles, and is
+//! written with every change: its revision is that of the whole. It also lists any further nodes that were stored
+//! below format 3, until a coordinator has moved them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, DecodeError, KeyRange, Reader, Record, RecordLimit, Revision, WrittenBy};
 
 use crate::name::{NetworkId, RouterId};
 use crate::standard::{bits, uuid};
 
-/// The nodes of a router.
+/// The number of consecutive indexes in a page. Persisted.
+const PAGE_INDEXES: u16 = 32;
+
+/// The page of an index.
+pub(crate) fn page_of(index: u16) -> u16 {
+    index.saturating_sub(1) / PAGE_INDEXES
+}
+
+/// The indexes of a page.
+pub(crate) fn indexes_of(page: u16) -> RangeInclusive<u16> {
+    let before = page.saturating_mul(PAGE_INDEXES);
+    before.saturating_add(1)..=before.saturating_add(PAGE_INDEXES)
+}
+
+/// The id of a page's record.
+pub(crate) fn page_id(router: RouterId, page: u16) -> String {
+    if page == 0 { router.to_string() } else { format!("{router}/{page}") }
+}
+
+/// The router and the page that a record's id names.
+pub(crate) fn parse_page_id(id: &str) -> Option<(RouterId, u16)> {
+    let (router, page) = id.split_once('/').unwrap_or((id, "0"));
+    Some((router.parse().ok()?, page.parse().ok()?))
+}
+
+/// A page of the nodes of a router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouterNodes {
     /// The router.
     pub router: RouterId,
+    /// The page's number. Only page 0 has roles.
+    pub page: u16,
     /// The nodes by index, starting at 1.
     pub nodes: BTreeMap<u16, String>,
     /// The index of the node that answers for the router's external address.
@@ -27,55 +60,94 @@ pub struct RouterNodes {
 impl RouterNodes {
     /// A router without nodes.
     pub fn none(router: RouterId) -> RouterNodes {
-        RouterNodes { router, nodes: BTreeMap::new(), gateway_node: None, finders: BTreeMap::new() }
+        RouterNodes { router, page: 0, nodes: BTreeMap::new(), gateway_node: None, finders: BTreeMap::new() }
     }
 
-    /// The index of a node.
+    /// The index of a node of this page.
     pub fn index_of(&self, node: &str) -> Option<u16> {
         self.nodes.iter().find(|(_, name)| *name == node).map(|(node_index, _)| *node_index)
     }
 
-    /// The assignment for exactly `nodes`, which include `gateway_node` and `finders`. Existing nodes keep their index.
-    pub fn with_nodes(
-        &self,
+    /// A single page that numbers `nodes` in their order. They include `gateway_node` and `finders`.
+    pub fn numbered(
+        router: RouterId,
         nodes: &BTreeSet<&str>,
         gateway_node: Option<&str>,
         finders: &BTreeMap<NetworkId, &str>,
     ) -> RouterNodes {
-        let stays = |name: &String| nodes.contains(&**name);
-        let mut by_index: BTreeMap<u16, String> = self
-            .nodes
-            .iter()
-            .filter(|(_, name)| stays(name))
-            .map(|(node_index, name)| (*node_index, name.clone()))
-            .collect();
-        let assigned: BTreeSet<&str> = self.nodes.values().map(String::as_str).collect();
-        let mut indexes = 1..=u16::MAX;
-        for new in nodes.iter().filter(|name| !assigned.contains(**name)) {
-            if let Some(free) = indexes.find(|node_index| !by_index.contains_key(node_index)) {
-                by_index.insert(free, (*new).to_owned());
-            }
+        let nodes = (1..=u16::MAX).zip(nodes).map(|(index, node)| (index, (*node).to_owned())).collect();
+        let mut page = RouterNodes { nodes, ..RouterNodes::none(router) };
+        page.gateway_node = gateway_node.and_then(|node| page.index_of(node));
+        page.finders = finders.iter().filter_map(|(network, node)| Some((*network, page.index_of(node)?))).collect();
+        page
+    }
+}
+
+/// A node's index at one revision of a router's nodes, which saves a search.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KnownIndex {
+    pub(crate) revision: Option<Revision>,
+    pub(crate) index: Option<u16>,
+}
+
+/// Reads all pages of a router.
+pub struct StoredNodes<'a> {
+    reader: &'a Reader<'a>,
+    /// The first page.
+    pub first: Arc<RouterNodes>,
+    revision: Revision,
+}
+
+impl<'a> StoredNodes<'a> {
+    /// The nodes of `router`; `None`: it has none.
+    pub fn of(reader: &'a Reader<'a>, router: RouterId) -> Result<Option<StoredNodes<'a>>, DecodeError> {
+        Ok(reader.shared::<RouterNodes>(&router)?.map(|(first, revision)| StoredNodes { reader, first, revision }))
+    }
+
+    /// The pages, each decoded when it is reached.
+    pub fn pages(&self) -> impl Iterator<Item = Result<Arc<RouterNodes>, DecodeError>> {
+        let further = KeyRange::prefix(format!("{}{}/", RouterNodes::TABLE, self.first.router).as_bytes());
+        let further = self.reader.range(further).filter_map(|(_, entry)| entry.record());
+        std::iter::once(Ok(Arc::clone(&self.first))).chain(further.map(|bytes| self.reader.decoded(bytes)))
+    }
+
+    /// The node with this index.
+    pub fn name(&self, index: u16) -> Result<Option<String>, DecodeError> {
+        if let Some(node) = self.first.nodes.get(&index) {
+            return Ok(Some(node.clone()));
         }
-        let mut next = RouterNodes { nodes: by_index, ..RouterNodes::none(self.router) };
-        next.gateway_node = gateway_node.and_then(|node| next.index_of(node));
-        next.finders = finders.iter().filter_map(|(network, node)| Some((*network, next.index_of(node)?))).collect();
-        next
+        let page = self.reader.shared::<RouterNodes>(&page_id(self.first.router, page_of(index)))?;
+        Ok(page.and_then(|(page, _)| page.nodes.get(&index).cloned()))
+    }
+
+    /// The index of a node. The pages are searched only if `known` is outdated.
+    pub fn index_of(&self, node: &str, known: KnownIndex) -> Result<Option<u16>, DecodeError> {
+        if known.revision == Some(self.revision) {
+            return Ok(known.index);
+        }
+        if let Some(index) = known.index
+            && self.name(index)?.as_deref() == Some(node)
+        {
+            return Ok(Some(index));
+        }
+        self.pages().find_map(|page| page.map(|page| page.index_of(node)).transpose()).transpose()
     }
 }
 
 impl Record for RouterNodes {
     const TABLE: &'static str = "seats/"; // compatibility
     const ABOUT: About<RouterNodes> =
-        About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per router"));
+        About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per 32 nodes of a router"));
     type Stored = pb::RouterNodes;
 
     fn id(&self) -> String {
-        self.router.to_string()
+        page_id(self.router, self.page)
     }
 
     fn to_stored(&self) -> pb::RouterNodes {
         pb::RouterNodes {
             router: bits(self.router.as_uuid()),
+            page: self.page.into(),
             nodes: self
                 .nodes
                 .iter()
@@ -99,6 +171,7 @@ impl Record for RouterNodes {
         let finder = |it: pb::Finder| Ok((NetworkId::from_uuid(uuid(&it.network)?), number(it.node_index)?));
         Ok(RouterNodes {
             router: RouterId::from_uuid(uuid(&stored.router)?),
+            page: number(stored.page)?,
             nodes: nodes.collect::<Result<_, String>>()?,
             gateway_node: Some(number(stored.gateway_node)?).filter(|node_index| *node_index > 0),
             finders: stored.finders.into_iter().map(finder).collect::<Result<_, String>>()?,
@@ -113,21 +186,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn existing_nodes_keep_their_index() {
-        let none = RouterNodes::none(RouterId::from_uuid(Uuid::from_u128(1)));
-        let (one, other) = (NetworkId::from_uuid(Uuid::from_u128(2)), NetworkId::from_uuid(Uuid::from_u128(3)));
-        let three = none.with_nodes(&["a", "b", "c"].into(), Some("b"), &[(one, "c"), (other, "a")].into());
-        assert_eq!(
-            (three.index_of("a"), three.index_of("b"), three.index_of("c"), three.gateway_node),
-            (Some(1), Some(2), Some(3), Some(2))
-        );
-        assert_eq!(three.finders, [(one, 3), (other, 1)].into());
-        assert_eq!(RouterNodes::decode(&three.encode()).unwrap(), three);
-        let changed = three.with_nodes(&["d", "c"].into(), Some("gone"), &[(one, "c"), (other, "gone")].into());
-        assert_eq!(
-            (changed.index_of("c"), changed.index_of("d"), changed.index_of("a"), changed.gateway_node),
-            (Some(3), Some(1), None, None)
-        );
-        assert_eq!(changed.finders, [(one, 3)].into());
+    fn pages_round_trip_and_cover_all_indexes() {
+        let (router, network) = (RouterId::from_uuid(Uuid::from_u128(1)), NetworkId::from_uuid(Uuid::from_u128(2)));
+        let first = RouterNodes::numbered(router, &["a", "b", "c"].into(), Some("b"), &[(network, "c")].into());
+        assert_eq!((first.gateway_node, first.finders[&network]), (Some(2), 3));
+        for page in [RouterNodes { page: 7, ..first.clone() }, first] {
+            assert_eq!(RouterNodes::decode(&page.encode()).unwrap(), page);
+            assert_eq!(parse_page_id(&page.id()), Some((router, page.page)));
+        }
+        assert!((1..=u16::MAX).all(|index| indexes_of(page_of(index)).contains(&index)));
     }
 }

@@ -1,9 +1,9 @@
 //! Wire descriptions of networks, ports and routers for a node. Each carries the revision of its source state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::Settings;
-use networks::node::Describer;
+use networks::node::{Describer, NodeList};
 use networks::{NetError, NetworkId, Port, PortId, RouterId};
 use node_spec::{Documents, VersionedState};
 use proto::agent::v1 as wire;
@@ -39,12 +39,13 @@ pub fn port(
 pub(crate) fn routers(
     reader: &Reader<'_>,
     node: &str,
-    routers: &BTreeSet<RouterId>,
+    routers: &BTreeMap<RouterId, NodeList>,
     settings: &Settings,
 ) -> Result<Vec<wire::RouterState>, NetError> {
     let mut describer = Describer::new(reader);
     let bridge = |node: &str, physical: &str| underlay::bridge(reader, settings, node, physical);
-    let described = routers.iter().map(|id| describer.router(*id, node, bridge)).filter_map(Result::transpose);
+    let described =
+        routers.iter().map(|(id, list)| describer.router(*id, node, *list, bridge)).filter_map(Result::transpose);
     described.map(|router| Ok((&VersionedState::new(reader.revision().as_u64(), router?)).into())).collect()
 }
 

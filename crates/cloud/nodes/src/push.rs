@@ -249,6 +249,11 @@ impl<'a> Pusher<'a> {
                 changes.routers.entry(router).or_default().merge(mark);
             }
         }
+        if self.configured.format < PACKED_FORMAT {
+            for (router, mark) in std::mem::take(&mut changes.node_lists) {
+                changes.routers.entry(router).or_default().merge(mark);
+            }
+        }
         let now = self.world.now();
         self.state.distribute(changes, after.as_u64(), now);
         if let Some(revision) = endpoints.filter(|_| self.configured.format < PACKED_FORMAT) {

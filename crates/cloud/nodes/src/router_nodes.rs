@@ -16,9 +16,10 @@ use config::Settings;
 use coordinator::{OperationId, rendezvous};
 use futures_util::future::join_all;
 use names::{Directory, Status};
-use networks::affected::Tracker;
+use networks::affected::{NodeName, Tracker};
 use networks::{NetError, Network, NetworkId, Router, RouterId, RouterNodes, segment};
 use pki::Role;
+use proto::release::Format;
 use store::{DecideError, Reader, Record, Txn, View};
 use world::ids::uuid::Uuid;
 use world::{Mono, World};
@@ -31,6 +32,10 @@ const STAGGER: Duration = Duration::from_secs(1);
 const VNIS_PER_COMMIT: usize = 32;
 /// Maximum routers checked at once. Pushes to nodes wait meanwhile.
 const CHECKS_AT_ONCE: usize = 2048;
+/// Maximum routers per commit. Each adds up to five operations.
+const ROUTERS_PER_COMMIT: usize = 16;
+/// The first format level at which the nodes of a router are stored in pages.
+const PAGED_FORMAT: Format = Format::new(3);
 /// Maximum concurrent commits.
 const WRITES_AT_ONCE: usize = 256;
 
@@ -102,8 +107,15 @@ impl RouterSchedule {
     }
 }
 
-/// The nodes of each network of a router.
-type NetworkNodes<'n> = BTreeMap<NetworkId, BTreeSet<&'n str>>;
+/// The change that the stored nodes of a router need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PlannedChange {
+    None,
+    /// It can share a commit.
+    Small,
+    Large,
+}
+
 /// Whether a node is connected and reachable.
 type IsConnected<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
@@ -140,43 +152,62 @@ impl RouterReconciler {
         tracker: &Tracker,
         is_connected: IsConnected<'_>,
     ) -> bool {
+        if due.is_empty() {
+            return true;
+        }
+        // The view may lack the commits that made a router due.
+        let is_behind = || self.view.revision().as_u64() < tracker.revision();
+        if is_behind() {
+            let _failed = self.world.timeout(STAGGER, self.view.read(|_| ())).await;
+            if is_behind() {
+                return false;
+            }
+        }
         let now = self.world.now();
-        let (mut routers, mut writes) = (Vec::new(), Vec::new());
+        let (mut small, mut large) = (Vec::new(), Vec::new());
         for _ in 0..CHECKS_AT_ONCE {
             let Some(router) = due.take(now) else { break };
-            let nodes = tracker.nodes_of(router);
-            let is_needed =
-                self.view.peek(|reader| self.plan_assignment(reader, &mut Txn::new(), router, &nodes, is_connected));
-            // The write reports an error.
-            if is_needed.unwrap_or(true) {
-                routers.push(router);
-                writes.push(self.assign(router, nodes, is_connected));
+            match self.view.peek(|reader| self.plan_assignment(reader, &mut Txn::new(), router, tracker, is_connected))
+            {
+                Ok(PlannedChange::None) => {}
+                Ok(PlannedChange::Small) => small.push(router),
+                // The write reports an error.
+                Ok(PlannedChange::Large) | Err(_) => large.push(router),
             }
-            if writes.len() == WRITES_AT_ONCE {
+            if large.len() + small.len().div_ceil(ROUTERS_PER_COMMIT) == WRITES_AT_ONCE {
                 break;
             }
         }
+        let commits: Vec<&[RouterId]> = small.chunks(ROUTERS_PER_COMMIT).chain(large.chunks(1)).collect();
+        let mut writes = Vec::with_capacity(commits.len());
+        for routers in &commits {
+            writes.push(self.assign(routers, tracker, is_connected));
+        }
         let results = join_all(writes).await;
         let mut is_stored = true;
-        for (router, result) in routers.into_iter().zip(results) {
+        for (routers, result) in commits.into_iter().zip(results) {
             let Err(error) = result else { continue };
             // The others have likely failed for the same reason.
             if std::mem::take(&mut is_stored) {
-                tracing::info!(%router, %error, "failed to store the nodes of a router, will retry");
+                tracing::info!(router = %routers[0], %error, "failed to store the nodes of a router, will retry");
             }
-            due.add(router, self.world.now() + STAGGER);
+            for router in routers {
+                due.add(*router, self.world.now() + STAGGER);
+            }
         }
         is_stored
     }
 
     async fn assign(
         &self,
-        router: RouterId,
-        nodes: NetworkNodes<'_>,
+        routers: &[RouterId],
+        tracker: &Tracker,
         is_connected: IsConnected<'_>,
     ) -> Result<(), RouterNodesError> {
-        let change =
-            |reader: &Reader<'_>, txn: &mut Txn| self.plan_assignment(reader, txn, router, &nodes, is_connected);
+        let change = |reader: &Reader<'_>, txn: &mut Txn| {
+            let plan = |router: &RouterId| self.plan_assignment(reader, txn, *router, tracker, is_connected).map(drop);
+            routers.iter().try_for_each(plan)
+        };
         self.view.decide_until(self.world.now() + STAGGER, change).await.map(drop)
     }
 
@@ -189,75 +220,78 @@ impl RouterReconciler {
         })
     }
 
-    /// Whether the node assignment of `router` must change for `joined`, the nodes of its networks. If so, adds the
-    /// change to `txn`.
+    /// Adds the change that the stored nodes of a router need to `txn`.
     fn plan_assignment(
         &self,
         reader: &Reader<'_>,
         txn: &mut Txn,
-        router: RouterId,
-        joined: &NetworkNodes<'_>,
+        id: RouterId,
+        tracker: &Tracker,
         is_connected: IsConnected<'_>,
-    ) -> Result<bool, RouterNodesError> {
-        let found = reader.shared::<RouterNodes>(&router)?;
-        let Some((router, _)) = reader.shared::<Router>(&router)? else { return Ok(false) };
-        let router_nodes =
-            found.as_ref().map_or_else(|| Arc::new(RouterNodes::none(router.id)), |(stored, _)| Arc::clone(stored));
-        let nodes: BTreeSet<&str> = joined.values().flatten().copied().collect();
-        let gateway_node = self.gateway_node(reader, &router, &router_nodes, &nodes, is_connected)?;
-        let mut finders = BTreeMap::new();
-        for (network, nodes) in joined {
-            finders.extend(
-                self.finder(reader, &router_nodes, *network, nodes, is_connected)?.map(|finder| (*network, finder)),
-            );
-        }
-        let next = router_nodes.with_nodes(&nodes, gateway_node, &finders);
-        if next == *router_nodes {
-            return Ok(false);
-        }
-        // Deleting the router also deletes this record.
-        txn.exists(router.key());
-        match found {
-            Some((_, revision)) if next.nodes.is_empty() => txn.remove(next.key(), revision),
-            Some((_, revision)) => txn.replace(next.key(), revision, next.encode()),
-            None => txn.create(next.key(), next.encode()),
+    ) -> Result<PlannedChange, RouterNodesError> {
+        let Some(plan) = tracker.plan_nodes(id, self.settings.format() >= PAGED_FORMAT) else {
+            return Ok(PlannedChange::None);
         };
-        Ok(true)
+        // The commit that the tracker lacks will schedule the router again.
+        if reader.shared::<RouterNodes>(&id)?.map(|(_, revision)| revision) != plan.revision() {
+            return Ok(PlannedChange::None);
+        }
+        let Some((router, _)) = reader.shared::<Router>(&id)? else {
+            // Deleting a router deletes only the first page.
+            let mut change = PlannedChange::None;
+            for page in plan.stored_pages() {
+                if let Some(entry) = reader.entry_of::<RouterNodes>(&page) {
+                    txn.remove(RouterNodes::key_of(&page), entry.modified);
+                    change = PlannedChange::Large;
+                }
+            }
+            return Ok(change);
+        };
+        let gateway_node = self.gateway_node(reader, &router, tracker, is_connected)?;
+        let mut finders = BTreeMap::new();
+        for network in tracker.joined_by(id) {
+            finders.extend(self.finder(reader, (id, network), tracker, is_connected)?.map(|finder| (network, finder)));
+        }
+        if !plan.write(txn, gateway_node, &finders) {
+            return Ok(PlannedChange::None);
+        }
+        txn.exists(router.key());
+        Ok(if plan.is_small() { PlannedChange::Small } else { PlannedChange::Large })
     }
 
-    /// Chooses the router's gateway node among `nodes`.
-    fn gateway_node<'n>(
+    /// Chooses the router's gateway node among its nodes.
+    fn gateway_node<'t>(
         &self,
         reader: &Reader<'_>,
         router: &Router,
-        router_nodes: &RouterNodes,
-        nodes: &BTreeSet<&'n str>,
+        tracker: &'t Tracker,
         is_connected: IsConnected<'_>,
-    ) -> Result<Option<&'n str>, RouterNodesError> {
+    ) -> Result<Option<&'t str>, RouterNodesError> {
         let Some(physical) = physical_network(reader, router)? else { return Ok(None) };
-        let present = router_nodes.gateway_node.and_then(|node_index| router_nodes.nodes.get(&node_index));
+        let present = tracker.gateway_node(router.id).filter(|node| tracker.runs(node, router.id));
         let is_eligible =
             |node: &&str| is_connected(node) && underlay::bridge(reader, &self.settings, node, &physical).is_some();
-        Ok(candidates(router.id.as_uuid(), present, nodes).find(is_eligible))
+        Ok(candidates(router.id.as_uuid(), present, tracker.nodes_running(router.id)).find(is_eligible))
     }
 
-    /// Chooses the node that resolves the virtual IPs of `network`, among its `nodes`.
-    fn finder<'n>(
+    /// Chooses the node that resolves the virtual IPs of `network`, among its nodes.
+    fn finder<'t>(
         &self,
         reader: &Reader<'_>,
-        router_nodes: &RouterNodes,
-        network: NetworkId,
-        nodes: &BTreeSet<&'n str>,
+        (router, network): (RouterId, NetworkId),
+        tracker: &'t Tracker,
         is_connected: IsConnected<'_>,
-    ) -> Result<Option<&'n str>, RouterNodesError> {
-        let present = router_nodes.finders.get(&network).and_then(|node_index| router_nodes.nodes.get(node_index));
-        for node in candidates(network.as_uuid(), present, nodes) {
-            if is_connected(node) && underlay::isolation_reason(reader, &self.settings, node)?.is_none() {
+    ) -> Result<Option<&'t str>, RouterNodesError> {
+        let present = tracker.finder(router, network).filter(|node| tracker.has_network(node, network));
+        let mut first = None;
+        for node in candidates(network.as_uuid(), present, tracker.nodes_with(network)) {
+            if is_connected(node) && underlay::has_overlay(reader, &self.settings, node)? {
                 return Ok(Some(node));
             }
+            first = first.or(Some(node));
         }
         // Hosts may be up even if all their agents are disconnected.
-        Ok(candidates(network.as_uuid(), present, nodes).next())
+        Ok(first)
     }
 
     /// Assigns VNIs to networks and routers without one.
@@ -283,58 +317,17 @@ fn physical_network(reader: &Reader<'_>, router: &Router) -> Result<Option<Strin
 
 /// The candidates for a role: the node that has it, then all in the rendezvous order of `id`, which is computed only if
 /// they are needed.
-fn candidates<'n>(id: &Uuid, present: Option<&String>, nodes: &BTreeSet<&'n str>) -> impl Iterator<Item = &'n str> {
+fn candidates<'n>(
+    id: &Uuid,
+    present: Option<&'n NodeName>,
+    nodes: impl Iterator<Item = &'n NodeName>,
+) -> impl Iterator<Item = &'n str> {
     let key = OperationId::from_uuid(*id);
     let ordered = std::iter::once_with(move || {
-        let mut weighted: Vec<_> = nodes.iter().map(|node| (rendezvous::weight(key, node), *node)).collect();
+        let mut weighted: Vec<_> = nodes.map(|node| (rendezvous::weight(key, node), node)).collect();
         weighted.sort_unstable();
+        weighted.dedup();
         weighted.into_iter().rev().map(|(_, node)| node)
     });
-    present.and_then(|present| nodes.get(present.as_str())).copied().into_iter().chain(ordered.flatten())
-}
-
-#[cfg(test)]
-mod tests {
-    use networks::router::{self, NewRouter};
-    use networks::{Networks, Requester};
-
-    use super::*;
-
-    #[test]
-    fn another_node_is_the_finder_once_one_is_gone() {
-        world_sim::run(async {
-            let world = world_sim::world();
-            let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
-            let (cloud, requester) =
-                (Networks::new(&world, view.clone()), Requester { project: "p".parse().unwrap(), admin: false });
-            let created = cloud.decide(&requester, |plan| router::create(plan, NewRouter::default())).await.unwrap();
-            let reconciler = RouterReconciler {
-                world,
-                view: view.clone(),
-                settings: Settings::defaults(),
-                others: CellMembers {
-                    own: "c".to_owned(),
-                    coordinators: Arc::new(Vec::new),
-                    directory: Directory::new(),
-                },
-            };
-            let network = NetworkId::from_uuid(Uuid::from_u128(7));
-            let joined: NetworkNodes<'_> = [(network, ["a", "b", "c"].into())].into();
-            let finder = async |gone: &[String]| {
-                reconciler
-                    .assign(created.id, joined.clone(), &|node: &str| !gone.iter().any(|gone| gone == node))
-                    .await
-                    .unwrap();
-                let router_nodes =
-                    view.read(|reader| reader.get::<RouterNodes>(&created.id).unwrap().unwrap().0).await.unwrap();
-                router_nodes.nodes[&router_nodes.finders[&network]].clone()
-            };
-            let first = finder(&[]).await;
-            let second = finder(std::slice::from_ref(&first)).await;
-            assert_ne!(second, first);
-            assert_eq!(finder(&[]).await, second, "a returning node changes nothing");
-            let all = ["a", "b", "c"].map(str::to_owned);
-            assert_eq!(finder(&all).await, second, "their hosts may still be up");
-        });
-    }
+    present.into_iter().chain(ordered.flatten()).map(|node| &**node)
 }

@@ -1,4 +1,4 @@
-//! The node's cache of other nodes: their endpoints, and the ports that its networks have on them.
+//! The node's cache of other nodes: their endpoints, their indexes in routers, and the ports that its networks have on them.
 //!
 //! It is not in the log. After an agent restart the coordinators send it again; until then the driver leaves its
 //! existing setup in place. After a host boot that setup is gone, and the last saved snapshot must suffice.
@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use driver::{NetworkId, PortId, RemoteRouter};
+use node_spec::location::RouterUpdates;
 use node_spec::underlay::{PeerChanges, PeerTable};
 use node_spec::{
-    LocationTable, LocationUpdate, PortCount, PortLocation, RemoteState, RouterState, Underlay, UpdateBase,
-    VersionedState,
+    LocationTable, LocationUpdate, PortCount, PortLocation, RemoteState, RouterNodeTables, RouterState, Underlay,
+    UpdateBase, VersionedState,
 };
 
 /// The number of networks that this node has left whose port locations it retains. A port may be added while the last
@@ -30,6 +31,21 @@ const ITEM_BYTES: usize = 128;
 struct RemotePorts {
     revision: u64,
     table: LocationTable,
+    routers: RouterNodeTables,
+    /// Whether an update of format 2 was applied last. The differences of format 3 then lack their base in `routers`.
+    lacks_routers: bool,
+}
+
+impl RemotePorts {
+    /// Returns whether anything changed.
+    fn update_routers(&mut self, routers: &RouterUpdates) -> bool {
+        self.lacks_routers = *routers == RouterUpdates::Absent;
+        match routers {
+            RouterUpdates::Complete(all) => self.routers.replace(all),
+            RouterUpdates::Changed(changed) => self.routers.change(changed),
+            RouterUpdates::Absent => self.routers.replace(&[]),
+        }
+    }
 }
 
 /// The remote state in one call of a coordinator.
@@ -87,7 +103,9 @@ impl RemoteCache {
     /// A snapshot of the whole cache, for persisting.
     pub(crate) fn snapshot(&self) -> RemoteSnapshot {
         let whole = |(network, known): (&NetworkId, &RemotePorts)| {
-            LocationUpdate::of_table(*network, known.revision, known.table.ports())
+            let mut update = LocationUpdate::of_table(*network, known.revision, known.table.ports());
+            update.routers = RouterUpdates::Complete(known.routers.to_updates());
+            update
         };
         let (underlay, locations) = ((**self.peers.underlay()).clone(), self.networks.iter().map(whole).collect());
         RemoteSnapshot { underlay, locations, later: Vec::new() }
@@ -95,8 +113,9 @@ impl RemoteCache {
 
     /// An estimate of the size of a saved snapshot.
     pub(crate) fn snapshot_bytes(&self) -> usize {
-        let ports: usize = self.networks.values().map(|known| known.table.ports().len()).sum();
-        ports * PORT_BYTES + (self.networks.len() + self.peers.underlay().peers.iter().count()) * ITEM_BYTES
+        let bytes = |known: &RemotePorts| known.table.ports().len() * PORT_BYTES + known.routers.packed_bytes();
+        let networks: usize = self.networks.values().map(bytes).sum();
+        networks + (self.networks.len() + self.peers.underlay().peers.iter().count()) * ITEM_BYTES
     }
 
     /// Applies the newer parts of an update.
@@ -111,12 +130,13 @@ impl RemoteCache {
         let mut changes = RemoteChanges::default();
         for update in locations {
             update.peers.iter().for_each(|peer| self.peers.describe(peer));
-            let cached = self.networks.get(&update.network).map(|known| known.revision);
+            let known = self.networks.get(&update.network);
+            let (cached, lacks_routers) = (known.map(|it| it.revision), known.is_some_and(|it| it.lacks_routers));
             match (update.base, cached) {
                 (UpdateBase::Since(_), Some(cached)) if cached >= update.revision => continue,
                 (UpdateBase::Complete | UpdateBase::Any, Some(cached)) if cached > update.revision => continue,
                 (UpdateBase::Any, None) => continue,
-                (UpdateBase::Since(since), cached) if cached.is_none_or(|cached| cached < since) => {
+                (UpdateBase::Since(since), cached) if lacks_routers || cached.is_none_or(|cached| cached < since) => {
                     changes.behind.push(update.network);
                     continue;
                 }
@@ -125,10 +145,10 @@ impl RemoteCache {
             let (known, peers) = (self.networks.entry(update.network).or_default(), &mut self.peers);
             known.revision = update.revision;
             let has_changed = known.table.apply(update, |node, count| match count {
-                PortCount::Raised => peers.acquire(node),
+                PortCount::Raised(ports) => peers.acquire(node, ports),
                 PortCount::Lowered => peers.release(node),
             });
-            if has_changed || cached.is_none() {
+            if known.update_routers(&update.routers) || has_changed || cached.is_none() {
                 changes.changed.push(update.network);
             }
         }
@@ -175,8 +195,13 @@ impl RemoteCache {
     ) -> RemoteState {
         let ports = |network: &NetworkId| self.networks.get(network).map(|known| known.table.ports().clone());
         let remote_router = |router: &VersionedState<RouterState>| {
-            let locations = router.value.networks.iter().map(ports).collect();
-            (router.value.id.clone(), RemoteRouter { state: router.clone(), locations })
+            let RouterState { id, networks, has_network_peers, .. } = &*router.value;
+            let table = |network: &NetworkId| self.networks.get(network)?.routers.get(id).cloned();
+            let nodes: Option<Vec<_>> = networks.iter().map(table).collect();
+            // Locations without the router's nodes would make the driver remove its routes to them.
+            let has_nodes = nodes.is_some() || !has_network_peers;
+            let locations = if has_nodes { networks.iter().map(ports).collect() } else { None };
+            (id.clone(), RemoteRouter { state: router.clone(), locations, nodes })
         };
         RemoteState {
             underlay: Arc::clone(self.peers.underlay()),
@@ -188,6 +213,7 @@ impl RemoteCache {
 
 #[cfg(test)]
 mod tests {
+    use node_spec::RouterNodeUpdate;
     use node_spec::UpdateBase::{Any, Complete, Since};
     use world::ids::uuid::Uuid;
 
@@ -265,6 +291,52 @@ mod tests {
         snapshot.later.push(RemoteUpdate { underlay: None, locations: vec![update(Since(9), 10, &[(3, "c")], &[2])] });
         assert_eq!(nodes(&RemoteCache::from_snapshot(&snapshot, |_| true)), "b-c");
         assert_eq!(nodes(&RemoteCache::from_snapshot(&snapshot, |_| false)), "---");
+    }
+
+    /// The peers that the driver gets for a router on the network; `None`: it keeps its setup.
+    fn peers(cache: &RemoteCache, listed: Option<&str>) -> Option<String> {
+        let state = RouterState {
+            id: "r".to_owned(),
+            segment: None,
+            networks: vec![network(1)],
+            node_index: Some(1),
+            peers: listed.map(|node| (9, node.to_owned())).into_iter().collect(),
+            has_network_peers: listed.is_none(),
+            gateway: None,
+            routes: Vec::new(),
+            finders: BTreeMap::new(),
+        };
+        let router = cache.of(network(1), [&VersionedState::new(1, state)].into_iter()).routers.remove("r")?;
+        router
+            .locations
+            .is_some()
+            .then(|| router.peers().iter().map(|(at, node)| [at.to_string(), node.clone()].concat()).collect())
+    }
+
+    #[test]
+    fn router_nodes_arrive_with_the_locations() {
+        let with = |base, revision, routers: RouterUpdates| {
+            let mut update = update(base, revision, &[], &[]);
+            update.routers = routers;
+            update
+        };
+        let nodes = |nodes: &[(u16, &str)]| vec![RouterNodeUpdate::new("r".to_owned(), nodes.iter().copied())];
+        let changed = |since| with(Since(since), since + 1, RouterUpdates::Changed(nodes(&[(2, ""), (3, "b")])));
+        let mut cache = RemoteCache::default();
+        apply(&mut cache, with(Complete, 5, RouterUpdates::Absent));
+        assert_eq!((peers(&cache, Some("x")).as_deref(), peers(&cache, None)), (Some("9x"), None));
+        assert_eq!(apply(&mut cache, changed(5)), "behind", "a copy of format 2 is no base");
+
+        let all = RouterUpdates::Complete(nodes(&[(1, "own"), (2, "a")]));
+        assert_eq!(apply(&mut cache, with(Complete, 6, all)), "changed");
+        assert_eq!(peers(&cache, None).as_deref(), Some("2a"));
+        assert_eq!([6, 7].map(|since| apply(&mut cache, changed(since))), ["changed", "same"]);
+        assert_eq!(peers(&cache, Some("x")).as_deref(), Some("3b"), "a list in a description may be outdated");
+
+        let mut snapshot = cache.snapshot();
+        let saved = snapshot.locations.remove(0).into_message();
+        snapshot.locations.push(LocationUpdate::decode(saved, "own").unwrap());
+        assert_eq!(peers(&RemoteCache::from_snapshot(&snapshot, |_| true), None).as_deref(), Some("3b"));
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub use node_spec::{
     ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet, MigrationControl,
     MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic, ObservedState,
     OutgoingMigration, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol, Reconfigure, Remote,
-    RemoteRouter, RemoteState, RouterState, Rule, Run, SharedVec, Subnet, Underlay, VersionedState, Volume,
-    VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port, router, underlay,
+    RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet, Underlay, VersionedState,
+    Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port, router, underlay,
 };
 
 /// Why a run ended.

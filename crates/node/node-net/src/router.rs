@@ -20,7 +20,7 @@ mod shared;
 mod sync;
 mod tables;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,6 +70,8 @@ pub(crate) struct Agent<'a> {
 struct Router<'a> {
     namespace: &'a str,
     state: &'a RouterState,
+    /// Its other nodes, by index.
+    nodes: &'a BTreeMap<u16, String>,
     underlay: &'a Underlay,
     /// Addresses of ports on other nodes, each with its node, in order.
     locations: &'a [(IpAddr, Arc<str>)],

@@ -10,14 +10,15 @@
 //! - [`volume`]: a disk that outlives the guests it is attached to.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
 //!   server does not grow with the number of servers.
-//! - [`underlay`], [`router`], [`location`]: connectivity between this node and others. [`packed`]: the compact form of
-//!   updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
+//! - [`underlay`], [`router`], [`router_nodes`], [`location`]: connectivity between this node and others. [`packed`]: the
+//!   compact form of updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
 //! - [`inventory`]: the resources found on a node. [`commands`]: the commands that its agent supports.
 //!   [`health`]: its ability to start guests.
 //!
 //! Out of scope: deciding the desired state and applying it.
 
 pub mod commands;
+mod documents;
 pub mod group;
 pub mod guest;
 pub mod hardware;
@@ -32,6 +33,7 @@ pub mod packed;
 pub mod port;
 pub mod reconfigure;
 pub mod router;
+pub mod router_nodes;
 pub mod rule;
 pub mod shared_vec;
 mod sorted_set;
@@ -42,6 +44,7 @@ pub mod volume;
 
 use std::sync::Arc;
 
+pub use documents::Documents;
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
@@ -54,9 +57,10 @@ pub use migration::{
     Progress,
 };
 pub use network::{NetworkSpec, NetworkState, RemoteRouter, RemoteState, RouterInterface, Subnet};
-pub use port::{AllowedPair, Documents, PortState};
+pub use port::{AllowedPair, PortState};
 pub use reconfigure::{DiskChange, Reconfigure};
 pub use router::{FloatingAddress, Gateway, RouterState};
+pub use router_nodes::{RouterNodeTable, RouterNodeTables, RouterNodeUpdate};
 pub use rule::{Direction, Protocol, Remote, Rule};
 pub use shared_vec::SharedVec;
 pub use underlay::Underlay;

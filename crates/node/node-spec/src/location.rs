@@ -15,4 +15,4 @@ mod update;
 pub use block::PortLocation;
 pub use ports::{LocationDiff, PortTable};
 pub use table::{LocationTable, PortCount};
-pub use update::{LocationUpdate, UpdateBase};
+pub use update::{LocationUpdate, RouterUpdates, UpdateBase};

@@ -14,6 +14,7 @@ use crate::location::PortTable;
 use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 use crate::port::PortState;
 use crate::router::RouterState;
+use crate::router_nodes::RouterNodeTable;
 use crate::shared_vec::SharedVec;
 use crate::underlay::Underlay;
 
@@ -108,6 +109,18 @@ pub struct RemoteRouter {
     pub state: VersionedState<RouterState>,
     /// The ports on other nodes of each of its networks, in their order; `None`: not received yet.
     pub locations: Option<Vec<PortTable>>,
+    /// Its nodes in each of its networks; `None`: only `state` lists them.
+    pub nodes: Option<Vec<RouterNodeTable>>,
+}
+
+impl RemoteRouter {
+    /// The router's other nodes, by index.
+    pub fn peers(&self) -> BTreeMap<u16, String> {
+        let Some(tables) = &self.nodes else { return self.state.value.peers.clone() };
+        let all = tables.iter().flat_map(RouterNodeTable::iter);
+        let others = all.filter(|(index, _)| Some(*index) != self.state.value.node_index);
+        others.map(|(index, node)| (index, node.to_owned())).collect()
+    }
 }
 
 impl From<&VersionedState<NetworkSpec>> for message::NetworkState {

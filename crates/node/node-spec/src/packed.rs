@@ -114,7 +114,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 /// Reads a varint of at most four bytes.
-fn take_varint(rest: &mut &[u8]) -> Option<usize> {
+pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<usize> {
     let mut value = 0;
     for shift in [0, 7, 14, 21] {
         let [byte] = take(rest)?;
@@ -126,12 +126,24 @@ fn take_varint(rest: &mut &[u8]) -> Option<usize> {
     None
 }
 
-fn put_varint(mut value: usize, into: &mut Vec<u8>) {
+pub(crate) fn put_varint(mut value: usize, into: &mut Vec<u8>) {
     while value >= 0x80 {
         into.push(value.to_le_bytes()[0] | 0x80);
         value >>= 7;
     }
     into.push(value.to_le_bytes()[0]);
+}
+
+/// Reads the output of [`put_with_length`].
+pub(crate) fn take_with_length<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_varint(rest)?;
+    rest.split_off(..length)
+}
+
+/// Appends a length and `bytes`, which are part of a message and thus shorter than 256 MiB.
+pub(crate) fn put_with_length(bytes: &[u8], into: &mut Vec<u8>) {
+    put_varint(bytes.len(), into);
+    into.extend_from_slice(bytes);
 }
 
 /// Builds a location update. Ports must be added in the order of their ids.
@@ -165,7 +177,7 @@ impl LocationWriter {
         self.removed.extend_from_slice(port.as_uuid().as_bytes());
     }
 
-    /// The update, without peers.
+    /// The update, without peers and routers.
     pub fn finish(self, network: NetworkId, since: u64, revision: u64) -> message::LocationUpdate {
         message::LocationUpdate {
             network: bytes(network.as_uuid()),
@@ -174,7 +186,7 @@ impl LocationWriter {
             names: self.names,
             ports: self.ports.into(),
             removed: self.removed.into(),
-            peers: bytes::Bytes::new(),
+            ..message::LocationUpdate::default()
         }
     }
 }

@@ -24,8 +24,10 @@ pub struct RouterState {
     pub networks: Vec<NetworkId>,
     /// This node's index; `None`: not assigned yet.
     pub node_index: Option<u16>,
-    /// The router's other nodes, by index.
+    /// The router's other nodes, by index. Drivers read [`RemoteRouter::peers`](crate::RemoteRouter::peers).
     pub peers: BTreeMap<u16, String>,
+    /// Whether the other nodes arrive with the port locations of its networks instead.
+    pub has_network_peers: bool,
     /// Its external gateway.
     pub gateway: Option<Gateway>,
     /// Static routes: destination and next hop.
@@ -104,6 +106,7 @@ impl From<&VersionedState<RouterState>> for message::RouterState {
             networks: value.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
             node_index: value.node_index.unwrap_or_default().into(),
             peers: value.peers.iter().map(other).collect(),
+            has_network_peers: value.has_network_peers,
             gateway: value.gateway.as_ref().map(Into::into),
             routes: value.routes.iter().map(route).collect(),
             finders: value.finders.iter().map(finder).collect(),
@@ -121,6 +124,7 @@ impl TryFrom<message::RouterState> for VersionedState<RouterState> {
             networks: router.networks.iter().map(|it| Ok(NetworkId::from_uuid(id(it)?))).collect::<Result<_>>()?,
             node_index: node_index(router.node_index)?,
             peers: router.peers.into_iter().map(|it| Ok((to_u16(it.number)?, it.node))).collect::<Result<_>>()?,
+            has_network_peers: router.has_network_peers,
             gateway: router.gateway.map(TryInto::try_into).transpose()?,
             routes: router.routes.iter().map(route).collect::<Result<_>>()?,
             finders: router

@@ -13,20 +13,10 @@ use super::Tracker;
 use super::changes::{ChangeSet, NodeName, Urgency};
 use super::maps::remove;
 use super::tracked::TrackedPort;
-use crate::name::{FloatingIpId, NetworkId, PortId, RouterId};
-use crate::router_nodes::RouterNodes;
+use crate::name::{FloatingIpId, PortId, RouterId};
 
 /// Ids of ports, routers and floating IPs, by node.
 pub type ResourcesByNode = BTreeMap<NodeName, BTreeSet<Uuid>>;
-
-/// The nodes of a router.
-#[derive(Debug, Default)]
-struct Assignment {
-    /// Sorted.
-    nodes: Vec<NodeName>,
-    gateway_node: Option<NodeName>,
-    finders: Vec<(NetworkId, NodeName)>,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Activations {
@@ -34,18 +24,13 @@ pub(super) struct Activations {
     new: ResourcesByNode,
     disabled: ResourcesByNode,
     gateways: ResourcesByNode,
-    assignments: BTreeMap<RouterId, Assignment>,
 }
 
 impl Activations {
-    fn add(&mut self, node: &NodeName, id: &Uuid, out: &mut ChangeSet) {
+    pub(super) fn add(&mut self, node: &NodeName, id: &Uuid, out: &mut ChangeSet) {
         self.new.entry(Arc::clone(node)).or_default().insert(*id);
         // Only a push confirms it.
         out.on(node, Urgency::Batched);
-    }
-
-    fn gateway_node(&self, router: RouterId) -> Option<NodeName> {
-        self.assignments.get(&router)?.gateway_node.clone()
     }
 
     /// Records whether a port is disabled, and on which node.
@@ -65,30 +50,20 @@ impl Activations {
         }
     }
 
-    /// Records the nodes of a router, and activates it on new ones and on a new gateway node.
-    fn note_assignment(&mut self, id: RouterId, now: Assignment, out: &mut ChangeSet) {
-        let before = self.assignments.remove(&id).unwrap_or_default();
-        for node in now.nodes.iter().filter(|node| before.nodes.binary_search(node).is_err()) {
+    /// Records a router's new gateway node, and activates the router there.
+    pub(super) fn move_gateway(
+        &mut self,
+        id: RouterId,
+        (before, now): (Option<&NodeName>, Option<&NodeName>),
+        out: &mut ChangeSet,
+    ) {
+        if let Some(node) = before {
+            remove(&mut self.gateways, node, id.as_uuid());
+            self.new.entry(Arc::clone(node)).or_default();
+        }
+        if let Some(node) = now {
+            self.gateways.entry(Arc::clone(node)).or_default().insert(*id.as_uuid());
             self.add(node, id.as_uuid(), out);
-        }
-        // Running guests depend on the nodes with a role.
-        let has_new_role = before.gateway_node != now.gateway_node
-            || before.finders.iter().any(|finder| !now.finders.contains(finder));
-        if has_new_role && !before.nodes.is_empty() {
-            out.router(id, Urgency::Prompt);
-        }
-        if before.gateway_node != now.gateway_node {
-            if let Some(node) = before.gateway_node {
-                remove(&mut self.gateways, &node, id.as_uuid());
-                self.new.entry(node).or_default();
-            }
-            if let Some(node) = &now.gateway_node {
-                self.gateways.entry(Arc::clone(node)).or_default().insert(*id.as_uuid());
-                self.add(node, id.as_uuid(), out);
-            }
-        }
-        if !now.nodes.is_empty() {
-            self.assignments.insert(id, now);
         }
     }
 }
@@ -116,20 +91,6 @@ impl Tracker {
         self.floating.of_port(port).map(|(id, _)| id)
     }
 
-    /// Records the stored nodes of a router.
-    pub(super) fn assign(&mut self, id: RouterId, stored: Option<&RouterNodes>, out: &mut ChangeSet) {
-        let mut now = stored.map_or_else(Assignment::default, |stored| {
-            let name = |index: &u16| stored.nodes.get(index).map(|node| self.node_name(node));
-            Assignment {
-                nodes: stored.nodes.values().map(|node| self.node_name(node)).collect(),
-                gateway_node: stored.gateway_node.as_ref().and_then(name),
-                finders: stored.finders.iter().filter_map(|(network, index)| Some((*network, name(index)?))).collect(),
-            }
-        });
-        now.nodes.sort_unstable();
-        self.activations.note_assignment(id, now, out);
-    }
-
     /// Activates the resources that a change of a port concerns.
     pub(super) fn activate_port(
         &mut self,
@@ -149,12 +110,12 @@ impl Tracker {
                 self.activations.add(node, id.as_uuid(), out);
             }
         }
-        if let Some(node) = now.profile.gateway_of.and_then(|router| self.activations.gateway_node(router)) {
+        if let Some(node) = now.profile.gateway_of.and_then(|router| self.gateway_node(router).cloned()) {
             self.activations.add(&node, id.as_uuid(), out);
         }
         if !is_same_node {
             for (floating_ip, router) in self.floating.of_port(id) {
-                if let Some(node) = self.activations.gateway_node(router) {
+                if let Some(node) = self.gateway_node(router).cloned() {
                     self.activations.add(&node, floating_ip.as_uuid(), out);
                 }
             }
@@ -169,7 +130,7 @@ impl Tracker {
         out: &mut ChangeSet,
     ) {
         let own = self.ports.get(&port).and_then(|port| port.node.clone());
-        for node in own.into_iter().chain(self.activations.gateway_node(router)) {
+        for node in own.into_iter().chain(self.gateway_node(router).cloned()) {
             self.activations.add(&node, id.as_uuid(), out);
         }
     }

@@ -11,7 +11,7 @@ pub type NodeName = Arc<str>;
 /// State that is the same for all nodes that need it, and that is sent as differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// The locations of a network's ports.
+    /// The locations of a network's ports, and the indexes of its nodes in its routers.
     Network(NetworkId),
     /// The members of a security group.
     Group(GroupId),
@@ -102,6 +102,8 @@ pub struct ChangeSet {
     pub topics: BTreeMap<Topic, ChangeMark>,
     /// Routers whose description changed.
     pub routers: BTreeMap<RouterId, ChangeMark>,
+    /// Routers that a node has joined or left. Their description changes only below format 3.
+    pub node_lists: BTreeMap<RouterId, ChangeMark>,
     /// Routers with a floating IP that was added to or removed from a port on a node. Their description changes only if
     /// that node has no uplink.
     pub floating: BTreeMap<(RouterId, NodeName), ChangeMark>,
@@ -114,7 +116,11 @@ pub struct ChangeSet {
 impl ChangeSet {
     /// Whether nothing has to be pushed.
     pub fn is_empty(&self) -> bool {
-        self.nodes.is_empty() && self.topics.is_empty() && self.routers.is_empty() && self.floating.is_empty()
+        self.nodes.is_empty()
+            && self.topics.is_empty()
+            && self.routers.is_empty()
+            && self.node_lists.is_empty()
+            && self.floating.is_empty()
     }
 
     /// The changes for `node`, to which the current commit adds one.

@@ -13,7 +13,7 @@ use super::changes::{ChangeSet, NodeName, Topic, Urgency};
 use super::history::History;
 use super::maps::{decrease, increase};
 use super::tracked::TrackedPort;
-use crate::name::{GroupId, NetworkId, PortId};
+use crate::name::{GroupId, NetworkId, PortId, RouterId};
 
 /// The subject of a change in a network.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,14 @@ pub(super) enum Subject {
     Port(PortId),
     /// A node that has joined the network or changed its endpoint.
     Peer(NodeName),
+    /// An index in one of its routers.
+    RouterNode(RouterId, u16),
+    /// The set of its routers.
+    Routers,
 }
+
+/// The indexes that a difference includes, in order; `None`: all.
+pub(super) type ChangedIndexes = Option<Vec<(RouterId, u16)>>;
 
 /// A network with bound ports.
 #[derive(Debug)]
@@ -111,7 +118,7 @@ impl Topics {
     /// Records a change in `network`.
     pub(super) fn record(&mut self, network: NetworkId, subject: Subject, urgency: Urgency, out: &mut ChangeSet) {
         if let Some(tracked) = self.networks.get_mut(&network) {
-            tracked.history.record(out.revision, subject, tracked.ports.len() + tracked.nodes.len());
+            tracked.history.record(out.revision, subject, tracked.ports.len() + 2 * tracked.nodes.len());
             self.recent.insert(Topic::Network(network));
         }
         out.topic(Topic::Network(network), urgency);
@@ -187,8 +194,8 @@ impl Topics {
         network: NetworkId,
         (since, revision): (u64, u64),
         mut write_peer: impl FnMut(&str, &mut Vec<u8>),
-    ) -> wire::LocationUpdate {
-        let (mut packer, mut peers) = (PortPacker::default(), Vec::new());
+    ) -> (wire::LocationUpdate, ChangedIndexes) {
+        let (mut packer, mut peers, mut indexes) = (PortPacker::default(), Vec::new(), None);
         let mut add_port = |id: &PortId| packer.add(*id, ports.get(id).filter(|port| port.profile.network == network));
         match self.networks.get(&network) {
             None => {}
@@ -197,16 +204,20 @@ impl Topics {
                 tracked.nodes.keys().for_each(|node| write_peer(node, &mut peers));
             }
             Some(tracked) => {
+                let (mut changed, mut has_same_routers) = (Vec::new(), true);
                 for subject in tracked.history.after(since) {
                     match subject {
                         Subject::Port(id) => add_port(id),
                         Subject::Peer(node) if tracked.nodes.contains_key(node) => write_peer(node, &mut peers),
                         Subject::Peer(_) => {}
+                        Subject::RouterNode(router, index) => changed.push((*router, *index)),
+                        Subject::Routers => has_same_routers = false,
                     }
                 }
+                indexes = has_same_routers.then_some(changed);
             }
         }
-        wire::LocationUpdate { peers: Bytes::from(peers), ..packer.writer.finish(network, since, revision) }
+        (wire::LocationUpdate { peers: Bytes::from(peers), ..packer.writer.finish(network, since, revision) }, indexes)
     }
 }
 

@@ -129,6 +129,50 @@ async fn routed_network_reaches_only_the_nodes_of_its_router() {
 }
 
 #[tokio::test]
+async fn routers_follow_the_gateway_of_their_external_subnet() {
+    let cell = cell().await;
+    let external = cell.external().await;
+    let (router, ..) = cell.routed_network(&requester("p1"), external).await;
+    let subnet =
+        cell.cloud.read(|reader| router::gateway_port(reader, router)).await.unwrap().unwrap().fixed_ips[0].subnet;
+    let mut follower = cell.follower().await;
+    let mut resent = async |change: subnet::Change| {
+        cell.cloud.decide(&admin(), |plan| subnet::update(plan, subnet, change.clone())).await.unwrap();
+        follower.next().await.routers.into_keys().collect::<Vec<_>>()
+    };
+    assert_eq!(resent(subnet::Change { name: Some("other".into()), ..Default::default() }).await, []);
+    assert_eq!(resent(subnet::Change { gateway: Some(None), ..Default::default() }).await, [router]);
+}
+
+#[tokio::test]
+async fn wide_router_is_stored_in_several_commits() {
+    let (cell, me) = (cell().await, requester("p1"));
+    let (router, inner, _) = cell.routed_network(&me, cell.external().await).await;
+    cell.server(&me, inner, "stays").await;
+    // As stored below format 3, for nodes that have left since.
+    let names: Vec<String> = (0..3000).map(|number| format!("n{number}")).collect();
+    let nodes = names.iter().map(String::as_str).chain(["stays"]).collect();
+    let (listed, mut txn) = (RouterNodes::numbered(router, &nodes, None, &BTreeMap::new()), Txn::new());
+    txn.create(listed.key(), listed.encode());
+    let (mut follower, mut commits) = (cell.follower().await, 0);
+    loop {
+        cell.cloud.view().store().commit(std::mem::take(&mut txn)).await.unwrap();
+        follower.next().await;
+        if !follower.tracker.plan_nodes(router, true).unwrap().write(&mut txn, Some("stays"), &BTreeMap::new()) {
+            break;
+        }
+        commits += 1;
+    }
+    let stored = cell.cloud.read(|reader| {
+        let stored = router_nodes::StoredNodes::of(reader, router)?.unwrap();
+        let sizes: Vec<usize> = stored.pages().map(|page| page.unwrap().nodes.len()).collect();
+        let loaded = Tracker::open(reader)?.gateway_node(router).map(ToString::to_string);
+        Ok((sizes, stored.index_of("stays", router_nodes::KnownIndex::default())?, loaded))
+    });
+    assert_eq!((commits, stored.await.unwrap()), (3, (vec![0, 1], Some(3001), Some("stays".to_owned()))));
+}
+
+#[tokio::test]
 async fn ports_fill_the_subnets_in_order() {
     let (cell, me) = (cell().await, requester("p1"));
     let network = cell.network(&me, "n").await.id;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::floating::{NewFloatingIp, TargetRequest};
-use crate::node::Describer;
+use crate::node::{Describer, NodeList};
 
 #[tokio::test]
 async fn gateway_node_translates_for_ports_without_uplink() {
@@ -25,14 +25,13 @@ async fn gateway_node_translates_for_ports_without_uplink() {
     assert_eq!(bound, ["ending", "leading"]);
     assert_eq!(follower.tracker.nodes_running(router).count(), 2);
 
-    let router_nodes =
-        RouterNodes::none(router).with_nodes(&["leading", "ending"].into(), None, &[(inner, "ending")].into());
+    let router_nodes = RouterNodes::numbered(router, &["leading", "ending"].into(), None, &[(inner, "ending")].into());
     let mut txn = Txn::new();
     txn.create(router_nodes.key(), router_nodes.encode());
     cell.cloud.view().store().commit(txn).await.unwrap();
     let described = cell.cloud.read(|reader| {
         let bridge = |node: &str, _: &str| (node == "leading").then(|| "br-ex".to_owned());
-        Ok(Describer::new(reader).router(router, "leading", bridge)?.unwrap())
+        Ok(Describer::new(reader).router(router, "leading", NodeList::All, bridge)?.unwrap())
     });
     let described = described.await.unwrap();
     assert_eq!(described.finders, [("10.1.0.0/24".parse().unwrap(), router_nodes.index_of("ending").unwrap())].into());

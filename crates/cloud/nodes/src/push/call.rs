@@ -1,12 +1,13 @@
 //! The calls to one node: a query of its sync position, or a push with the descriptions that are read from the view.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use config::Settings;
 use networks::affected::Topic;
+use networks::node::NodeList;
 use networks::{GroupId, NetworkId, PortId, RouterId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -28,7 +29,7 @@ const PORTS_AT_ONCE: usize = 256;
 pub(super) struct PreparedPush {
     /// The first request, without the descriptions that are read from the view.
     pub(super) request: wire::ApplyNetworksRequest,
-    pub(super) routers: BTreeSet<RouterId>,
+    pub(super) routers: BTreeMap<RouterId, NodeList>,
     pub(super) networks: BTreeSet<NetworkId>,
     pub(super) ports: Vec<PortId>,
     /// The node's sync position afterwards, if the push makes it fully current.
@@ -99,7 +100,7 @@ impl NodeCaller {
         &self,
         reader: &Reader<'_>,
         node: &str,
-        routers: &BTreeSet<RouterId>,
+        routers: &BTreeMap<RouterId, NodeList>,
         networks: &BTreeSet<NetworkId>,
         ports: &[PortId],
     ) -> (Vec<wire::RouterState>, Vec<wire::NetworkState>, Vec<wire::PortState>) {

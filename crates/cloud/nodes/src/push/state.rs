@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use config::Settings;
 use networks::affected::{ChangeMark, ChangeSet, NodeChanges, NodeName, Topic, Tracker, Urgency};
+use networks::node::NodeList;
 use networks::{GroupId, PortId, RouterId};
 use node_spec::message::bytes;
 use proto::agent::v1 as wire;
@@ -178,9 +179,13 @@ impl PushState {
         let joined = parts.routers.iter().flat_map(|router| self.tracker.joined_by(*router));
         let mut networks = parts.networks.clone();
         networks.extend(joined.filter(|network| self.tracker.has_network(node, *network)));
+        let list = |router: RouterId| match updates.is_packed {
+            true => NodeList::Own(self.tracker.known_index(router, node)),
+            false => NodeList::All,
+        };
         PreparedPush {
             request,
-            routers: parts.routers.clone(),
+            routers: parts.routers.iter().map(|router| (*router, list(*router))).collect(),
             networks,
             ports: parts.ports.iter().copied().collect(),
             known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision }),

@@ -2,6 +2,7 @@
 
 mod confirmations;
 mod differences;
+mod routers;
 
 use names::Directory;
 use networks::Port;

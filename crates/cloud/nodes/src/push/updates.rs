@@ -20,7 +20,7 @@ pub(super) const PACKED_FORMAT: Format = Format::new(3);
 
 /// The updates that were built from one state of the tracker, by subject and start revision.
 pub(super) struct Updates {
-    is_packed: bool,
+    pub(super) is_packed: bool,
     /// Each with its digest.
     packed: BTreeMap<(Topic, u64), (Bytes, [u8; 32])>,
     /// The unpacked forms, for format 2.

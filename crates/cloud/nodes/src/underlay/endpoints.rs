@@ -31,7 +31,7 @@ pub(crate) fn mode(settings: &Settings) -> UnderlayMode {
 pub(crate) struct EndpointChanges {
     /// Those with another address or key.
     pub(crate) endpoints: Vec<String>,
-    /// Those with other bridges.
+    /// Those with other bridges, or in another zone, whose configuration may name others.
     pub(crate) bridges: Vec<String>,
     /// Those whose own endpoints may differ.
     pub(crate) own: Vec<String>,
@@ -41,6 +41,7 @@ pub(crate) struct EndpointChanges {
 struct NodeEndpoint {
     address: Option<NodeAddress>,
     bridges: Option<String>,
+    zone: String,
     /// Its packed record.
     record: Vec<u8>,
 }
@@ -92,10 +93,11 @@ impl Endpoints {
     fn note(&mut self, node: &Node, revision: Revision, changes: &mut EndpointChanges) {
         let (name, address) = (&node.name, address_of(node));
         let bridges = node.facts.get(BRIDGES).filter(|_| !node.is_retired()).cloned();
-        let fresh = || NodeEndpoint { address: None, bridges: None, record: Vec::new() };
+        let fresh = || NodeEndpoint { address: None, bridges: None, zone: node.zone.clone(), record: Vec::new() };
         let known = self.nodes.entry(name.clone()).or_insert_with(fresh);
-        if known.bridges != bridges {
+        if known.bridges != bridges || known.zone != node.zone {
             known.bridges = bridges;
+            known.zone.clone_from(&node.zone);
             changes.bridges.push(name.clone());
         }
         if known.address == address && !known.record.is_empty() {
@@ -224,6 +226,12 @@ mod tests {
             let mut packed = Vec::new();
             ["b", "unknown"].iter().for_each(|name| endpoints.write_peer(name, &mut packed));
             assert_eq!(decode_peers(&packed).unwrap().iter().map(|it| &**it.name()).collect::<Vec<_>>(), ["b"]);
+
+            let mut moved = view.read(|reader| reader.get::<Node>(&"b").unwrap().unwrap().0).await.unwrap();
+            moved.zone = "other".to_owned();
+            let mut changes = EndpointChanges::default();
+            endpoints.note(&moved, view.revision(), &mut changes);
+            assert_eq!(changes, EndpointChanges { bridges: vec!["b".to_owned()], ..EndpointChanges::default() });
 
             retire(&view, "b").await.unwrap();
             retire(&view, "c").await.unwrap();

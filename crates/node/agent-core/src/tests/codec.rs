@@ -113,6 +113,7 @@ fn router() -> VersionedState<RouterState> {
         networks: vec![network(1)],
         node_index: Some(1),
         peers: [(3, "n3".to_owned())].into(),
+        has_network_peers: true,
         gateway: Some(gateway),
         routes: vec![("10.8.0.0/16".parse().unwrap(), "10.0.0.9".parse().unwrap())],
         finders: [("10.0.0.0/24".parse().unwrap(), 3)].into(),
@@ -311,9 +312,9 @@ fn ports_of_first_releases_are_read() {
             },
         }
     };
-    let document = |(path, content): (&str, &[u8])| first::Document {
+    let document = |(path, content): (&str, std::borrow::Cow<'_, [u8]>)| first::Document {
         path: path.to_owned(),
-        content: bytes::Bytes::copy_from_slice(content),
+        content: content.into_owned().into(),
     };
     let port = first::Port {
         id: node_spec::message::bytes(port_state.id.as_uuid()),

@@ -40,6 +40,7 @@ impl Topology {
             networks: networks.iter().map(|(network, _)| network.spec.id).collect(),
             node_index: None,
             peers: BTreeMap::new(),
+            has_network_peers: false,
             gateway: None,
             routes: Vec::new(),
             finders: networks.iter().flat_map(finders).collect(),
@@ -62,7 +63,7 @@ impl Topology {
         };
         let locations = self.networks.iter().map(elsewhere).collect();
         let remote_router =
-            RemoteRouter { state: VersionedState::new(self.revision, state), locations: Some(locations) };
+            RemoteRouter { state: VersionedState::new(self.revision, state), locations: Some(locations), nodes: None };
         let remote_router = BTreeMap::from([(self.router.id.clone(), remote_router)]);
         let here = self.networks.iter().filter(|(_, at)| at.contains(&host));
         let part = |(network, at): &(NetworkState, Vec<usize>)| {

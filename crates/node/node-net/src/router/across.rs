@@ -40,7 +40,7 @@ pub(super) fn link_address(node_index: u16, ipv6: bool) -> IpAddr {
 /// The other nodes that are reachable.
 pub(super) fn peers(router: &Router<'_>) -> Vec<Peer> {
     let Some(own) = router.underlay.own else { return Vec::new() };
-    let others = router.state.peers.iter().filter(|(node_index, _)| **node_index <= MAX_NODE_INDEX);
+    let others = router.nodes.iter().filter(|(node_index, _)| **node_index <= MAX_NODE_INDEX);
     let peer = |(node_index, node): (&u16, &String)| {
         let at = Some(router.underlay.peers.get(node)?.vxlan_endpoint).filter(|at| at.is_ipv4() == own.is_ipv4())?;
         Some(Peer { node_index: *node_index, at, mac: router_node_mac(&router.state.id, DEVICE, *node_index) })
@@ -103,8 +103,8 @@ fn program_peers(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetEr
     let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.node_index, v6), peer.mac)));
     let wanted: BTreeSet<(IpAddr, Mac)> = both.filter(|(address, _)| ipv6 || address.is_ipv4()).collect();
     let found = rtnetlink::neighbours(namespace, DEVICE)?;
-    let is_wanted = |address: &IpAddr| wanted.iter().any(|(other, _)| other == address);
-    let gone = found.iter().filter(|(address, _)| !is_wanted(address));
+    let addresses: BTreeSet<&IpAddr> = wanted.iter().map(|(address, _)| address).collect();
+    let gone = found.iter().filter(|(address, _)| !addresses.contains(address));
     let gone = gone.map(|(address, mac)| Change::Neighbour(Verb::Delete, DEVICE, *address, *mac));
     let new = wanted.difference(&found).map(|(address, mac)| Change::Neighbour(Verb::Replace, DEVICE, *address, *mac));
     rtnetlink::apply(Some(namespace), &gone.chain(new).collect::<Vec<_>>())

@@ -74,7 +74,7 @@ pub(super) fn table(peers: &[Peer]) -> Table {
 /// The desired contents of the sets.
 pub(super) fn all(router: &Router<'_>, peers: &[Peer]) -> Claims {
     let macs: BTreeMap<u16, Mac> = peers.iter().map(|peer| (peer.node_index, peer.mac)).collect();
-    let nodes = router.state.peers.iter().filter_map(|(node_index, node)| Some((&**node, *macs.get(node_index)?)));
+    let nodes = router.nodes.iter().filter_map(|(node_index, node)| Some((&**node, *macs.get(node_index)?)));
     let nodes: BTreeMap<&str, Mac> = nodes.collect();
     let mut claims = Vec::new();
     for (address, node) in router.locations {

@@ -52,13 +52,13 @@ pub(super) fn all(router: &Router<'_>, linked: bool, outside: Option<&Uplink<'_>
         let links = IpNet::new(first.into(), length).expect("17 is a valid IPv4 prefix length");
         routes.insert((INSIDE, links), Hop::Via(None, ROUTER_OVERLAY.into()));
         let node_indices: BTreeMap<&str, u16> =
-            router.state.peers.iter().map(|(node_index, node)| (&**node, *node_index)).collect();
+            router.nodes.iter().map(|(node_index, node)| (&**node, *node_index)).collect();
         for (address, node) in router.locations {
             let Some(node_index) = node_indices.get(&**node) else { continue };
             routes.insert((INSIDE, IpNet::from(*address)), to_node(*node_index, address.is_ipv6()));
         }
         let resolved_remotely = router.state.finders.iter().filter(|(range, node_index)| {
-            router.state.peers.contains_key(node_index) && router.interface_to(range.addr()).is_none()
+            router.nodes.contains_key(node_index) && router.interface_to(range.addr()).is_none()
         });
         for (range, node_index) in resolved_remotely {
             routes.entry((INSIDE, range.trunc())).or_insert_with(|| to_node(*node_index, range.addr().is_ipv6()));

@@ -3,7 +3,7 @@
 //! Remote port locations change constantly and are applied incrementally. Other changes are rare and trigger a full
 //! sync against the kernel.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use crate::rtnetlink::{self, Links};
 pub(super) struct AppliedState {
     desired: RemoteRouter,
     underlay: Arc<Underlay>,
+    nodes: BTreeMap<u16, String>,
     peers: Vec<Peer>,
     is_direct: bool,
     links: Links,
@@ -66,7 +67,8 @@ pub(super) fn ensure(
         return Ok(());
     }
     known.revision = revision;
-    let router = Router { namespace: &namespace, state, underlay, locations: &[], links: &links };
+    let nodes = desired.peers();
+    let router = Router { namespace: &namespace, state, nodes: &nodes, underlay, locations: &[], links: &links };
     let peers = across::peers(&router);
     let is_direct = outside::ensure(agent, &router)?;
     let has_same_devices = known.applied.as_ref().is_some_and(|it| it.is_direct == is_direct && it.links == links);
@@ -98,7 +100,7 @@ pub(super) fn ensure(
     }
     routes::ensure(&namespace, &routes::all(&router, across::has_overlay(&router), outside))?;
     let (desired, underlay) = (desired.clone(), Arc::clone(underlay));
-    known.applied = Some(AppliedState { desired, underlay, peers, is_direct, links, addresses });
+    known.applied = Some(AppliedState { desired, underlay, nodes, peers, is_direct, links, addresses });
     Ok(())
 }
 
@@ -117,9 +119,12 @@ pub(super) fn update_locations(
     if before.desired.locations.as_ref().map(Vec::len) != desired.locations.as_ref().map(Vec::len) {
         return Ok(false);
     }
-    let namespace = agent.tag.router(&desired.state.value.id);
-    let router =
-        Router { namespace: &namespace, state: &desired.state.value, underlay, locations: &[], links: &before.links };
+    if before.desired.nodes != desired.nodes && before.nodes != desired.peers() {
+        return Ok(false);
+    }
+    let (state, nodes) = (&*desired.state.value, &before.nodes);
+    let namespace = agent.tag.router(&state.id);
+    let router = Router { namespace: &namespace, state, nodes, underlay, locations: &[], links: &before.links };
     let peers = across::peers(&router);
     if before.desired.state != desired.state || before.peers != peers || !same_transport(&before.underlay, underlay) {
         return Ok(false);

@@ -6,11 +6,13 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{GroupState, LocationTable, LocationUpdate, NetworkState, RemoteRouter, RemoteState, VersionedState};
+use driver::{
+    GroupState, LocationTable, LocationUpdate, NetworkState, RemoteRouter, RemoteState, RouterNodeTable, VersionedState,
+};
 use ipnet::IpNet;
 use networks::affected::Tracker;
 use networks::group::NewRule;
-use networks::node::Describer;
+use networks::node::{Describer, NodeList};
 use networks::port::{NewPort, Port};
 use networks::reach::{self, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
@@ -203,7 +205,7 @@ impl Cell {
             let ports = ports.iter().filter(|port| port.network == network.id);
             Some((network.id, ports.filter_map(Port::node).max()?))
         });
-        let router_nodes = RouterNodes::none(joining.id).with_nodes(&nodes, None, &finders.collect());
+        let router_nodes = RouterNodes::numbered(joining.id, &nodes, None, &finders.collect());
         let mut txn = store::Txn::new();
         txn.create(router_nodes.key(), router_nodes.encode());
         cloud.view().store().commit(txn).await.unwrap();
@@ -222,9 +224,18 @@ impl Cell {
             };
             let mut routers = BTreeMap::new();
             for router in tracker.routers() {
-                let Some(state) = describer.router(router, node, |_, _| None)? else { continue };
+                let list = NodeList::Own(tracker.known_index(router, node));
+                let Some(state) = describer.router(router, node, list, |_, _| None)? else { continue };
                 let locations = Some(tracker.joined_by(router).map(elsewhere).collect());
-                routers.insert(state.id.clone(), RemoteRouter { state: VersionedState::new(1, state), locations });
+                let table = |network| {
+                    let (mut table, mut update) = (RouterNodeTable::default(), tracker.locations(network, 0));
+                    update.routers.retain(|nodes| nodes.router == state.id);
+                    table.apply(&update.routers.remove(0).try_into().unwrap());
+                    table
+                };
+                let nodes = Some(tracker.joined_by(router).map(table).collect());
+                let id = state.id.clone();
+                routers.insert(id, RemoteRouter { state: VersionedState::new(1, state), locations, nodes });
             }
             let all = reader.all::<networks::SecurityGroup>().map(|found| Ok(found?.0.id));
             let all = all.collect::<Result<Vec<GroupId>, networks::NetError>>()?;

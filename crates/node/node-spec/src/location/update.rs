@@ -11,6 +11,7 @@ use super::ports::PortTable;
 use crate::ids::{NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, decode_error, id};
 use crate::packed::{self, LocationWriter, PackedAddresses, PackedPort};
+use crate::router_nodes::RouterNodeUpdate;
 use crate::underlay::{PeerRecord, decode_peers};
 
 /// The state that an update applies to.
@@ -24,6 +25,17 @@ pub enum UpdateBase {
     Any,
 }
 
+/// The part of an update that concerns the network's routers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RouterUpdates {
+    /// All routers, each with all indexes.
+    Complete(Vec<RouterNodeUpdate>),
+    /// The indexes that have changed.
+    Changed(Vec<RouterNodeUpdate>),
+    /// Format 2: the description of a router lists its nodes.
+    Absent,
+}
+
 /// An update of a network's ports on other nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LocationUpdate {
@@ -35,12 +47,26 @@ pub struct LocationUpdate {
     pub revision: u64,
     /// The nodes that have joined the network, or changed their endpoints.
     pub peers: Vec<PeerRecord>,
+    /// The indexes of the network's nodes in its routers.
+    pub routers: RouterUpdates,
     /// The positions of the receiver among the names. Its own ports count as removed.
     receiver: Vec<usize>,
+    /// Whether the ports are known to be ordered by id, without duplicates.
+    is_ordered: bool,
     packed: message::LocationUpdate,
 }
 
 impl Eq for LocationUpdate {}
+
+/// The unpacked content of an update.
+pub(super) struct Content<'a> {
+    /// Its ports on other nodes, ordered by id and without duplicates.
+    pub(super) records: Vec<Record<'a>>,
+    /// The ids of all its other ports, likewise.
+    pub(super) removed: Vec<PortId>,
+    /// The nodes of the records, each with their number.
+    pub(super) nodes: Vec<(&'a str, u32)>,
+}
 
 /// Packs records, with each name once.
 #[derive(Default)]
@@ -81,7 +107,17 @@ impl Packer {
             UpdateBase::Any => 1,
         };
         let packed = self.writer.finish(network, since, revision);
-        LocationUpdate { network, base, revision, peers: Vec::new(), receiver: Vec::new(), packed }
+        let routers = if since == 0 { RouterUpdates::Complete(Vec::new()) } else { RouterUpdates::Changed(Vec::new()) };
+        LocationUpdate {
+            network,
+            base,
+            revision,
+            peers: Vec::new(),
+            routers,
+            receiver: Vec::new(),
+            is_ordered: false,
+            packed,
+        }
     }
 }
 
@@ -120,36 +156,62 @@ impl LocationUpdate {
     }
 
     /// Validates a message for the node `receiver`.
-    pub fn decode(packed: message::LocationUpdate, receiver: &str) -> Result<LocationUpdate> {
-        packed::ports(&packed).try_for_each(|port| port.map(|_| ()))?;
+    pub fn decode(mut packed: message::LocationUpdate, receiver: &str) -> Result<LocationUpdate> {
+        let (mut is_ordered, mut previous) = (true, None);
+        for port in packed::ports(&packed) {
+            let id = Some(port?.port.as_uuid().as_u128());
+            is_ordered &= std::mem::replace(&mut previous, id) < id;
+        }
         packed::removed(&packed).map(|_| ())?;
+        let routers = all(std::mem::take(&mut packed.routers))?;
+        let is_all = std::mem::take(&mut packed.has_all_routers);
         let names = packed.names.iter().enumerate();
         Ok(LocationUpdate {
             network: NetworkId::from_uuid(id(&packed.network)?),
             base: if packed.since == 0 { UpdateBase::Complete } else { UpdateBase::Since(packed.since) },
             revision: packed.revision,
             peers: decode_peers(&packed.peers)?,
+            routers: if is_all { RouterUpdates::Complete(routers) } else { RouterUpdates::Changed(routers) },
             receiver: names.filter(|(_, name)| *name == receiver).map(|(position, _)| position).collect(),
+            is_ordered,
             packed,
         })
     }
 
     /// Its message of format 3.
     pub fn into_message(self) -> message::LocationUpdate {
-        self.packed
+        let (routers, has_all_routers) = match self.routers {
+            RouterUpdates::Complete(routers) => (routers, true),
+            RouterUpdates::Changed(routers) => (routers, false),
+            RouterUpdates::Absent => (Vec::new(), false),
+        };
+        let routers = routers.into_iter().map(Into::into).collect();
+        message::LocationUpdate { routers, has_all_routers, ..self.packed }
     }
 
-    /// Its ports on other nodes and the ids of all its other ports, both ordered by id and without duplicates.
-    pub(super) fn content(&self) -> (Vec<Record<'_>>, Vec<PortId>) {
+    pub(super) fn content(&self) -> Content<'_> {
+        let ports = packed::ports(&self.packed).flatten();
+        if self.is_ordered {
+            return self.content_of(ports);
+        }
+        let mut ports: Vec<_> = ports.collect();
+        ports.sort_by_key(|port| port.port);
+        ports.dedup_by_key(|port| port.port);
+        self.content_of(ports.into_iter())
+    }
+
+    fn content_of<'a>(&'a self, ordered: impl Iterator<Item = PackedPort<'a>>) -> Content<'a> {
         let name = |position: usize| self.packed.names[position].as_bytes();
+        let mut nodes: Vec<(&str, u32)> = self.packed.names.iter().map(|name| (name.as_str(), 0)).collect();
         let mut removed: Vec<PortId> = packed::removed(&self.packed).into_iter().flatten().collect();
         // A packed port has at least 32 bytes, if it has an address.
         let mut records = Vec::with_capacity(self.packed.ports.len() / 32);
-        for port in packed::ports(&self.packed).flatten() {
+        for port in ordered {
             if self.receiver.contains(&port.node) {
                 removed.push(port.port);
                 continue;
             }
+            nodes[port.node].1 += 1;
             records.push(Record {
                 port: port.port,
                 mac: port.mac,
@@ -160,11 +222,10 @@ impl LocationUpdate {
                 project: name(port.project),
             });
         }
-        records.sort_unstable_by_key(|record| record.port);
-        records.dedup_by_key(|record| record.port);
         removed.sort_unstable();
         removed.dedup();
-        (records, removed)
+        nodes.retain(|(_, ports)| *ports > 0);
+        Content { records, removed, nodes }
     }
 }
 
@@ -210,7 +271,7 @@ impl TryFrom<message::PortLocation> for PortLocation {
 
 impl From<&LocationUpdate> for message::NetworkPortLocations {
     fn from(update: &LocationUpdate) -> message::NetworkPortLocations {
-        let (records, removed) = update.content();
+        let Content { records, removed, .. } = update.content();
         message::NetworkPortLocations {
             network: bytes(update.network.as_uuid()),
             revision: update.revision,
@@ -228,6 +289,7 @@ impl TryFrom<message::NetworkPortLocations> for LocationUpdate {
         let base = if update.is_complete { UpdateBase::Complete } else { UpdateBase::Any };
         let ports: Vec<PortLocation> = all(update.ports)?;
         let removed = update.removed.iter().map(|port| id(port).map(PortId::from_uuid));
-        Ok(LocationUpdate::new(network, base, update.revision, &ports, &removed.collect::<Result<Vec<_>>>()?))
+        let update = LocationUpdate::new(network, base, update.revision, &ports, &removed.collect::<Result<Vec<_>>>()?);
+        Ok(LocationUpdate { routers: RouterUpdates::Absent, ..update })
     }
 }

@@ -101,7 +101,8 @@ fn only_applied_state_is_confirmed() {
         // A change that reaches the node only as a router.
         set_broken(true);
         let rewritten = view.decide(|reader, txn| {
-            let (nodes, revision) = reader.get::<networks::RouterNodes>(&router).unwrap().unwrap();
+            let (mut nodes, revision) = reader.get::<networks::RouterNodes>(&router).unwrap().unwrap();
+            nodes.finders.clear();
             txn.replace(store::Record::key(&nodes), revision, store::Record::encode(&nodes));
             Ok::<_, store::DecideError>(())
         });

@@ -24,7 +24,7 @@ struct AgentState {
 #[derive(Clone, Default)]
 struct Agent(Arc<Mutex<AgentState>>);
 
-fn subjects(request: &wire::ApplyNetworksRequest) -> Vec<Subject> {
+pub(super) fn subjects(request: &wire::ApplyNetworksRequest) -> Vec<Subject> {
     let decode = |update: &Bytes| wire::SharedUpdate::decode(update.clone()).unwrap().subject.unwrap();
     request.updates.iter().map(decode).collect()
 }
@@ -71,17 +71,20 @@ impl Peers for Agents {
 }
 
 /// One network, with a server on each node.
-struct Cell {
-    world: World,
-    cloud: Networks,
-    me: Requester,
-    network: NetworkId,
+pub(super) struct Cell {
+    pub(super) world: World,
+    pub(super) cloud: Networks,
+    pub(super) me: Requester,
+    pub(super) network: NetworkId,
     agents: Arc<Agents>,
     settings: Arc<Settings>,
+    sessions: Arc<NodeSessions>,
+    /// The stream of each connected node.
+    streams: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Cell {
-    async fn start(nodes: usize, format: Format) -> Cell {
+    pub(super) async fn start(nodes: usize, format: Format) -> Cell {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
         let (cloud, me) =
@@ -89,26 +92,35 @@ impl Cell {
         cloud.bootstrap(&me.project, &[]).await.unwrap();
         let network = cloud.read(|reader| Ok(reader.all::<Subnet>().next().unwrap()?.0.network)).await.unwrap();
         let agents = Arc::new(Agents((0..nodes).map(|node| (format!("n{node}"), Agent::default())).collect()));
-        let cell = Cell { world, cloud, me, network, agents, settings: Settings::defaults() };
+        let (sessions, streams) = (NodeSessions::new(), Mutex::default());
+        let cell = Cell { world, cloud, me, network, agents, settings: Settings::defaults(), sessions, streams };
         cell.set_format(format);
         cell.create(0..nodes).await;
-        let sessions = NodeSessions::new();
-        for node in cell.agents.0.keys() {
-            sessions.arrived(node, "", Some(1), InitialGuests::default());
-        }
+        cell.connect_all_but(&[]);
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
         let (ring, peers) = (Ring::new(&cell.world, "test"), Arc::clone(&cell.agents) as Arc<dyn Peers>);
-        start(&view, &ring, &peers, &sessions, &cell.settings, no_documents, others);
+        start(&view, &ring, &peers, &cell.sessions, &cell.settings, no_documents, others);
         cell
     }
 
-    fn set_format(&self, format: Format) {
+    /// Gives each node a new session, or none if it is `gone`.
+    pub(super) fn connect_all_but(&self, gone: &[String]) {
+        let mut streams = self.streams.lock();
+        for (node, stream) in std::mem::take(&mut *streams) {
+            self.sessions.left(&node, stream);
+        }
+        for node in self.agents.0.keys().filter(|node| !gone.contains(node)) {
+            streams.insert(node.clone(), self.sessions.arrived(node, "", Some(1), InitialGuests::default()));
+        }
+    }
+
+    pub(super) fn set_format(&self, format: Format) {
         self.settings.take(Document { revision: self.settings.revision() + 1, format, ..Document::default() });
     }
 
     /// Creates a server on each of these nodes.
-    async fn create(&self, nodes: Range<usize>) {
+    pub(super) async fn create(&self, nodes: Range<usize>) {
         for node in nodes.map(|node| format!("n{node}")) {
             let requests = [PortRequest::Network { network: self.network, fixed_ip: None }];
             let (server, node) = (GuestId::random(&self.world), Some(node.as_str()));
@@ -118,7 +130,7 @@ impl Cell {
     }
 
     /// The new requests to each node, once all are due.
-    async fn requests(&self) -> Vec<Vec<wire::ApplyNetworksRequest>> {
+    pub(super) async fn requests(&self) -> Vec<Vec<wire::ApplyNetworksRequest>> {
         self.world.sleep(Duration::from_secs(20)).await;
         self.agents.0.values().map(|agent| std::mem::take(&mut agent.0.lock().requests)).collect()
     }
