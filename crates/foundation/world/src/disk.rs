@@ -92,6 +92,11 @@ pub trait Log: Send + Sync {
     /// Replaces the whole content by `records`, atomically: after a crash the log holds either the old or the new.
     async fn rewrite(&self, records: Vec<Bytes>) -> Result<(), DiskError>;
 
-    /// Bytes that the log takes on disk; for deciding when to [`Log::rewrite`].
+    /// As [`Log::rewrite`], for more records than should be in memory at once. They may be produced on another thread.
+    async fn rewrite_from(&self, records: Box<dyn Iterator<Item = Bytes> + Send>) -> Result<(), DiskError> {
+        self.rewrite(records.collect()).await
+    }
+
+    /// Bytes that the log's records take on disk; for deciding when to [`Log::rewrite`].
     fn bytes(&self) -> u64;
 }

@@ -2,10 +2,13 @@
 //!
 //! Opening reads [`frames`](crate::frames) until the first incomplete one, and truncates the file there: that tail was
 //! never acknowledged.
+//!
+//! A large log is extended with zeros ahead of its appends. Their syncs then change neither the size of the file nor its
+//! blocks, so the file system writes no metadata.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{Read, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,14 +23,17 @@ use crate::{DiskError, Log, Tally};
 
 /// The queue length of the log's thread. When the queue is full an append waits, which bounds memory.
 const WAITING_APPENDS_MAX: usize = 1024;
-/// A rewrite is written in chunks of this size, so that it needs no second copy of the log in memory.
-const REWRITE_CHUNK_BYTES: usize = 256 * 1024;
+/// A log is read and rewritten in chunks of this size, so that it needs no second copy in memory.
+const CHUNK_BYTES: usize = 256 * 1024;
+/// The zeros that extend a log of at least [`PADDED_BYTES_MIN`], unless a single append is nearly as large.
+const PADDING_BYTES: usize = 512 * 1024;
+const PADDED_BYTES_MIN: u64 = 1024 * 1024;
 /// The logs may contain secrets: commands carry the data that users pass to their guests.
 pub(super) const OWNERS_ONLY: u32 = 0o600;
 
 enum Request {
     Append(Vec<Bytes>, oneshot::Sender<Result<(), DiskError>>),
-    Rewrite(Vec<Bytes>, oneshot::Sender<Result<(), DiskError>>),
+    Rewrite(Box<dyn Iterator<Item = Bytes> + Send>, oneshot::Sender<Result<(), DiskError>>),
 }
 
 /// Counters of all logs of a process.
@@ -73,14 +79,11 @@ impl FileLog {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(OWNERS_ONLY);
         let mut file = options.open(&path).map_err(failed)?;
-        let mut content = Vec::new();
-        file.read_to_end(&mut content).map_err(failed)?;
-        let (records, whole) = parse(&content);
-        if whole < content.len() {
+        let (records, whole) = read_records(&mut file).map_err(failed)?;
+        if (whole as u64) < file.metadata().map_err(failed)?.len() {
             file.set_len(whole as u64).map_err(failed)?;
             file.sync_all().map_err(failed)?;
         }
-        file.seek(SeekFrom::Start(whole as u64)).map_err(failed)?;
         sync_dir(dir).map_err(failed)?;
 
         let (requests, inbox) = mpsc::channel(WAITING_APPENDS_MAX);
@@ -91,6 +94,7 @@ impl FileLog {
             dir: dir.to_path_buf(),
             name: name.to_owned(),
             bytes: Arc::clone(&bytes),
+            padded_bytes: 0,
             counts: Arc::clone(counts),
             broken: None,
         };
@@ -113,6 +117,10 @@ impl Log for FileLog {
     }
 
     async fn rewrite(&self, records: Vec<Bytes>) -> Result<(), DiskError> {
+        self.rewrite_from(Box::new(records.into_iter())).await
+    }
+
+    async fn rewrite_from(&self, records: Box<dyn Iterator<Item = Bytes> + Send>) -> Result<(), DiskError> {
         let (done, answer) = oneshot::channel();
         self.ask(Request::Rewrite(records, done), answer).await
     }
@@ -128,6 +136,8 @@ struct Writer {
     dir: PathBuf,
     name: String,
     bytes: Arc<AtomicU64>,
+    /// The offset up to which zeros were written.
+    padded_bytes: u64,
     counts: Arc<Counts>,
     /// The first failure. The file's content after it is unknown, so nothing more may be written.
     broken: Option<DiskError>,
@@ -141,8 +151,9 @@ impl Writer {
             match request {
                 Request::Rewrite(records, done) => {
                     let begun = Instant::now();
-                    let result = self.guarded(|writer| writer.rewrite(&records));
-                    self.counts.wrote(1, framed_bytes(&records), begun);
+                    let result = self.guarded(|writer| writer.rewrite(records));
+                    let written = if result.is_ok() { self.bytes.load(Ordering::Relaxed) } else { 0 };
+                    self.counts.wrote(1, written as usize, begun);
                     let _caller_left = done.send(result);
                 }
                 Request::Append(records, done) => {
@@ -188,30 +199,40 @@ impl Writer {
 
     fn append(&mut self, frames: &[u8]) -> std::io::Result<()> {
         let start = self.bytes.load(Ordering::Relaxed);
-        if let Err(error) = self.file.write_all(frames) {
+        let end = start + frames.len() as u64;
+        if let Err(error) = self.write_synced(frames, start, end) {
             self.truncate_to(start)?;
             return Err(error);
         }
-        self.file.sync_data()?;
-        self.bytes.store(start + frames.len() as u64, Ordering::Relaxed);
+        self.bytes.store(end, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Truncates the torn frame that a full disk leaves. Otherwise the next append would land after a gap, where
-    /// reading ends.
+    fn write_synced(&mut self, frames: &[u8], start: u64, end: u64) -> std::io::Result<()> {
+        self.file.write_all_at(frames, start)?;
+        if end > self.padded_bytes && start >= PADDED_BYTES_MIN && frames.len() < PADDING_BYTES / 4 {
+            self.padded_bytes = end + PADDING_BYTES as u64;
+            // On a nearly full disk, the remaining space is left to the appends.
+            if self.file.write_all_at(&vec![0; PADDING_BYTES], end).is_err() {
+                self.truncate_to(end)?;
+            }
+        }
+        self.file.sync_data()
+    }
+
+    /// Truncates the torn frame that a full disk leaves. Otherwise a part of it could be read back.
     fn truncate_to(&mut self, start: u64) -> std::io::Result<()> {
-        self.file.set_len(start)?;
-        self.file.seek(SeekFrom::Start(start))?;
-        Ok(())
+        self.file.set_len(start)
     }
 
-    fn rewrite(&mut self, records: &[Bytes]) -> std::io::Result<()> {
+    fn rewrite(&mut self, records: impl Iterator<Item = Bytes>) -> std::io::Result<()> {
         let fresh = self.path.with_extension("new");
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNERS_ONLY).open(&fresh)?;
-        let mut frames = Vec::new();
+        let (mut frames, mut bytes) = (Vec::new(), 0);
         for record in records {
-            frame(record, &mut frames);
-            if frames.len() >= REWRITE_CHUNK_BYTES {
+            frame(&record, &mut frames);
+            bytes += FRAME_HEADER_BYTES + record.len();
+            if frames.len() >= CHUNK_BYTES {
                 file.write_all(&frames)?;
                 frames.clear();
             }
@@ -220,9 +241,25 @@ impl Writer {
         file.sync_all()?;
         std::fs::rename(&fresh, &self.path)?;
         sync_dir(&self.dir)?;
-        self.file = file;
-        self.bytes.store(framed_bytes(records) as u64, Ordering::Relaxed);
+        (self.file, self.padded_bytes) = (file, 0);
+        self.bytes.store(bytes as u64, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+/// The whole records at the start of `file`, and how many bytes they take.
+fn read_records(file: &mut File) -> std::io::Result<(Vec<Bytes>, usize)> {
+    let (mut records, mut whole, mut unparsed) = (Vec::new(), 0, Vec::new());
+    loop {
+        // The amount doubles while no frame is complete.
+        let amount = CHUNK_BYTES.max(unparsed.len()) as u64;
+        if Read::take(&mut *file, amount).read_to_end(&mut unparsed)? == 0 {
+            return Ok((records, whole));
+        }
+        let (parsed, length) = parse(&unparsed);
+        records.extend(parsed);
+        whole += length;
+        unparsed.drain(..length);
     }
 }
 
@@ -262,16 +299,37 @@ mod tests {
             dir: dir.clone(),
             name: "wal".into(),
             bytes: Arc::default(),
+            padded_bytes: 0,
             counts: Arc::default(),
             broken: None,
         };
         writer.append(&framed("one")).unwrap();
         // The part of the next frame that a full disk accepted.
-        writer.file.write_all(&framed("refused")[..10]).unwrap();
+        writer.file.write_all_at(&framed("refused")[..10], framed("one").len() as u64).unwrap();
         writer.truncate_to(framed("one").len() as u64).unwrap();
         writer.append(&framed("two")).unwrap();
         let (records, _) = parse(&std::fs::read(&path).unwrap());
         assert_eq!(records, [Bytes::from_static(b"one"), Bytes::from_static(b"two")]);
+        std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[tokio::test]
+    async fn padding_is_overwritten_and_never_read_back() {
+        let dir = std::env::temp_dir().join(format!("mainstay-log-padded-{}", std::process::id()));
+        let (counts, size) = (Arc::default(), || std::fs::metadata(dir.join("wal")).unwrap().len());
+        let mut written = vec![Bytes::from(vec![1; PADDED_BYTES_MIN as usize])];
+        FileLog::open(&dir, "wal", &counts).unwrap().0.append(written.clone()).await.unwrap();
+        for round in 0..2 {
+            let (log, records) = FileLog::open(&dir, "wal", &counts).unwrap();
+            assert!(records == written && log.bytes() == size());
+            let mut sizes = std::collections::BTreeSet::new();
+            for _ in 0..8 {
+                written.push(Bytes::from(vec![round; 100_000]));
+                log.append(written[written.len() - 1..].to_vec()).await.unwrap();
+                sizes.insert(size());
+            }
+            assert!(sizes.len() == 2 && log.bytes() < size());
+        }
         std::fs::remove_dir_all(&dir).unwrap();
     }
 
