@@ -64,11 +64,7 @@ impl MemberSet {
 
     /// Adds a member, unless it is one.
     pub fn insert(&mut self, member: IpNet) {
-        match host(member) {
-            Some(IpAddr::V4(address)) => self.hosts_v4.insert(address.to_bits()),
-            Some(IpAddr::V6(address)) => self.hosts_v6.insert(address.to_bits()),
-            None => self.ranges.insert(member),
-        }
+        self.extend([member]);
     }
 
     /// Removes a member, if it is one.
@@ -92,6 +88,14 @@ impl MemberSet {
 
 impl FromIterator<IpNet> for MemberSet {
     fn from_iter<I: IntoIterator<Item = IpNet>>(members: I) -> MemberSet {
+        let mut set = MemberSet::default();
+        set.extend(members);
+        set
+    }
+}
+
+impl Extend<IpNet> for MemberSet {
+    fn extend<I: IntoIterator<Item = IpNet>>(&mut self, members: I) {
         let (mut v4, mut v6, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
         for member in members {
             match host(member) {
@@ -100,7 +104,9 @@ impl FromIterator<IpNet> for MemberSet {
                 None => ranges.push(member),
             }
         }
-        MemberSet { hosts_v4: SortedSet::of(v4), hosts_v6: SortedSet::of(v6), ranges: SortedSet::of(ranges) }
+        self.hosts_v4.insert_all(v4);
+        self.hosts_v6.insert_all(v6);
+        self.ranges.insert_all(ranges);
     }
 }
 
@@ -143,7 +149,7 @@ impl GroupChange {
     /// Applies it to `members`.
     pub fn apply_to(&self, members: &mut MemberSet) {
         self.removed.iter().for_each(|member| members.remove(*member));
-        self.added.iter().for_each(|member| members.insert(*member));
+        members.extend(self.added.iter().copied());
     }
 
     /// The whole group, if this lists all members.

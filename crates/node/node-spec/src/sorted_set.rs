@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 /// The most values in a chunk. A change copies one chunk, and one reference for each of the others.
 const CHUNK_MAX: usize = 512;
-/// A chunk grows by this many values at most, since doubling would leave much of the memory unused.
-const GROWTH_MAX: usize = 32;
 
 #[derive(Clone)]
 pub(crate) struct SortedSet<T> {
@@ -19,11 +17,32 @@ impl<T> Default for SortedSet<T> {
     }
 }
 
+fn chunks<T: Copy>(values: &[T], size: usize) -> impl Iterator<Item = (T, Arc<Vec<T>>)> {
+    values.chunks(size).map(|chunk| (chunk[0], Arc::new(chunk.to_vec())))
+}
+
+/// The union of two ordered lists.
+fn merged<T: Copy + Ord>(mut known: &[T], added: &[T]) -> Vec<T> {
+    let mut all = Vec::with_capacity(known.len() + added.len());
+    for value in added {
+        if known.first().is_some_and(|lowest| lowest < value) {
+            let (lower, rest) = known.split_at(known.partition_point(|other| other < value));
+            all.extend_from_slice(lower);
+            known = rest;
+        }
+        if known.first() != Some(value) {
+            all.push(*value);
+        }
+    }
+    all.extend_from_slice(known);
+    all
+}
+
 impl<T: Copy + Ord> SortedSet<T> {
     pub(crate) fn of(mut values: Vec<T>) -> SortedSet<T> {
         values.sort_unstable();
         values.dedup();
-        SortedSet { chunks: values.chunks(CHUNK_MAX).map(|chunk| (chunk[0], Arc::new(chunk.to_vec()))).collect() }
+        SortedSet { chunks: chunks(&values, CHUNK_MAX).collect() }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = T> {
@@ -40,30 +59,28 @@ impl<T: Copy + Ord> SortedSet<T> {
         self.search(value).is_some_and(|(_, found)| found.is_ok())
     }
 
-    pub(crate) fn insert(&mut self, value: T) {
-        let (index, position) = match self.search(value) {
-            None => {
-                self.chunks = vec![(value, Arc::new(vec![value]))];
-                return;
-            }
-            Some((_, Ok(_))) => return,
-            // Addresses are mostly allocated in order, which thus leaves full chunks.
-            Some((index, Err(CHUNK_MAX))) if index + 1 == self.chunks.len() => {
-                return self.chunks.push((value, Arc::new(vec![value])));
-            }
-            Some((index, Err(position))) => (index, position),
-        };
-        let (first, chunk) = &mut self.chunks[index];
-        let chunk = Arc::make_mut(chunk);
-        if chunk.len() == chunk.capacity() {
-            chunk.reserve_exact((chunk.len() / 4).clamp(1, GROWTH_MAX));
+    /// Adds `values`, and copies each affected chunk once.
+    pub(crate) fn insert_all(&mut self, mut values: Vec<T>) {
+        if self.chunks.is_empty() {
+            *self = SortedSet::of(values);
+            return;
         }
-        chunk.insert(position, value);
-        *first = chunk[0];
-        if chunk.len() > CHUNK_MAX {
-            let upper = chunk.split_off(CHUNK_MAX / 2);
-            *chunk = chunk.to_vec();
-            self.chunks.insert(index + 1, (upper[0], Arc::new(upper)));
+        values.sort_unstable();
+        values.dedup();
+        let mut rest = values.as_slice();
+        while let Some(lowest) = rest.first() {
+            let index = self.chunks.partition_point(|(first, _)| first <= lowest).saturating_sub(1);
+            let next = self.chunks.get(index + 1).map(|(first, _)| *first);
+            let (added, later) = rest.split_at(rest.partition_point(|value| next.is_none_or(|next| *value < next)));
+            rest = later;
+            let all = merged(&self.chunks[index].1, added);
+            if all.len() > CHUNK_MAX {
+                // Addresses are mostly allocated in order, which thus leaves full chunks.
+                let size = if next.is_none() { CHUNK_MAX } else { all.len().div_ceil(all.len().div_ceil(CHUNK_MAX)) };
+                self.chunks.splice(index..=index, chunks(&all, size));
+            } else if all.len() > self.chunks[index].1.len() {
+                self.chunks[index] = (all[0], Arc::new(all));
+            }
         }
     }
 
@@ -107,9 +124,14 @@ mod tests {
                     set.remove(value);
                     plain.remove(&value);
                 } else {
-                    set.insert(value);
+                    set.insert_all(vec![value]);
                     plain.insert(value);
                 }
+            }
+            let batch: Vec<u32> = (0..round * 30).map(|number| number * round % 9001).collect();
+            if round % 4 == 3 {
+                plain.extend(&batch);
+                set.insert_all(batch);
             }
             assert!(set.iter().eq(plain.iter().copied()));
             assert!(set.difference(&before).eq(plain.difference(&plain_before).copied()));
@@ -123,7 +145,7 @@ mod tests {
     fn insertion_copies_one_chunk_of_a_large_set() {
         let before = SortedSet::of((0..100_000_u32).map(|value| value * 2).collect());
         let mut set = before.clone();
-        set.insert(777);
+        set.insert_all(vec![777]);
         assert_eq!(set.chunks.iter().filter(|(_, chunk)| Arc::strong_count(chunk) == 1).count(), 2, "it was split");
     }
 }

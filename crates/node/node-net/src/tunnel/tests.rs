@@ -33,7 +33,7 @@ fn describe(table: &mut PeerTable, name: &str, key: u8) {
 
 fn join(table: &mut PeerTable, name: &str, key: u8) {
     describe(table, name, key);
-    table.acquire(name);
+    table.acquire(name, 1);
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! The form of port locations in memory: immutable blocks of a few ports, about 35 bytes for each.
+//! The form of port locations in memory: immutable blocks of a few ports, about 30 bytes for each.
 //!
-//! A block is the number of its ports, their ids, and their fields. Ports that arrive together are alike, so a port
-//! stores only how it differs from its predecessor: a byte with a bit for each differing field, then for each such
-//! field a byte with the lengths of the common prefix and of the rest, and that rest. Blocks never leave the process.
+//! Ports that arrive together are alike, so a block stores the common prefix of each field once. It consists of the
+//! number of its ports, their ids, the prefix and width of each field, and then the rests of each port's fields. Blocks
+//! never leave the process.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,13 +10,11 @@ use std::sync::Arc;
 use world::ids::uuid::Uuid;
 
 use crate::ids::PortId;
-use crate::packed::PackedAddresses;
+use crate::packed::{PackedAddresses, put_varint, put_with_length, take_varint, take_with_length};
 
 /// The most ports in a block: one for each bit of [`Block::live`].
 pub(super) const BLOCK_PORTS: usize = 32;
 const FIELDS: usize = 6;
-/// The most that half a byte holds. As the length of a rest, it means that the true length follows.
-const NIBBLE_MAX: usize = 15;
 
 /// A guest's port on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +53,15 @@ pub(super) fn text(field: &[u8]) -> &str {
     std::str::from_utf8(field).unwrap_or_default()
 }
 
-impl Record<'_> {
+impl<'a> Record<'a> {
+    fn of(port: PortId, [mac, node, addresses, host_name, domain, project]: [&'a [u8]; FIELDS]) -> Record<'a> {
+        Record { port, mac: mac.try_into().unwrap_or_default(), node, addresses, host_name, domain, project }
+    }
+
+    fn fields(&self) -> [&[u8]; FIELDS] {
+        [&self.mac, self.node, self.addresses, self.host_name, self.domain, self.project]
+    }
+
     pub(super) fn to_location(self) -> PortLocation {
         PortLocation {
             port: self.port,
@@ -78,6 +84,41 @@ pub(super) struct Block {
 }
 
 impl Block {
+    /// Encodes at least one and at most [`BLOCK_PORTS`] records. `buffer` is scratch space.
+    pub(super) fn of(records: &[Record<'_>], buffer: &mut Vec<u8>) -> Block {
+        let first = records[0].fields();
+        let (mut common, mut is_uniform) = (first.map(<[u8]>::len), [true; FIELDS]);
+        buffer.clear();
+        buffer.push(records.len() as u8);
+        for record in records {
+            buffer.extend_from_slice(record.port.as_uuid().as_bytes());
+            for (index, field) in record.fields().into_iter().enumerate() {
+                // The ports of an update share their names.
+                if !std::ptr::eq(field, first[index]) {
+                    let pairs = first[index][..common[index]].iter().zip(field);
+                    common[index] = pairs.take_while(|(one, other)| one == other).count();
+                    is_uniform[index] &= field.len() == first[index].len();
+                }
+            }
+        }
+        for (index, field) in first.into_iter().enumerate() {
+            put_with_length(&field[..common[index]], buffer);
+            // The length of all rests, plus one; 0: each has its own.
+            put_varint(if is_uniform[index] { field.len() - common[index] + 1 } else { 0 }, buffer);
+        }
+        for record in records {
+            for (index, field) in record.fields().into_iter().enumerate() {
+                let rest = &field[common[index]..];
+                if !is_uniform[index] {
+                    put_with_length(rest, buffer);
+                } else if !rest.is_empty() {
+                    buffer.extend_from_slice(rest);
+                }
+            }
+        }
+        Block { bytes: buffer.as_slice().into(), live: u32::MAX >> (BLOCK_PORTS - records.len()) }
+    }
+
     /// The ids and the fields.
     fn parts(&self) -> (&[[u8; 16]], &[u8]) {
         let Some((count, rest)) = self.bytes.split_first() else { return (&[], &[]) };
@@ -93,82 +134,57 @@ impl Block {
     }
 
     /// Calls `visit` with the bit and the record of each port in the mask `wanted`.
-    pub(super) fn read(&self, wanted: u32, mut visit: impl FnMut(u32, Record<'_>)) {
+    pub(super) fn read(&self, wanted: u32, visit: impl FnMut(u32, Record<'_>)) {
+        if wanted != 0 {
+            self.try_read(wanted, visit).expect("the bytes are those of `Block::of`");
+        }
+    }
+
+    fn try_read(&self, wanted: u32, mut visit: impl FnMut(u32, Record<'_>)) -> Option<()> {
         let (ids, mut rest) = self.parts();
-        let mut fields: [Vec<u8>; FIELDS] = Default::default();
+        let mut columns: [(&[u8], Option<usize>); FIELDS] = Default::default();
+        for column in &mut columns {
+            *column = (take_with_length(&mut rest)?, take_varint(&mut rest)?.checked_sub(1));
+        }
+        let mut fields = columns.map(|(prefix, _)| prefix.to_vec());
         for (index, id) in ids.iter().enumerate().take_while(|(index, _)| wanted >> index != 0) {
-            read_fields(&mut rest, &mut fields).expect("a block is written by its builder");
+            for (field, (prefix, width)) in fields.iter_mut().zip(columns) {
+                let width = width.or_else(|| take_varint(&mut rest))?;
+                field.truncate(prefix.len());
+                field.extend_from_slice(rest.split_off(..width)?);
+            }
             let bit = 1_u32 << index;
             if wanted & bit != 0 {
-                let [mac, node, addresses, host_name, domain, project] = fields.each_ref().map(Vec::as_slice);
-                let (port, mac) = (PortId::from_uuid(Uuid::from_bytes(*id)), mac.try_into().unwrap_or_default());
-                visit(bit, Record { port, mac, node, addresses, host_name, domain, project });
+                visit(bit, Record::of(PortId::from_uuid(Uuid::from_bytes(*id)), fields.each_ref().map(Vec::as_slice)));
             }
         }
+        Some(())
     }
 }
 
-/// Turns the fields of a port into those of the next one.
-fn read_fields(rest: &mut &[u8], fields: &mut [Vec<u8>; FIELDS]) -> Option<()> {
-    let differing = *rest.split_off_first()?;
-    for (_, field) in fields.iter_mut().enumerate().filter(|(index, _)| differing & (1_u8 << index) != 0) {
-        let lengths = usize::from(*rest.split_off_first()?);
-        let mut length = lengths & NIBBLE_MAX;
-        if length == NIBBLE_MAX {
-            length = u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) as usize;
-        }
-        field.truncate(lengths >> 4);
-        field.extend_from_slice(rest.split_off(..length)?);
-    }
-    Some(())
-}
-
-/// Builds one block after another.
+/// Copies of the records of blocks that are dissolved.
 #[derive(Default)]
-pub(super) struct BlockBuilder {
-    ids: Vec<[u8; 16]>,
-    encoded: Vec<u8>,
-    previous: [Vec<u8>; FIELDS],
+pub(super) struct RecordBuffer {
+    /// Each port with the lengths of its fields.
+    ports: Vec<(PortId, [usize; FIELDS])>,
+    fields: Vec<u8>,
 }
 
-impl BlockBuilder {
-    pub(super) fn count(&self) -> usize {
-        self.ids.len()
+impl RecordBuffer {
+    /// Adds the live ports of `block`.
+    pub(super) fn add(&mut self, block: &Block) {
+        self.ports.reserve(BLOCK_PORTS);
+        self.fields.reserve(block.bytes.len() * 2);
+        block.read(block.live, |_, record| {
+            self.ports.push((record.port, record.fields().map(<[u8]>::len)));
+            record.fields().into_iter().for_each(|field| self.fields.extend_from_slice(field));
+        });
     }
 
-    /// Adds a port. The block must have fewer than [`BLOCK_PORTS`].
-    pub(super) fn push(&mut self, record: &Record<'_>) {
-        self.ids.push(*record.port.as_uuid().as_bytes());
-        let Record { port: _, mac, node, addresses, host_name, domain, project } = *record;
-        let fields = [mac.as_slice(), node, addresses, host_name, domain, project];
-        let differing = self.encoded.len();
-        self.encoded.push(0);
-        for (index, (field, previous)) in fields.into_iter().zip(&mut self.previous).enumerate() {
-            if field == previous.as_slice() {
-                continue;
-            }
-            self.encoded[differing] |= 1 << index;
-            let pairs = field.iter().zip(previous.iter()).take(NIBBLE_MAX);
-            let common = pairs.take_while(|(one, other)| one == other).count();
-            let rest = &field[common..];
-            self.encoded.push(((common << 4) | rest.len().min(NIBBLE_MAX)) as u8);
-            if rest.len() >= NIBBLE_MAX {
-                // A message is far smaller than 4 GiB.
-                self.encoded.extend_from_slice(&(rest.len() as u32).to_le_bytes());
-            }
-            self.encoded.extend_from_slice(rest);
-            previous.truncate(common);
-            previous.extend_from_slice(rest);
-        }
-    }
-
-    /// Returns the block, which must have a port, and starts the next one.
-    pub(super) fn finish(&mut self) -> Block {
-        let count = self.ids.len();
-        let bytes = [&[count as u8][..], self.ids.as_flattened(), self.encoded.as_slice()].concat().into();
-        self.ids.clear();
-        self.encoded.clear();
-        self.previous.iter_mut().for_each(Vec::clear);
-        Block { bytes, live: u32::MAX >> (BLOCK_PORTS - count) }
+    pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let mut rest = self.fields.as_slice();
+        self.ports.iter().map(move |(port, lengths)| {
+            Record::of(*port, lengths.map(|length| rest.split_off(..length).unwrap_or_default()))
+        })
     }
 }

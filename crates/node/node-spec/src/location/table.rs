@@ -7,22 +7,24 @@ use std::fmt;
 
 use world::ids::uuid::Uuid;
 
-use super::block::{BLOCK_PORTS, Block, BlockBuilder, PortLocation, Record, text};
+use super::block::{BLOCK_PORTS, Block, PortLocation, Record, RecordBuffer, text};
 use super::hints::Hints;
 use super::ports::PortTable;
-use super::update::{LocationUpdate, UpdateBase};
+use super::update::{Content, LocationUpdate, UpdateBase};
 use crate::ids::{NetworkId, PortId};
 
 /// A table with at most this many blocks is searched without hints.
 const SCANNED_BLOCKS_MAX: usize = 2;
 /// A block with fewer live ports is dissolved.
 const LIVE_MIN: u32 = 16;
+/// Enough for most blocks.
+const BLOCK_BYTES_USUAL: usize = 2048;
 
 /// A change in the number of ports on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortCount {
-    /// It has one port more.
-    Raised,
+    /// It has this many ports more.
+    Raised(u32),
     /// It has one port less.
     Lowered,
 }
@@ -58,17 +60,15 @@ impl LocationTable {
             Some((position, bit))
         };
         let blocks = self.ports.blocks.len();
-        if blocks <= SCANNED_BLOCKS_MAX {
-            (0..blocks).find_map(search)
-        } else {
-            self.hints.blocks(port).find_map(search)
-        }
+        if blocks <= SCANNED_BLOCKS_MAX { (0..blocks).find_map(search) } else { self.hints.find(port, search) }
     }
 
-    /// Applies `update` regardless of its revision, and calls `counted` with the node of each port that it adds or
-    /// removes. Returns whether anything changed.
+    /// Applies `update` regardless of its revision, and calls `counted` with changes that add up to those in each
+    /// node's number of ports. Returns whether anything changed.
     pub fn apply(&mut self, update: &LocationUpdate, mut counted: impl FnMut(&str, PortCount)) -> bool {
-        let (records, removed) = update.content();
+        let Content { mut records, removed, nodes } = update.content();
+        // All count as new, and each known port is subtracted when it is found.
+        nodes.into_iter().for_each(|(node, ports)| counted(node, PortCount::Raised(ports)));
         let mut affected: Vec<(usize, u32)> = match update.base {
             UpdateBase::Complete => self.ports.blocks.iter().map(|block| block.live).enumerate().collect(),
             UpdateBase::Since(_) | UpdateBase::Any => {
@@ -81,12 +81,10 @@ impl LocationTable {
             let (position, mut outdated) = (of_block[0].0, 0_u32);
             let wanted = of_block.iter().fold(0, |mask, (_, bits)| mask | bits);
             self.ports.blocks[position].read(wanted, |bit, known| {
+                counted(text(known.node), PortCount::Lowered);
                 match records.binary_search_by_key(&known.port, |record| record.port) {
                     Ok(index) if records[index] == known => is_new[index] = false,
-                    Ok(_) | Err(_) => {
-                        outdated |= bit;
-                        counted(text(known.node), PortCount::Lowered);
-                    }
+                    Ok(_) | Err(_) => outdated |= bit,
                 }
             });
             if outdated != 0 {
@@ -97,38 +95,40 @@ impl LocationTable {
                 sparse.extend((block.live.count_ones() < LIVE_MIN).then_some(position));
             }
         }
-        let added: Vec<&Record<'_>> = records.iter().zip(is_new).filter_map(|(it, new)| new.then_some(it)).collect();
-        added.iter().for_each(|record| counted(text(record.node), PortCount::Raised));
-        self.ports.len += added.len();
+        if !affected.is_empty() {
+            let mut is_new = is_new.into_iter();
+            records.retain(|_| is_new.next() == Some(true));
+        }
+        self.ports.len += records.len();
         if self.ports.is_empty() {
             *self = LocationTable::default();
-        } else if !added.is_empty() || !sparse.is_empty() {
-            self.append(sparse, &added);
+        } else if !records.is_empty() || !sparse.is_empty() {
+            self.append(sparse, &records);
         }
-        has_removed || !added.is_empty()
+        has_removed || !records.is_empty()
     }
 
     /// Writes the ports of the open block and of the blocks at `sparse`, and then `added`, into new blocks.
-    fn append(&mut self, mut sparse: Vec<usize>, added: &[&Record<'_>]) {
-        if let Some(open) = self.open.take().filter(|open| !sparse.contains(open)) {
-            sparse.push(open);
+    fn append(&mut self, mut sparse: Vec<usize>, added: &[Record<'_>]) {
+        let open = self.open.take();
+        sparse.retain(|position| Some(*position) != open);
+        // The ports of the open block come first and get its position again, so their hints stay valid.
+        let indexed = open.map_or(0, |open| self.ports.blocks[open].live.count_ones() as usize);
+        let mut dissolved = RecordBuffer::default();
+        for position in open.iter().chain(&sparse) {
+            dissolved.add(&std::mem::take(&mut self.ports.blocks[*position]));
         }
-        let dissolved: Vec<Block> = sparse.iter().map(|at| std::mem::take(&mut self.ports.blocks[*at])).collect();
-        self.free.extend(sparse);
-        let mut builder = BlockBuilder::default();
-        let mut push = |record: &Record<'_>| {
-            builder.push(record);
-            if builder.count() == BLOCK_PORTS {
-                self.store(builder.finish());
-            }
-        };
-        dissolved.iter().for_each(|block| block.read(block.live, |_, record| push(&record)));
-        for &record in added {
-            push(record);
+        self.free.extend(sparse.into_iter().chain(open));
+        let mut first: Vec<Record<'_>> = dissolved.records().collect();
+        let (filling, rest) = added.split_at(added.len().min(first.len().next_multiple_of(BLOCK_PORTS) - first.len()));
+        first.extend_from_slice(filling);
+        let (mut positions, mut buffer) = (Vec::new(), Vec::with_capacity(BLOCK_BYTES_USUAL));
+        for records in first.chunks(BLOCK_PORTS).chain(rest.chunks(BLOCK_PORTS)) {
+            let position = self.store(Block::of(records, &mut buffer));
+            self.open = (records.len() < BLOCK_PORTS).then_some(position);
+            positions.push(position);
         }
-        if builder.count() > 0 {
-            self.open = Some(self.store(builder.finish()));
-        }
+        self.index(&positions, indexed, first.len() + rest.len());
     }
 
     /// Adds a block, and returns its position.
@@ -140,16 +140,23 @@ impl LocationTable {
         } else {
             blocks[position] = block;
         }
-        if blocks.len() > SCANNED_BLOCKS_MAX {
-            let mut unindexed = position..position + 1;
-            if !self.hints.can_take(BLOCK_PORTS) {
-                (self.hints, unindexed) = (Hints::sized_for(self.ports.len), 0..blocks.len());
-            }
-            for at in unindexed {
-                blocks[at].ports().for_each(|(_, port)| self.hints.insert(port, at));
-            }
-        }
         position
+    }
+
+    /// Adds hints for the `count` ports of the blocks at `positions`, except for the first `indexed` ones.
+    fn index(&mut self, positions: &[usize], indexed: usize, count: usize) {
+        let blocks = &self.ports.blocks;
+        if blocks.len() <= SCANNED_BLOCKS_MAX {
+            return;
+        }
+        let ports = |position: usize| blocks[position].ports().map(move |(_, port)| (port, position));
+        if self.hints.can_take(count - indexed, blocks.len()) {
+            let new = positions.iter().copied().flat_map(ports).skip(indexed);
+            new.for_each(|(port, position)| self.hints.insert(port, position));
+        } else {
+            self.hints = Hints::sized_for(self.ports.len, blocks.len());
+            (0..blocks.len()).flat_map(ports).for_each(|(port, position)| self.hints.insert(port, position));
+        }
     }
 }
 

@@ -70,7 +70,7 @@ proptest! {
                 update(UpdateBase::Any, &[], &ids)
             };
             let changed = table.apply(&next, |node, change| match change {
-                PortCount::Raised => *counts.entry(node.to_owned()).or_default() += 1,
+                PortCount::Raised(ports) => *counts.entry(node.to_owned()).or_default() += ports as usize,
                 PortCount::Lowered => *counts.get_mut(node).unwrap() -= 1,
             });
             prop_assert_eq!((changed, table.ports().len()), (expected != expected_before, expected.len()));
@@ -97,7 +97,7 @@ fn large_table_is_compact_and_changes_stay_local() {
         assert!(table.apply(&update(UpdateBase::Any, &ports, &[]), |_, _| {}));
     }
     let bytes = |ports: &PortTable| ports.blocks.iter().map(|block| block.bytes.len()).sum::<usize>();
-    assert!(bytes(table.ports()) < 20_000 * 36, "{}", bytes(table.ports()));
+    assert!(bytes(table.ports()) < 20_000 * 32, "{}", bytes(table.ports()));
 
     let before = table.ports().clone();
     table.apply(&update(UpdateBase::Any, &[location(20_000, 1)], &[port(777)]), |_, _| {});
@@ -109,6 +109,19 @@ fn large_table_is_compact_and_changes_stay_local() {
     table.apply(&update(UpdateBase::Any, &[], &most), |_, _| {});
     assert!(bytes(table.ports()) < 1001 * 50, "removed ports release their memory");
     assert!((0..=20_000).step_by(20).all(|number| table.get(port(number)).is_some()));
+}
+
+#[test]
+fn ports_that_arrive_one_by_one_are_found() {
+    let mut table = LocationTable::default();
+    for number in 0..700 {
+        let gone = if number % 3 == 2 { vec![port(number - 1)] } else { Vec::new() };
+        let packed = update(UpdateBase::Since(1), &[location(number, 1)], &gone).into_message();
+        table.apply(&LocationUpdate::decode(packed, "other").unwrap(), |_, _| {});
+    }
+    for number in 0..700 {
+        assert_eq!(table.get(port(number)), (number % 3 != 1).then(|| location(number, 1)));
+    }
 }
 
 #[test]

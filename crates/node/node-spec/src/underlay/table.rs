@@ -99,10 +99,10 @@ impl PeerTable {
         self.peers_mut().put(record.clone());
     }
 
-    /// Notes one more port on `node`.
-    pub fn acquire(&mut self, node: &str) {
+    /// Notes this many more `ports` on `node`.
+    pub fn acquire(&mut self, node: &str, ports: u32) {
         let position = self.find_or_add(node);
-        *self.references_mut(position) += 1;
+        *self.references_mut(position) += ports;
     }
 
     /// Notes one port less on `node`.

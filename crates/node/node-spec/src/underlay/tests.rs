@@ -28,7 +28,7 @@ fn table_with(records: &[PeerRecord]) -> PeerTable {
     let mut table = PeerTable::default();
     for record in records {
         table.describe(record);
-        table.acquire(record.name());
+        table.acquire(record.name(), 1);
     }
     table.set_underlay(own(1, true));
     assert!(table.finish().transport);
@@ -67,14 +67,14 @@ fn records_are_shared_and_truncation_is_an_error() {
 fn peer_is_dropped_with_its_last_port() {
     let mut table = table_with(&[record("a", 1, Some(address(1))), record("a", 1, Some(address(1)))]);
     let before = Arc::clone(table.underlay());
-    table.acquire("a");
+    table.acquire("a", 1);
     table.release("a");
     assert!(Arc::ptr_eq(&before, table.underlay()), "a count is no change");
     table.describe(&record("own", 1, Some(address(0))));
     table.release("a");
     assert_eq!((table.finish(), names(&table)), (PeerChanges::default(), vec!["a"]));
     table.release("a");
-    table.acquire("a");
+    table.acquire("a", 1);
     assert_eq!(table.finish(), PeerChanges::default());
     assert_eq!(names(&table), ["a"], "one port has replaced another within a request");
     table.release("a");
@@ -125,7 +125,7 @@ fn listed_peers_in_use_survive_the_new_format() {
         Underlay { peers, ..own(1, true) }
     };
     let mut table = PeerTable::default();
-    table.acquire("a");
+    table.acquire("a", 1);
     table.set_underlay(listed(&["b"]));
     table.set_underlay(listed(&["a", "b"]));
     assert!(table.finish().transport);
@@ -145,7 +145,7 @@ fn saved_underlay_is_restored_for_its_networks() {
     let saved = Underlay::try_from(message::Underlay::from(&**table.underlay())).unwrap();
     assert_eq!(saved, **table.underlay());
     let mut restored = PeerTable::new(saved);
-    restored.acquire("b");
+    restored.acquire("b", 1);
     restored.finish();
     assert_eq!(names(&restored), ["b"]);
     assert!(!restored.underlay().peers.is_complete());
