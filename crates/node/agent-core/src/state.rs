@@ -11,6 +11,9 @@ use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
 use crate::status::{Outcome, PowerState};
 
+/// The usual size of a guest with its port in a compacted log.
+const GUEST_BYTES_USUAL: u64 = 2048;
+
 /// A guest of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Guest {
@@ -167,7 +170,8 @@ impl State {
     /// A port described just as its guest or NIC was removed stays forgotten.
     fn port(&mut self, port: &VersionedState<PortState>) {
         if self.has_nic(&port.value) {
-            self.described.port(port);
+            let metadata = port.value.metadata.sharing(&self.guests[&port.value.guest].spec);
+            self.described.port(&VersionedState::new(port.revision, PortState { metadata, ..(*port.value).clone() }));
         }
     }
 
@@ -344,6 +348,11 @@ impl State {
         let Operation { created, epoch, step, ended } = self.operations.get(&operation)?;
         let ended = ended.iter().map(|(step, outcome)| (*step, outcome.clone())).collect();
         Some(Entry::Operation { operation, created: *created, epoch: *epoch, step: *step, ended })
+    }
+
+    /// An estimate of the size that its guests have in a compacted log.
+    pub fn estimated_bytes(&self) -> u64 {
+        self.guests.len() as u64 * GUEST_BYTES_USUAL
     }
 
     /// The entries that a compacted log needs to reproduce this state.

@@ -61,8 +61,7 @@ pub(crate) struct Document {
 
 impl Tree {
     pub(crate) fn new(documents: &Documents) -> Tree {
-        let entry = |(path, content): (&str, &[u8])| (normal(path), Bytes::copy_from_slice(content));
-        Tree(documents.iter().map(entry).collect())
+        Tree(documents.iter().map(|(path, content)| (normal(path), Bytes::from(content.into_owned()))).collect())
     }
 
     /// The document at `path`, or its directory listing.

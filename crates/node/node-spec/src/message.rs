@@ -43,7 +43,7 @@ pub(crate) fn parse<T: FromStr>(text: &str) -> Result<T> {
 }
 
 pub(crate) fn parse_all<T: FromStr>(texts: &[String]) -> Result<Vec<T>> {
-    texts.iter().map(|text| parse(text)).collect()
+    collect_tightly(texts.iter().map(|text| parse(text)))
 }
 
 pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>> {
@@ -52,7 +52,16 @@ pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>> {
 
 /// Decodes a repeated field.
 pub fn all<M, T: TryFrom<M, Error = DecodeError>>(messages: Vec<M>) -> Result<Vec<T>> {
-    messages.into_iter().map(T::try_from).collect()
+    collect_tightly(messages.into_iter().map(T::try_from))
+}
+
+/// Collects without spare capacity. `collect` would reuse the larger buffer of the messages, which a node then retains.
+fn collect_tightly<T>(results: impl ExactSizeIterator<Item = Result<T>>) -> Result<Vec<T>> {
+    let mut values = Vec::with_capacity(results.len());
+    for result in results {
+        values.push(result?);
+    }
+    Ok(values)
 }
 
 pub(crate) fn to_u16(value: u32) -> Result<u16> {

@@ -1,5 +1,6 @@
 //! A guest's port on its node.
 
+use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::VersionedState;
+use crate::documents::Documents;
 use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
 use crate::router::FloatingAddress;
@@ -151,9 +153,9 @@ impl DhcpOption {
 impl From<&VersionedState<PortState>> for message::PortState {
     fn from(port: &VersionedState<PortState>) -> message::PortState {
         let value = &port.value;
-        let document = |(path, content): (&str, &[u8])| message::MetadataFile {
+        let document = |(path, content): (&str, Cow<'_, [u8]>)| message::MetadataFile {
             path: path.to_owned(),
-            content: Bytes::copy_from_slice(content),
+            content: content.into_owned().into(),
         };
         let option = |option: &DhcpOption| message::DhcpOption {
             code: option.code.into(),
@@ -212,65 +214,6 @@ impl TryFrom<message::PortState> for VersionedState<PortState> {
     }
 }
 
-/// Metadata service documents, by path without the leading slash. Stored in one allocation: a node of a large cell
-/// holds thousands of them and reads them only when it sets up a network.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Documents(Box<[u8]>);
-
-/// The paths that every port has. Each is stored as `u32::MAX` less its index, in place of a length and a text.
-const COMMON_PATHS: [&str; 11] = [
-    "openstack/latest/meta_data.json",
-    "openstack/latest/network_data.json",
-    "openstack/latest/vendor_data.json",
-    "openstack/latest/vendor_data2.json",
-    "openstack/latest/password",
-    "latest/meta-data/instance-id",
-    "latest/meta-data/hostname",
-    "latest/meta-data/local-hostname",
-    "latest/meta-data/instance-type",
-    "latest/meta-data/placement/availability-zone",
-    "latest/meta-data/local-ipv4",
-];
-/// Enough for the documents of a server without user data.
-const DOCUMENTS_BYTES_USUAL: usize = 2048;
-
-impl Documents {
-    /// The documents in insertion order: path and content.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let mut rest = &*self.0;
-        let mut chunk = move || {
-            let (length, tail) = rest.split_first_chunk::<4>()?;
-            let length = u32::from_le_bytes(*length);
-            let (chunk, tail) = match COMMON_PATHS.get((u32::MAX - length) as usize) {
-                Some(path) => (path.as_bytes(), tail),
-                None => tail.split_at_checked(length as usize)?,
-            };
-            rest = tail;
-            Some(chunk)
-        };
-        std::iter::from_fn(move || Some((std::str::from_utf8(chunk()?).ok()?, chunk()?)))
-    }
-}
-
-impl<P: AsRef<str>, C: AsRef<[u8]>> FromIterator<(P, C)> for Documents {
-    fn from_iter<I: IntoIterator<Item = (P, C)>>(documents: I) -> Documents {
-        let mut bytes = Vec::with_capacity(DOCUMENTS_BYTES_USUAL);
-        for (path, content) in documents {
-            let common = COMMON_PATHS.iter().position(|common| *common == path.as_ref());
-            if let Some(index) = common {
-                bytes.extend_from_slice(&(u32::MAX - index as u32).to_le_bytes());
-            }
-            for chunk in common.is_none().then(|| path.as_ref().as_bytes()).into_iter().chain([content.as_ref()]) {
-                let length = u32::try_from(chunk.len()).expect("messages are smaller than 4 GiB");
-                bytes.extend_from_slice(&length.to_le_bytes());
-                bytes.extend_from_slice(chunk);
-            }
-        }
-        // A copy, because the allocator does not shrink a block in place.
-        Documents(bytes.as_slice().into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,13 +221,6 @@ mod tests {
     fn check(name: &str, value: &str, expected: Option<(u8, &[u8])>) {
         let option = DhcpOption::parse(name, value).ok().flatten().map(|option| (option.code, option.value));
         assert_eq!(option, expected.map(|(code, value)| (code, value.to_vec())), "{name} {value}");
-    }
-
-    #[test]
-    fn documents_retain_common_and_other_paths_in_order() {
-        let given: [(&str, &[u8]); 4] =
-            [(COMMON_PATHS[10], b"10.0.0.7"), ("latest/user-data", b"\xff"), (COMMON_PATHS[0], b""), ("", b"x")];
-        assert_eq!(given.into_iter().collect::<Documents>().iter().collect::<Vec<_>>(), given);
     }
 
     #[test]
