@@ -1,7 +1,7 @@
 //! The write-ahead log of an agent process.
 //!
 //! One task writes: it takes all pending appends, makes them durable with one sync, and notifies each node. Between two
-//! writes it compacts the log if that has grown; the nodes have then applied exactly the log's content, so their states
+//! writes it compacts the log if most of that is outdated; the nodes have then applied exactly the log's content, so their states
 //! can replace it.
 //!
 //! Under load the syncs are spaced, so that their cost does not grow with the speed of the disk.
@@ -30,9 +30,10 @@ use crate::signature_log::SignatureLog;
 
 /// The log of the process.
 pub(crate) const LOG: &str = "agent.wal";
-/// After a batch of this many appends, the next one begins no sooner than [`BUSY_INTERVAL`] after it began.
+/// A batch of at least this many appends delays the next one, counted from its own start.
 const BUSY_APPENDS: usize = 3;
-const BUSY_INTERVAL: Duration = Duration::from_millis(2);
+const INTERVAL_PER_APPEND: Duration = Duration::from_micros(600);
+const INTERVAL_MAX: Duration = Duration::from_millis(5);
 
 /// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +71,23 @@ pub struct Journal {
 
 enum Member {
     /// In the log but not started in this process; its state is retained unchanged.
-    Inactive(Box<State>),
+    Inactive(Arc<State>),
     Active(Weak<Node>),
+}
+
+/// The state of a member. It stays readable while the process shuts down, when a compaction may still be running.
+enum MemberState {
+    Logged(Arc<State>),
+    Running(Arc<Node>),
+}
+
+impl MemberState {
+    fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        match self {
+            MemberState::Logged(state) => read(state),
+            MemberState::Running(node) => node.read_state(read),
+        }
+    }
 }
 
 struct Write {
@@ -111,7 +127,7 @@ impl Journal {
             signatures: Mutex::new(signatures),
             wake: Notify::new(),
             members: Mutex::new(
-                states.into_iter().map(|(node, state)| (node, Member::Inactive(Box::new(state)))).collect(),
+                states.into_iter().map(|(node, state)| (node, Member::Inactive(Arc::new(state)))).collect(),
             ),
             failure: Mutex::default(),
             healthy: Semaphore::new(0),
@@ -161,10 +177,10 @@ impl Journal {
         failure.unwrap_or(DiskError::Failed { log: LOG.into(), reason: "the log was closed".into() })
     }
 
-    /// The logged state of `node`, for its start.
-    pub(crate) fn take(&self, node: &str) -> State {
-        match self.members.lock().remove(node) {
-            Some(Member::Inactive(state)) => *state,
+    /// A copy of the logged state of `node`, for its start. A compaction needs the original until the node has joined.
+    pub(crate) fn logged_state(&self, node: &str) -> State {
+        match self.members.lock().get(node) {
+            Some(Member::Inactive(state)) => State::clone(state),
             Some(Member::Active(_)) | None => State::default(),
         }
     }
@@ -181,7 +197,7 @@ impl Journal {
     }
 
     async fn write(self: Arc<Self>) {
-        // The log's size after the last compaction; 0: not known yet.
+        // The size of the compacted log, as last measured or estimated; 0: not known yet.
         let mut live_bytes = 0;
         let mut not_before: Option<Mono> = None;
         loop {
@@ -197,12 +213,17 @@ impl Journal {
                 continue;
             }
             let batch = std::mem::take(&mut *self.waiting.lock());
-            not_before = (batch.len() >= BUSY_APPENDS).then(|| self.world.now() + BUSY_INTERVAL);
+            let interval = INTERVAL_PER_APPEND.saturating_mul(batch.len() as u32).min(INTERVAL_MAX);
+            not_before = (batch.len() >= BUSY_APPENDS).then(|| self.world.now() + interval);
             if !self.write_batch(batch).await {
                 return;
             }
+            // A log that has grown with the guests holds little that is outdated.
             if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
-                match self.log.rewrite(self.live()).await {
+                live_bytes = live_bytes.max(self.estimated_bytes());
+            }
+            if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
+                match self.log.rewrite_from(Box::new(self.live())).await {
                     Ok(()) => {}
                     // On a full disk the old log remains; compaction is retried once it has doubled again.
                     Err(DiskError::Full { .. }) => self.signatures.lock().write_failed(),
@@ -272,28 +293,45 @@ impl Journal {
         self.healthy.close();
     }
 
-    fn live(&self) -> Vec<Bytes> {
+    fn states(&self) -> Vec<(String, MemberState)> {
+        let state = |member: &Member| match member {
+            Member::Inactive(state) => Some(MemberState::Logged(Arc::clone(state))),
+            Member::Active(node) => node.upgrade().map(MemberState::Running),
+        };
+        self.members.lock().iter().filter_map(|(name, member)| Some((name.clone(), state(member)?))).collect()
+    }
+
+    fn estimated_bytes(&self) -> u64 {
+        self.states().iter().map(|(_, state)| state.read(State::estimated_bytes)).sum()
+    }
+
+    /// The records of the compacted log. Each node is read when its records are needed, so no append may complete meanwhile.
+    fn live(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         let format = *self.format.borrow();
         let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
         records.append(&mut self.signatures.lock().take_retained());
-        let members = self.members.lock();
-        for (name, member) in members.iter() {
-            let mut add = |entries: Vec<Entry>| {
-                records.extend(entries.iter().map(|entry| agent_core::encode(name, entry)));
-            };
-            match member {
-                Member::Inactive(state) => add(state.live()),
-                Member::Active(node) => {
-                    if let Some(node) = node.upgrade() {
-                        add(node.live());
-                    }
-                }
-            }
-        }
-        records
+        records.into_iter().chain(self.states().into_iter().flat_map(|(name, state)| {
+            state.read(State::live).into_iter().map(move |entry| agent_core::encode(&name, &entry))
+        }))
     }
 }
 
 fn format_record(format: Format) -> Bytes {
     agent_core::encode("", &Entry::Format(format))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compaction_retains_a_node_that_is_starting() {
+        world_sim::run(async {
+            let (world, boot) = (world_sim::world(), agent_core::encode("n1", &Entry::Boot("first".into())));
+            world.disk().open_log(LOG).await.unwrap().0.append(vec![boot.clone()]).await.unwrap();
+            let journal = Journal::open(&world).await.unwrap();
+            assert_ne!(journal.logged_state("n1"), State::default());
+            assert!(journal.live().any(|record| record == boot));
+        });
+    }
 }

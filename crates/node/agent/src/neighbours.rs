@@ -160,10 +160,10 @@ impl NeighbourStore {
         (active, retained)
     }
 
-    fn snapshots(&self, is_packed: bool) -> Vec<Bytes> {
-        let (active, mut records) = self.members();
-        records.extend(active.into_iter().map(|(node, view)| encode_snapshot(node, view.snapshot(), is_packed)));
-        records
+    fn snapshots(&self, is_packed: bool) -> impl Iterator<Item = Bytes> + Send + use<> {
+        let (active, retained) = self.members();
+        let encode = move |(node, view): NamedView| encode_snapshot(node, view.snapshot(), is_packed);
+        retained.into_iter().chain(active.into_iter().map(encode))
     }
 
     fn snapshots_bytes(&self) -> u64 {
@@ -191,7 +191,7 @@ impl NeighbourStore {
             }
             let written = if needs_snapshots || agent_core::rewrite_due(self.log.bytes(), live_bytes) {
                 drop(records);
-                let written = self.log.rewrite(self.snapshots(is_packed)).await;
+                let written = self.log.rewrite_from(Box::new(self.snapshots(is_packed))).await;
                 live_bytes = live_bytes.max(self.log.bytes());
                 written
             } else {

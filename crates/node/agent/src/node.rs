@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 
 use agent_core::recording::RawRecording;
 use agent_core::{
-    Answer, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal, RemoteSnapshot,
-    StatusReport, Subject, SubjectId, Ticket,
+    Answer, CallId, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal,
+    RemoteSnapshot, State, StatusReport, Subject, SubjectId, Ticket,
 };
-use driver::{GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
+use driver::{GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
 use telemetry::{Cx, Span};
@@ -82,7 +82,7 @@ impl Node {
         if let Err(error) = config.files.clear(&config.scratch) {
             tracing::warn!(node = config.name, %error, "the exports of an earlier run cannot be removed");
         }
-        let state = journal.take(&config.name);
+        let state = journal.logged_state(&config.name);
         let is_new_boot = Core::needs_snapshot(&state, &config.boot_id);
         let snapshot = if is_new_boot { journal.neighbours.load(&config.name) } else { RemoteSnapshot::default() };
         let mut effects = Vec::new();
@@ -237,17 +237,39 @@ impl Node {
         self.inner.lock().core.state().live()
     }
 
+    pub(crate) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(self.inner.lock().core.state())
+    }
+
     pub(crate) fn open_recordings(&self) -> Vec<RawRecording> {
         self.inner.lock().core.open_recordings().cloned().collect()
     }
 
     fn feed_locked(self: &Arc<Self>, inner: &mut Inner, input: Input) {
+        let effects = self.decide(inner, input);
+        self.run(inner, effects);
+    }
+
+    fn decide(&self, inner: &mut Inner, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         inner.core.on(self.world.now(), input, &mut effects);
         for recording in inner.core.take_recordings() {
             self.journal.recordings.add(&self.source, self.world.wall(), recording);
         }
-        self.run(inner, effects);
+        effects
+    }
+
+    /// Makes a driver call. If its result leads only to a call of an action, that is made in the same task.
+    async fn call(self: Arc<Self>, mut id: CallId, mut caller: Caller, mut op: Op) {
+        loop {
+            let result = ops::call(&self.config, &self.blobs, caller, op).await;
+            let inner = &mut *self.inner.lock();
+            let mut effects = self.decide(inner, Input::Called(id, result));
+            let is_single = effects.len() == 1;
+            let next = effects.pop_if(|effect| is_single && matches!(effect, Effect::Call(_, Some(_), _)));
+            let Some(Effect::Call(next_id, subject, next_op)) = next else { return self.run(inner, effects) };
+            (id, caller, op) = (next_id, inner.caller(subject), next_op);
+        }
     }
 
     /// Starts every effect in order, without waiting for any.
@@ -259,14 +281,7 @@ impl Node {
                     self.journal.append(self, id, &entries, span);
                 }
                 Effect::Call(id, subject, op) => {
-                    let cx = subject.and_then(|subject| inner.contexts.get(&subject)).map(|(_, cx)| cx.clone());
-                    let operation = subject.and_then(|subject| inner.core.running_operation(subject));
-                    let caller = Caller { cx, subject, operation };
-                    let node = Arc::clone(self);
-                    self.world.spawn("agent driver call", async move {
-                        let result = ops::call(&node.config, &node.blobs, caller, op).await;
-                        node.feed(Input::Called(id, result));
-                    });
+                    self.world.spawn("agent driver call", Arc::clone(self).call(id, inner.caller(subject), op));
                 }
                 Effect::Find => {
                     let node = Arc::clone(self);
@@ -325,6 +340,11 @@ impl RemoteView for Node {
 }
 
 impl Inner {
+    fn caller(&self, subject: Option<SubjectId>) -> Caller {
+        let cx = subject.and_then(|subject| self.contexts.get(&subject)).map(|(_, cx)| cx.clone());
+        Caller { cx, subject, operation: subject.and_then(|subject| self.core.running_operation(subject)) }
+    }
+
     fn reply(&mut self, ticket: Ticket, answer: Answer) {
         let Some((subject, sender)) = self.commands.remove(&ticket) else { return };
         if self.contexts.get(&subject).is_some_and(|(latest, _)| *latest == ticket) {
