@@ -9,12 +9,14 @@ mod heading;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message;
 use proto::work::state::v1 as stored;
 use signing::operation::SignedOperation;
 use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 use telemetry::{SpanId, TraceId};
 use world::Wall;
 
+use crate::fields;
 use crate::name::Incarnation;
 
 pub use heading::Heading;
@@ -116,6 +118,15 @@ impl Operation {
     /// Its age: the revision that created it, given its entry.
     pub fn began_at(&self, entry: &store::Entry) -> Revision {
         self.began.unwrap_or(entry.created)
+    }
+
+    /// The operation in `entry`. Its input and its signature share the entry's memory.
+    pub(crate) fn in_entry(entry: &store::Entry) -> Result<Operation, DecodeError> {
+        let shared = || {
+            let message = entry.record()?.slice_ref(fields::message_of::<Operation>(entry)?);
+            Operation::from_stored(stored::Operation::decode(message).ok()?).ok()
+        };
+        shared().map_or_else(|| Operation::decode_entry(entry).map(|(operation, _)| operation), Ok)
     }
 }
 
@@ -223,12 +234,16 @@ pub struct JournalEntry {
 impl JournalEntry {
     /// All entries of `operation`.
     pub fn of(operation: OperationId) -> KeyRange {
-        KeyRange::prefix(format!("w/journal/{operation}/").as_bytes())
+        KeyRange::prefix(JournalEntry::key_text(operation, "").as_bytes())
     }
 
     /// The key of entry `number` of `operation`.
     pub fn key_at(operation: OperationId, number: u32) -> Key {
-        Key::from(format!("w/journal/{operation}/{number:06}"))
+        Key::from(JournalEntry::key_text(operation, &format!("{number:06}")))
+    }
+
+    fn key_text(operation: OperationId, number: &str) -> String {
+        [JournalEntry::TABLE, operation.as_uuid().hyphenated().encode_lower(&mut [0; 36]), "/", number].concat()
     }
 }
 
@@ -310,12 +325,12 @@ fn number_in(key: &Key) -> u32 {
 
 /// The key that a running operation holds on its subject.
 pub fn busy_key(subject: &str) -> Key {
-    Key::from(format!("w/busy/{subject}"))
+    Key::from(["w/busy/", subject].concat())
 }
 
 /// The key of the operation that waits for a subject.
 pub fn next_key(subject: &str) -> Key {
-    Key::from(format!("w/next/{subject}"))
+    Key::from(["w/next/", subject].concat())
 }
 
 fn id_bytes(id: OperationId) -> Bytes {
@@ -446,7 +461,7 @@ pub(crate) fn end(reader: &Reader<'_>, operation: &Operation, txn: &mut Txn) {
     for (key, _) in reader.range(JournalEntry::of(operation.id)) {
         txn.delete(key.clone());
     }
-    txn.delete(operation.key());
+    txn.delete(Operation::key_of(&operation.id));
     release(reader, &operation.subject, txn);
 }
 
@@ -495,6 +510,14 @@ fn release(reader: &Reader<'_>, subject: &str, txn: &mut Txn) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn journal_keys_match_the_keys_of_their_records() {
+        let id = OperationId::from_uuid(world::ids::uuid::Uuid::from_u128(0xab));
+        let key = JournalEntry::key_at(id, 7);
+        assert_eq!(key, JournalEntry::key_of(&format!("{id}/000007")));
+        assert_eq!(JournalEntry::of(id), KeyRange::prefix(format!("w/journal/{id}/").as_bytes()));
+    }
 
     #[test]
     fn a_journal_entry_survives_its_stored_form() {

@@ -38,10 +38,9 @@ use crate::period::AuthorityHash;
 use crate::queue::{Participant, Queues};
 use crate::record::{self, Heading, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
-use crate::workflow::Workflow;
+use crate::workflow::{FloorSource, Workflow};
 
 use admit::Admitter;
-use floor::Floor;
 pub use replay::Replayer;
 
 /// How long to wait after a failure before asking the store again.
@@ -104,7 +103,7 @@ pub struct Coordinator {
     admitter: Arc<Admitter>,
     active: Mutex<BTreeMap<OperationId, ActiveOperation>>,
     queues: Arc<Queues>,
-    floor: Floor,
+    floor: FloorSource,
     /// Paces the retries of all operations while the store does not answer.
     store_retries: RetryBudget,
     /// The same for steps that fail.
@@ -152,7 +151,7 @@ impl Coordinator {
             directory: Arc::clone(directory),
             workflows,
             queues: Queues::start(ring.world(), options.concurrent),
-            floor: Floor::default(),
+            floor: floor::source(view),
             store_retries: RetryBudget::new(STORE_RETRIES),
             step_retries: RetryBudget::default(),
             take_over: Mutex::new(TakeOver::new(&options.owner)),
@@ -379,7 +378,7 @@ impl Coordinator {
     /// an operation of this coordinator.
     async fn await_first_turn(&self, id: OperationId, changed: &Notify, participant: &Participant) {
         let lane = |reader: &Reader<'_>| {
-            let operation = Heading::of(reader.entry(&Operation::key_of(&id))?)?;
+            let operation = Heading::of(reader.entry_of::<Operation>(&id)?)?;
             (operation.owner == self.options.owner).then(|| {
                 let workflow = self.workflow_named(operation.kind, operation.version);
                 let is_urgent = order::is_urgent(participant.classify(&operation), &operation, workflow);

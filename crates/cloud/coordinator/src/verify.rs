@@ -8,7 +8,7 @@ use std::sync::Arc;
 use members::RemovedMember;
 use signing::operation::OperationClaims;
 use signing::{Refusal, SignerInfo, Verifier};
-use store::{Reader, Record, Revision};
+use store::{Reader, Revision};
 use world::Wall;
 
 use crate::period::SigningPeriod;
@@ -38,7 +38,7 @@ fn describes(claims: &OperationClaims, operation: &Operation) -> bool {
 
 /// Checks that the key of `signer` was valid for an operation that was created at revision `created`.
 pub(crate) fn check_key(reader: &Reader<'_>, signer: &SignerInfo, created: Revision, now: Wall) -> Result<(), Refusal> {
-    let removal = reader.entry(&RemovedMember::key_of(&signer.certificate_key));
+    let removal = reader.entry_of::<RemovedMember>(&signer.certificate_key);
     let was_removed = removal.is_some_and(|removal| removal.created < created);
     let period = SigningPeriod::read(reader).ok().flatten();
     let was_valid = period.is_none_or(|(period, revision)| was_valid((&period, revision), signer, created, now));

@@ -14,7 +14,7 @@ use signing::Signer;
 use signing::operation::SignedOperation;
 use store::{DecodeError, ReadError, Reader, Revision, Txn};
 use telemetry::Cx;
-use world::Wall;
+use world::{Wall, inputs};
 
 use crate::queue::{CommandSlot, Participant};
 use crate::record::{Epoch, OperationId};
@@ -28,6 +28,9 @@ pub enum Effect {
     Call,
 }
 
+/// Returns the age of the oldest unfinished operation; `None` if there is none.
+pub(crate) type FloorSource = Arc<dyn Fn() -> Option<Revision> + Send + Sync>;
+
 /// The context of a step. A step takes the store, peers, time and randomness only from here, so that it can be replayed.
 pub struct StepCx {
     /// Trace, request id and deadline.
@@ -36,8 +39,6 @@ pub struct StepCx {
     pub operation: OperationId,
     /// The age of the operation: the revision that created it.
     pub created: Revision,
-    /// The age of the oldest unfinished operation.
-    pub floor: Revision,
     /// The owner's fencing token.
     pub epoch: Epoch,
     /// The resource that the operation changes.
@@ -64,9 +65,15 @@ pub struct StepCx {
     /// Guards to hold until the outcome of this attempt's transaction is known.
     pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
     pub(crate) participant: Arc<Participant>,
+    pub(crate) floor: FloorSource,
 }
 
 impl StepCx {
+    /// The age of the oldest unfinished operation.
+    pub fn floor(&self) -> Revision {
+        Revision::from_u64(inputs::read("oldest operation", || (self.floor)().unwrap_or(self.created).as_u64()))
+    }
+
     /// Holds `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.
     pub fn hold(&self, guard: impl std::any::Any + Send) {
         self.guards.lock().push(Box::new(guard));

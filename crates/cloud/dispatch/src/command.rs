@@ -8,9 +8,8 @@ use node_spec::{GuestId, VolumeId};
 use nodes::NodeSessions;
 use placement::Node;
 use proto::agent::v1 as wire;
-use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
-use rpc::Verdict;
+use rpc::{EncodedRequest, Verdict};
 use signing::command::{Basis, SignedCommand};
 use store::Reader;
 
@@ -19,6 +18,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The method that carries commands.
 const PERFORM: &str = "/mainstay.agent.v1.AgentService/Perform";
+
+/// The usual size of a command's signature, with the certified key and the claims of its operation.
+const SIGNATURE_BYTES: usize = 2048;
 
 /// How long to wait for the response to a command before resending it.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,17 +96,21 @@ impl Command {
             operation: Bytes::copy_from_slice(cx.operation.as_uuid().as_bytes()),
             epoch: cx.epoch.as_u64(),
             step: cx.command_number,
-            floor: cx.floor.as_u64(),
+            floor: cx.floor().as_u64(),
             created: cx.created.as_u64(),
         });
-        request.signature = sessions.sign_batched(node, &request, Basis::of_operation(cx.signature.as_deref())).await;
+        // The same bytes are signed, recorded and sent.
+        let encoded = EncodedRequest::new(&request, SIGNATURE_BYTES);
+        drop(request);
+        let signature = sessions.sign_batched(node, &encoded, Basis::of_operation(cx.signature.as_deref())).await;
         // The command gets a fresh deadline: the step may have waited for long.
         let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
         let channel = || cx.peers.channel(&target, &call);
-        let perform = |request: wire::PerformRequest| async move {
-            AgentServiceClient::new(channel()).perform(request).await.map(|response| response.into_inner())
+        let perform = |mut encoded: EncodedRequest<wire::PerformRequest>| {
+            encoded.append(&wire::PerformRequest { signature, ..<_>::default() });
+            channel().unary(PERFORM, encoded)
         };
-        match Box::pin(recording::call(&target, PERFORM, request, perform)).await.map_err(rpc::Error::from) {
+        match recording::call(&target, PERFORM, encoded, perform).await.map_err(rpc::Error::from) {
             Ok(response) => Ok(CommandOutcome::Done(response)),
             Err(error) => match error.verdict {
                 // Steps store the reason, and an empty one would read as success.
@@ -184,8 +190,11 @@ impl CommandOutcome {
 /// for the node.
 pub async fn agent(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<rpc::Target> {
     cx.end_turn();
+    if let Some(target) = sessions.target(node) {
+        return Some(target);
+    }
     // After an agent or a coordinator restarts, they need a moment to reconnect.
-    cx.cx.world().timeout(CONNECT_TIMEOUT, sessions.arrival(node)).await.ok()
+    Box::pin(cx.cx.world().timeout(CONNECT_TIMEOUT, sessions.arrival(node))).await.ok()
 }
 
 /// Whether `node` names a node that belongs to the cell.

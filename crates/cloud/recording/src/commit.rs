@@ -2,8 +2,8 @@
 
 use std::future::Future;
 
+use proto::recording::v1::CommitOutcome;
 use proto::recording::v1::event::Kind;
-use proto::recording::v1::{self as wire, CommitOutcome};
 use store::{CommitError, Key, Revision, Txn};
 
 use crate::tape::Tape;
@@ -44,8 +44,7 @@ pub async fn commit(
         None => describe(live.await),
     };
     if let Some(tape) = tape {
-        let result = wire::Commit { outcome: outcome.into(), detail: detail.clone(), ..<_>::default() };
-        tape.log().complete(slot, &Kind::Commit(result));
+        tape.log().complete_commit(slot, outcome, &detail);
     }
     match outcome {
         CommitOutcome::Unspecified => std::future::pending().await,

@@ -24,6 +24,6 @@ mod view;
 pub use calls::{call, peers};
 pub use clock::{backoff, world_of};
 pub use commit::{CommitFailure, commit};
-pub use recorder::{OperationRecording, Query, Recorder, SubjectName};
+pub use recorder::{DescribeOperation, OperationRecording, Query, Recorder, SubjectName};
 pub use tape::Tape;
 pub use view::RecordedView;

@@ -19,12 +19,15 @@ const EVENTS_MAX: usize = 4096;
 const BYTES_MAX: usize = 4 << 20;
 /// The initial size of the buffer, which suffices for a step of an ordinary boot.
 const BYTES_USUAL: usize = 8 << 10;
+/// An entry of a read is omitted if it repeats one of this many before it.
+const REPEATS_WITHIN: usize = 16;
 /// The slot of an event that was not retained.
 const NO_SLOT: usize = usize::MAX;
 
 /// The numbers of the fields of [`wire::Event`].
 const READ: u32 = 1;
 const CALL: u32 = 2;
+const INPUT: u32 = 3;
 const COMMIT: u32 = 5;
 
 /// A transition as it is retained in memory.
@@ -45,6 +48,24 @@ impl EventLog {
     /// The log of `transition`, which has no events yet.
     pub(crate) fn new(transition: wire::Transition) -> EventLog {
         EventLog { transition, parts: Vec::with_capacity(BYTES_USUAL), ..EventLog::default() }
+    }
+
+    /// Empties it for the transition that begins at `before`, and retains its memory.
+    pub(crate) fn restart(&mut self, before: wire::Position, began_us: u64) {
+        let EventLog { transition, random, parts, slots, last_read, error } = self;
+        let wire::Transition { mut monotonic_ns, mut wall_us, .. } = std::mem::take(transition);
+        monotonic_ns.clear();
+        wall_us.clear();
+        *transition = wire::Transition { before: Some(before), began_us, monotonic_ns, wall_us, ..<_>::default() };
+        random.clear();
+        parts.clear();
+        parts.reserve(BYTES_USUAL);
+        (*slots, *last_read, *error) = (0, None, None);
+    }
+
+    /// Whether its buffer has not shrunk, and has doubled at most once.
+    pub(crate) fn has_usual_size(&self) -> bool {
+        (BYTES_USUAL..=2 * BYTES_USUAL).contains(&self.parts.capacity())
     }
 
     /// Appends an event, and returns its slot.
@@ -94,9 +115,34 @@ impl EventLog {
         self.append(slot, |out| nested(CALL, out, |out| nested(4, out, |out| response.encode_raw(out))));
     }
 
+    /// Appends an input that has no value yet.
+    pub(crate) fn push_input(&mut self, name: &str) -> usize {
+        self.begin(|out| nested(INPUT, out, |out| write_bytes(1, name.as_bytes(), out)))
+    }
+
+    /// Sets the value of the input in `slot`.
+    pub(crate) fn complete_input(&mut self, slot: usize, texts: &[String]) {
+        self.append(slot, |out| {
+            nested(INPUT, out, |out| {
+                write_number(2, 1, out);
+                texts.iter().for_each(|text| write_bytes(3, text.as_bytes(), out));
+            });
+        });
+    }
+
     /// Appends a commit that has no outcome yet; without `txn`, one that repeats an earlier transaction.
     pub(crate) fn push_commit(&mut self, txn: Option<&Txn>) -> usize {
         self.begin(|out| nested(COMMIT, out, |out| txn.into_iter().for_each(|txn| write_txn(txn, out))))
+    }
+
+    /// Sets the outcome of the commit in `slot`.
+    pub(crate) fn complete_commit(&mut self, slot: usize, outcome: wire::CommitOutcome, detail: &str) {
+        self.append(slot, |out| {
+            nested(COMMIT, out, |out| {
+                write_number(3, outcome as u64, out);
+                write_bytes(4, detail.as_bytes(), out);
+            });
+        });
     }
 
     /// Removes the latest read and the events after it.
@@ -208,7 +254,11 @@ fn write_number(number: u32, value: u64, out: &mut Vec<u8>) {
 fn write_read(revision: Revision, read_set: &ReadSet<'_>, out: &mut Vec<u8>) {
     write_number(1, 1, out);
     write_number(3, revision.as_u64(), out);
-    for (key, entry) in &read_set.entries {
+    for (index, (key, entry)) in read_set.entries.iter().enumerate() {
+        let earlier = &read_set.entries[index.saturating_sub(REPEATS_WITHIN)..index];
+        if earlier.iter().any(|(_, other)| std::ptr::eq(*other, *entry)) {
+            continue;
+        }
         nested(4, out, |out| {
             write_bytes(1, key.as_bytes(), out);
             match &entry.value {
@@ -299,8 +349,10 @@ mod tests {
         assert_eq!(kinds(&log), [Kind::Read(wire::Read::default())]);
         for _ in 0..2 {
             state.read(|reader| {
-                let (_, read_set) = reader
-                    .observed(|reader| (reader.range(KeyRange::prefix(b"a/")).count(), reader.counter(&key("b"))));
+                let (_, read_set) = reader.observed(|reader| {
+                    let count = reader.range(KeyRange::prefix(b"a/")).count();
+                    (count, reader.entry(&key("a/1")).is_some(), reader.counter(&key("b")))
+                });
                 log.complete_read(slot, modified, &read_set);
             });
         }
@@ -328,7 +380,7 @@ mod tests {
         let mut log = EventLog::default();
         let (commit, call) = (log.push_commit(Some(&txn)), log.push_call("agent/n1", "/Method", &"x".to_owned()));
         log.complete_call(call, &());
-        log.complete(commit, &Kind::Commit(wire::Commit { outcome: 2, detail: "b".into(), ..<_>::default() }));
+        log.complete_commit(commit, wire::CommitOutcome::Conflict, "b");
         let requires = |key: &'static str, it| wire::Precondition { key: key.into(), condition: Some(it) };
         let change = |key: &'static str, operation, limit| wire::Change { key: key.into(), operation, limit };
         let commit = wire::Commit {
@@ -354,13 +406,33 @@ mod tests {
     #[test]
     fn discarded_read_leaves_results_of_earlier_events() {
         let mut log = EventLog::default();
-        let timer = log.push(&input("timer", false));
+        let timer = log.push_input("timer");
         log.push_read();
         log.push(&input("later", true));
-        log.complete(timer, &input("", true));
+        log.complete_input(timer, &[]);
         log.discard_last_read();
         log.push(&input("next", false));
         assert_eq!(kinds(&log), [input("timer", true), input("next", false)]);
+    }
+
+    #[test]
+    fn restarted_log_has_nothing_of_its_earlier_transition() {
+        let (mut used, mut fresh) = (EventLog::default(), EventLog::default());
+        used.push(&Kind::Retry("busy".into()));
+        used.push_read();
+        used.add_reading(|transition, random| {
+            (transition.monotonic_ns, transition.wall_us, *random) = (vec![1], vec![2], vec![3]);
+        });
+        used.transition.is_truncated = true;
+        for log in [&mut used, &mut fresh] {
+            log.restart(wire::Position::default(), 7);
+            let slot = log.push_input("nodes");
+            log.complete_input(slot, &["n1".into(), String::new()]);
+            log.discard_last_read();
+        }
+        assert_eq!((used.snapshot(), used.error(), used.has_usual_size()), (fresh.snapshot(), None, true));
+        let values = vec!["n1".to_owned(), String::new()];
+        assert_eq!(kinds(&used), [Kind::Input(wire::Input { name: "nodes".into(), is_complete: true, values })]);
     }
 
     #[test]

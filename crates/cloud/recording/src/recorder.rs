@@ -22,6 +22,7 @@ use proto::recording::v1::{self as wire, Outcome};
 use tokio::sync::{Notify, OnceCell};
 use world::{Wall, World};
 
+use crate::log::EventLog;
 use crate::tape::Tape;
 use buffer::RecordingBuffer;
 use files::{Files, file_name};
@@ -31,6 +32,8 @@ const RUNNING_BYTES_MAX: usize = 256 << 20;
 /// The number of finished recordings in memory, and their size.
 const RECENT_MAX: usize = 256;
 const RECENT_BYTES_MAX: usize = 32 << 20;
+/// The most event logs of evicted recordings that wait to be used again.
+const SPARE_LOGS_MAX: usize = 256;
 /// The most recordings that wait to be written. In a mass failure, further ones stay in memory only.
 const UNSAVED_MAX: usize = 256;
 /// The pause after each write.
@@ -38,6 +41,10 @@ const WRITE_PAUSE: Duration = Duration::from_millis(25);
 
 /// Returns the name of the subject with this id, if the transition has read it.
 pub type SubjectName = fn(&str, &wire::Transition) -> Option<String>;
+
+/// Returns the ids in a recording's summary, and its operation, from the operation's stored record. It is called only for a
+/// recording that is read.
+pub type DescribeOperation = fn(&[u8]) -> (wire::Summary, Bytes);
 
 /// A selection of recordings.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +73,7 @@ pub struct Recorder {
     is_enabled: AtomicBool,
     running_bytes: AtomicUsize,
     memory: Mutex<Memory>,
+    spare_logs: Mutex<Vec<EventLog>>,
     folder: Option<PathBuf>,
     /// `None` if there is no usable folder.
     files: OnceCell<Option<Files>>,
@@ -105,6 +113,7 @@ impl Recorder {
             is_enabled: AtomicBool::new(true),
             running_bytes: AtomicUsize::new(0),
             memory: Mutex::default(),
+            spare_logs: Mutex::default(),
             folder,
             files: OnceCell::new(),
             write_due: Notify::new(),
@@ -116,13 +125,17 @@ impl Recorder {
         self.is_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
-    /// Begins a recording, unless recording is off or has no memory left. `describe` returns the summary and the operation's record.
-    pub fn begin(self: &Arc<Self>, describe: impl FnOnce() -> (wire::Summary, Bytes)) -> Option<OperationRecording> {
+    /// Begins a recording, unless recording is off or has no memory left.
+    pub fn begin(
+        self: &Arc<Self>,
+        record: Bytes,
+        has_predecessor: bool,
+        describe: DescribeOperation,
+    ) -> Option<OperationRecording> {
         if !self.is_enabled.load(Ordering::Relaxed) || !self.has_memory() {
             return None;
         }
-        let (summary, operation) = describe();
-        let shared = Arc::new(Mutex::new(RecordingBuffer::new(summary, operation, self.world.wall())));
+        let shared = Arc::new(Mutex::new(RecordingBuffer::new(record, has_predecessor, describe, self.world.wall())));
         let mut memory = self.memory.lock();
         memory.next_number += 1;
         let number = memory.next_number;
@@ -180,6 +193,15 @@ impl Recorder {
         redact::typed(&recording)
     }
 
+    /// Retains the event logs of an evicted recording for further transitions, unless it is still being read or saved.
+    fn recycle(&self, evicted: SharedBuffer) {
+        let Some(buffer) = Arc::into_inner(evicted) else { return };
+        let logs = buffer.into_inner().into_logs();
+        let mut spare = self.spare_logs.lock();
+        let space = SPARE_LOGS_MAX - spare.len();
+        spare.extend(logs.into_iter().filter(EventLog::has_usual_size).take(space));
+    }
+
     fn has_memory(&self) -> bool {
         self.running_bytes.load(Ordering::Relaxed) < RUNNING_BYTES_MAX
     }
@@ -216,7 +238,9 @@ pub struct OperationRecording {
 impl OperationRecording {
     /// Begins a transition, and returns its tape.
     pub fn begin_transition(&self, before: wire::Position) -> Arc<Tape> {
-        let tape = Tape::recording(before, self.recorder.world.wall().as_micros());
+        let mut log = self.recorder.spare_logs.lock().pop().unwrap_or_default();
+        log.restart(before, self.recorder.world.wall().as_micros());
+        let tape = Tape::recording(log);
         self.shared.lock().current = Some(Arc::clone(&tape));
         tape
     }
@@ -256,7 +280,6 @@ impl Drop for OperationRecording {
             self.save();
         }
         self.recorder.running_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        // Freed after the lock is released.
         let mut evicted = Vec::new();
         let mut memory = self.recorder.memory.lock();
         memory.running.remove(&self.number);
@@ -268,5 +291,7 @@ impl Drop for OperationRecording {
             memory.recent_bytes -= bytes;
             evicted.push(oldest);
         }
+        drop(memory);
+        evicted.into_iter().for_each(|oldest| self.recorder.recycle(oldest));
     }
 }

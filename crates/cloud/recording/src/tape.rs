@@ -17,22 +17,20 @@ use crate::script::Script;
 /// Records one transition, or replays one.
 pub struct Tape {
     written: Mutex<EventLog>,
-    script: Option<Mutex<Script>>,
+    script: Option<Box<Mutex<Script>>>,
 }
 
 impl Tape {
-    /// A tape that records the transition that begins at `before`.
-    pub fn recording(before: wire::Position, began_us: u64) -> Arc<Tape> {
-        let monotonic_ns = Vec::with_capacity(8);
-        let transition = wire::Transition { before: Some(before), began_us, monotonic_ns, ..<_>::default() };
-        Arc::new(Tape { written: Mutex::new(EventLog::new(transition)), script: None })
+    /// A tape that records into `log`.
+    pub(crate) fn recording(log: EventLog) -> Arc<Tape> {
+        Arc::new(Tape { written: Mutex::new(log), script: None })
     }
 
     /// A tape that takes its inputs from `recorded`. `indexes` are those of the cell's view.
     pub fn replaying(recorded: &wire::Transition, indexes: &[Index]) -> Arc<Tape> {
         let (number, began_us, before) = (recorded.number, recorded.began_us, recorded.before.clone());
         let transition = wire::Transition { number, began_us, before, ..<_>::default() };
-        let script = Some(Mutex::new(Script::new(recorded, indexes)));
+        let script = Some(Box::new(Mutex::new(Script::new(recorded, indexes))));
         Arc::new(Tape { written: Mutex::new(EventLog::new(transition)), script })
     }
 
@@ -81,7 +79,7 @@ impl Tape {
 
     /// The recorded inputs, in a replay.
     pub(crate) fn script(&self) -> Option<&Mutex<Script>> {
-        self.script.as_ref()
+        self.script.as_deref()
     }
 
     /// Appends an event, and returns its slot.
@@ -97,8 +95,8 @@ impl Tape {
 
 impl Inputs for Tape {
     fn begin(&self, name: &'static str) -> Source {
+        let Some(script) = self.script() else { return Source::Live(self.log().push_input(name)) };
         let input = wire::Input { name: Bytes::from_static(name.as_bytes()), ..<_>::default() };
-        let Some(script) = self.script() else { return Source::Live(self.push(&Kind::Input(input))) };
         let recorded = script.lock().next(name, |kind| {
             let Kind::Input(recorded) = kind else { return None };
             (recorded.name == input.name).then(|| recorded.clone())
@@ -109,6 +107,6 @@ impl Inputs for Tape {
     }
 
     fn complete(&self, slot: usize, texts: Vec<String>) {
-        self.log().complete(slot, &Kind::Input(wire::Input { is_complete: true, values: texts, ..<_>::default() }));
+        self.log().complete_input(slot, &texts);
     }
 }

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::{Either, select};
 use origin::Origin;
 use planted::Bug;
@@ -98,7 +99,7 @@ async fn load<'a>(
             return None;
         }
     }
-    let OperationRecords { operation, revision, created, journal, holds_subject } = found;
+    let OperationRecords { operation, encoded, revision, created, journal, holds_subject } = found;
     let on_refusal = coordinator.workflow(&operation).and_then(|workflow| workflow.on_refusal);
     let admission = coordinator.admitter.admit(id, &operation, revision, on_refusal).await;
     let Admission::Run(signature) = admission else { return None };
@@ -129,7 +130,8 @@ async fn load<'a>(
     participant.take_waited();
     // An earlier owner may have begun the step that comes next.
     let has_predecessor = !journal.is_empty() || !operation.epoch.is_first();
-    let recording = begin_recording(coordinator, &operation, has_predecessor);
+    let recording =
+        coordinator.options.recorder.as_ref().and_then(|recorder| recorder.begin(encoded, has_predecessor, describe));
     let machine = Machine {
         times: times.collect(),
         progress: Progress::replay(workflow.steps.len(), &journal).restored(operation.restores),
@@ -145,39 +147,36 @@ async fn load<'a>(
         failures: 0,
         participant,
         has_journalled_failure: false,
-        key: operation.key(),
+        key: Operation::key_of(&operation.id),
         trace: trace_of(coordinator, &operation),
         operation,
     };
     Some(Drive { machine, transitions: 0, recording })
 }
 
-fn begin_recording(
-    coordinator: &Coordinator,
-    operation: &Operation,
-    has_predecessor: bool,
-) -> Option<OperationRecording> {
-    coordinator.options.recorder.as_ref()?.begin(|| {
-        let summary = recorded::Summary {
-            operation: operation.id.to_string(),
-            kind: operation.kind.clone(),
-            subject: operation.subject.clone(),
-            request_id: operation.request_id.clone(),
-            trace: operation.trace.to_string(),
-            coordinator: operation.owner.clone(),
-            release: proto::release::VERSION.to_owned(),
-            epoch: operation.epoch.as_u64(),
-            has_predecessor,
-            ..recorded::Summary::default()
-        };
-        let unsigned = stored::Operation { signature: None, ..operation.to_stored() };
-        (summary, unsigned.encode_to_vec().into())
-    })
+/// The summary of an operation's recording, and its record without the signature.
+fn describe(encoded: &[u8]) -> (recorded::Summary, Bytes) {
+    let Ok(operation) = Operation::decode(encoded) else { return Default::default() };
+    let unsigned = stored::Operation { signature: None, ..operation.to_stored() };
+    let summary = recorded::Summary {
+        operation: operation.id.to_string(),
+        kind: operation.kind,
+        subject: operation.subject,
+        request_id: operation.request_id,
+        trace: operation.trace.to_string(),
+        coordinator: operation.owner,
+        release: proto::release::VERSION.to_owned(),
+        epoch: operation.epoch.as_u64(),
+        ..recorded::Summary::default()
+    };
+    (summary, unsigned.encode_to_vec().into())
 }
 
 /// The records of an operation, at one revision of the store.
 struct OperationRecords {
     operation: Operation,
+    /// As it is stored.
+    encoded: Bytes,
     revision: Revision,
     /// Its age.
     created: Revision,
@@ -188,11 +187,12 @@ struct OperationRecords {
 /// Waits for the store as long as necessary. Returns `None` if the operation has ended, or is unreadable.
 async fn read_operation(coordinator: &Coordinator, id: OperationId) -> Option<OperationRecords> {
     let read = |reader: &Reader<'_>| {
-        let Some(entry) = reader.entry(&Operation::key_of(&id)) else { return Ok(None) };
-        let (operation, revision) = Operation::decode_entry(entry)?;
+        let Some(entry) = reader.entry_of::<Operation>(&id) else { return Ok(None) };
+        let (operation, revision) = (Operation::in_entry(entry)?, entry.modified);
+        let encoded = entry.record().cloned().unwrap_or_default();
         let holds_subject = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
         let (created, journal) = (operation.began_at(entry), record::journal(reader, id));
-        Ok::<_, DecodeError>(Some(OperationRecords { operation, revision, created, journal, holds_subject }))
+        Ok::<_, DecodeError>(Some(OperationRecords { operation, encoded, revision, created, journal, holds_subject }))
     };
     loop {
         match coordinator.view.read_skipping_unreadable(read).await {

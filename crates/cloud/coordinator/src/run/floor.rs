@@ -1,17 +1,16 @@
 //! The floor: a revision before which all operations have ended. Nodes forget the operations below it.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use store::{Entry, Reader, Record, Revision, View};
 use store_format::Mark;
 
 use crate::record::Operation;
+use crate::workflow::FloorSource;
 
-/// A scan serves one step for each this many operations, so a step's cost does not depend on the backlog.
-const SCANNED_PER_STEP: usize = 4;
-
-/// The floor as of the latest scan. An outdated one is lower, which only delays the nodes' cleanup.
-#[derive(Default)]
-pub(super) struct Floor(Mutex<Scan>);
+/// A scan serves one command for each this many operations, so a command's cost does not depend on the backlog.
+const SCANNED_PER_COMMAND: usize = 4;
 
 #[derive(Clone, Copy, Default)]
 struct Scan {
@@ -19,16 +18,17 @@ struct Scan {
     uses_left: usize,
 }
 
-impl Floor {
-    /// The floor; `None` if there is no operation.
-    pub(super) fn get(&self, view: &View) -> Option<Revision> {
-        let mut latest = self.0.lock();
+/// Returns the floor as of the latest scan of `view`. An outdated one is lower, which only delays the nodes' cleanup.
+pub(super) fn source(view: &Arc<View>) -> FloorSource {
+    let (view, latest) = (Arc::clone(view), Mutex::new(Scan::default()));
+    Arc::new(move || {
+        let mut latest = latest.lock();
         match latest.uses_left.checked_sub(1) {
             Some(left) => latest.uses_left = left,
             None => *latest = view.peek(scan),
         }
         latest.oldest
-    }
+    })
 }
 
 /// Finds the age of the oldest unfinished operation. Only records that came with a copy of the store are decoded for it: an
@@ -43,5 +43,5 @@ fn scan(reader: &Reader<'_>) -> Scan {
     let mut count = 0;
     let operations = reader.range(Operation::all()).map(|(_, entry)| entry).inspect(|_| count += 1);
     let oldest = operations.map(|entry| if entry.created < copied_at { age(entry) } else { entry.created }).min();
-    Scan { oldest, uses_left: count / SCANNED_PER_STEP }
+    Scan { oldest, uses_left: count / SCANNED_PER_COMMAND }
 }

@@ -88,14 +88,14 @@ pub(super) struct Machine<'a> {
     pub(super) has_journalled_failure: bool,
 }
 
-/// The context of the request that `operation` is for, as its trace shows it.
+/// The context of the request that `operation` is for, as its trace shows it. It has the recorded world, and no deadline.
 pub(super) fn trace_of(coordinator: &Coordinator, operation: &Operation) -> Cx {
-    let ring = &coordinator.ring;
     let request = (!operation.request_id.is_empty()).then(|| operation.request_id.as_str().into());
-    let deadline = ring.world().now() + ATTEMPT_MAX;
-    Cx::continued(ring, operation.trace, operation.span, request, deadline)
-        .about(&operation.subject)
-        .within(&operation.id)
+    let mut id = [0; 36];
+    let id = operation.id.as_uuid().hyphenated().encode_lower(&mut id);
+    Cx::continued(&coordinator.ring, operation.trace, operation.span, request, Mono::from_nanos(u64::MAX))
+        .labelled(Some(&operation.subject), Some(id))
+        .in_world(&coordinator.recorded.world)
 }
 
 impl Machine<'_> {
@@ -153,12 +153,11 @@ impl Machine<'_> {
 
     fn cx(&self, step: usize, failure: Option<String>) -> StepCx {
         let coordinator = self.coordinator;
-        let floor = || coordinator.floor.get(&coordinator.view).unwrap_or(self.created).as_u64();
         StepCx {
-            cx: self.trace.with_timeout(ATTEMPT_MAX).in_world(&coordinator.recorded.world),
+            cx: self.trace.until(coordinator.ring.world().now() + ATTEMPT_MAX),
             operation: self.operation.id,
             created: self.created,
-            floor: Revision::from_u64(inputs::read("oldest operation", floor)),
+            floor: Arc::clone(&coordinator.floor),
             epoch: self.operation.epoch,
             subject: self.operation.subject.clone(),
             command_number: self.progress.command_number(step),

@@ -6,21 +6,31 @@ use bytes::Bytes;
 use proto::recording::v1::{self as wire, Outcome};
 use world::Wall;
 
-use super::SubjectName;
+use super::{DescribeOperation, SubjectName};
 use crate::log::EventLog;
 use crate::tape::Tape;
 
 /// The most transitions in a recording, and their size. Those in the middle are omitted first.
 pub(super) const TRANSITIONS_MAX: usize = 64;
 const BYTES_MAX: usize = 8 << 20;
+/// The first transitions retain their spare memory, so that their logs can be used again.
+const TRANSITIONS_USUAL: u32 = 4;
 /// Of the attempts in a row that fail, this many are retained, and the latest one.
 const RETRIES_RETAINED: u32 = 3;
 /// The longest error in a summary.
 const ERROR_BYTES_MAX: usize = 1024;
 
 pub(super) struct RecordingBuffer {
-    summary: wire::Summary,
-    operation: Bytes,
+    /// The operation as it is stored.
+    record: Bytes,
+    describe: DescribeOperation,
+    /// The result of `describe`, once it was needed.
+    described: Option<Box<(wire::Summary, Bytes)>>,
+    has_predecessor: bool,
+    began_us: u64,
+    updated_us: u64,
+    outcome: Outcome,
+    error: String,
     transitions: Vec<EventLog>,
     count: u32,
     /// The tape of the transition in progress.
@@ -28,27 +38,43 @@ pub(super) struct RecordingBuffer {
 }
 
 impl RecordingBuffer {
-    pub(super) fn new(mut summary: wire::Summary, operation: Bytes, now: Wall) -> RecordingBuffer {
-        (summary.began_us, summary.updated_us) = (now.as_micros(), now.as_micros());
-        summary.set_outcome(Outcome::Running);
-        RecordingBuffer { summary, operation, transitions: Vec::new(), count: 0, current: None }
+    pub(super) fn new(record: Bytes, has_predecessor: bool, describe: DescribeOperation, now: Wall) -> RecordingBuffer {
+        RecordingBuffer {
+            record,
+            describe,
+            described: None,
+            has_predecessor,
+            began_us: now.as_micros(),
+            updated_us: now.as_micros(),
+            outcome: Outcome::Running,
+            error: String::new(),
+            transitions: Vec::new(),
+            count: 0,
+            current: None,
+        }
+    }
+
+    pub(super) fn into_logs(self) -> Vec<EventLog> {
+        self.transitions
     }
 
     pub(super) fn set_outcome(&mut self, outcome: Outcome) {
-        self.summary.set_outcome(outcome);
+        self.outcome = outcome;
     }
 
     /// Retains the transition in progress, if there is one. Returns the size of the recording.
     pub(super) fn end_transition(&mut self, after: Option<wire::Position>, now: Wall, has_memory: bool) -> usize {
         if let Some(tape) = self.current.take() {
             let mut log = std::mem::take(&mut *tape.log());
-            log.shrink();
             self.count += 1;
-            self.summary.updated_us = now.as_micros();
+            if self.count > TRANSITIONS_USUAL {
+                log.shrink();
+            }
+            self.updated_us = now.as_micros();
             let took_us = now.as_micros().saturating_sub(log.transition.began_us);
             (log.transition.number, log.transition.after, log.transition.took_us) = (self.count, after, took_us);
             if let Some(error) = log.error() {
-                error[..error.floor_char_boundary(ERROR_BYTES_MAX)].clone_into(&mut self.summary.error);
+                error[..error.floor_char_boundary(ERROR_BYTES_MAX)].clone_into(&mut self.error);
             }
             let failures = |log: &EventLog| log.transition.before.as_ref().map_or(0, |it| it.failures);
             self.transitions.pop_if(|last| (RETRIES_RETAINED..failures(&log)).contains(&failures(last)));
@@ -62,14 +88,21 @@ impl RecordingBuffer {
     }
 
     pub(super) fn summary(&mut self, subject_name: SubjectName, now: Wall) -> wire::Summary {
-        if self.summary.subject_name.is_empty() {
-            let name_in = |transition: &wire::Transition| subject_name(&self.summary.subject, transition);
+        let (described, _) = &mut **self.described.get_or_insert_with(|| Box::new((self.describe)(&self.record)));
+        if described.subject_name.is_empty() {
+            let name_in = |transition: &wire::Transition| subject_name(&described.subject, transition);
             let name = self.transitions.iter().find_map(|log| name_in(&log.snapshot()));
             let name = name.or_else(|| name_in(&self.current.as_ref()?.snapshot()));
-            self.summary.subject_name = name.unwrap_or_default();
+            described.subject_name = name.unwrap_or_default();
         }
-        let updated_us = if self.current.is_some() { now.as_micros() } else { self.summary.updated_us };
-        wire::Summary { updated_us, ..self.summary.clone() }
+        wire::Summary {
+            began_us: self.began_us,
+            updated_us: if self.current.is_some() { now.as_micros() } else { self.updated_us },
+            outcome: self.outcome.into(),
+            error: self.error.clone(),
+            has_predecessor: self.has_predecessor,
+            ..described.clone()
+        }
     }
 
     /// The recording so far, with the transition in progress.
@@ -81,10 +114,11 @@ impl RecordingBuffer {
             wire::Transition { number: self.count + 1, took_us, ..transition }
         });
         let transitions = self.transitions.iter().map(EventLog::snapshot).chain(current);
-        wire::Recording { summary, operation: self.operation.clone(), transitions: transitions.collect() }
+        let operation = self.described.as_deref().map(|(_, operation)| operation.clone()).unwrap_or_default();
+        wire::Recording { summary, operation, transitions: transitions.collect() }
     }
 
     fn bytes(&self) -> usize {
-        self.operation.len() + self.transitions.iter().map(EventLog::bytes).sum::<usize>()
+        self.record.len() + self.transitions.iter().map(EventLog::bytes).sum::<usize>()
     }
 }

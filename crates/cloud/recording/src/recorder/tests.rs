@@ -4,10 +4,15 @@ use super::*;
 
 const SUBJECT_NAME: SubjectName = |subject, _| Some(format!("name of {subject}"));
 
-fn begin(recorder: &Arc<Recorder>, number: usize) -> OperationRecording {
-    let summary = wire::Summary { operation: format!("o{number:04}"), subject: number.to_string(), ..<_>::default() };
+fn describe(number: &[u8]) -> (wire::Summary, Bytes) {
+    let subject = String::from_utf8_lossy(number).into_owned();
+    let summary = wire::Summary { operation: format!("o{subject:0>4}"), subject, ..<_>::default() };
     let operation = proto::work::state::v1::Operation { input: "secret".into(), ..<_>::default() };
-    recorder.begin(|| (summary, operation.encode_to_vec().into())).unwrap()
+    (summary, operation.encode_to_vec().into())
+}
+
+fn begin(recorder: &Arc<Recorder>, number: usize) -> OperationRecording {
+    recorder.begin(number.to_string().into(), false, describe).unwrap()
 }
 
 fn attempt(recording: &mut OperationRecording, failures: u32) {
@@ -41,7 +46,24 @@ fn long_recordings_retain_their_start_and_end() {
         (3..1000).for_each(|number| drop(begin(&recorder, number)));
         assert_eq!(recorder.summaries(&Query::default()).await.len(), RECENT_MAX);
         recorder.set_enabled(false);
-        assert!(recorder.begin(|| unreachable!("recording is off")).is_none());
+        assert!(recorder.begin(Bytes::new(), false, describe).is_none());
+    });
+}
+
+#[test]
+fn evicted_recordings_supply_a_bounded_number_of_logs() {
+    world_sim::run(async {
+        let recorder = Recorder::start(&world_sim::world(), None, SUBJECT_NAME);
+        let attempted = |number| {
+            let mut recording = begin(&recorder, number);
+            attempt(&mut recording, 0);
+            recording
+        };
+        (0..2 * RECENT_MAX).for_each(|number| drop(attempted(number)));
+        assert_eq!(recorder.spare_logs.lock().len(), 1);
+        drop((1000..2000).map(attempted).collect::<Vec<_>>());
+        assert_eq!(recorder.spare_logs.lock().len(), SPARE_LOGS_MAX);
+        assert_eq!(numbers(&recorder, "o1999").await, [1]);
     });
 }
 

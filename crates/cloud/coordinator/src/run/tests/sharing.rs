@@ -146,10 +146,6 @@ impl Cell {
         let ends = self.ends.0.lock();
         ends.iter().filter(|(subject, outcome)| subject.starts_with(prefix) && **outcome == Outcome::Succeeded).count()
     }
-
-    fn operation(&self, subject: &str) -> (Operation, Revision) {
-        self.view.peek(|reader| record::running(reader, subject)).expect("it has not ended")
-    }
 }
 
 #[test]
@@ -164,8 +160,10 @@ fn backlog_does_not_delay_another_project() {
         cell.world.sleep(PROMPT / 2).await;
         assert_eq!(cell.succeeded("quiet"), 1);
 
-        let (last, revision) = cell.operation("busy/boot/799");
-        assert!(coordinator.attempt(last.id).unwrap().queued);
+        // Operations that are accepted together queue in any order.
+        let running = |number: usize| cell.view.peek(|reader| record::running(reader, &format!("busy/boot/{number}")));
+        let awaits_first_turn = |id| coordinator.attempt(id).is_some_and(|it| it.queued && it.step.is_empty());
+        let (last, revision) = (0..800).filter_map(running).find(|found| awaits_first_turn(found.0.id)).unwrap();
         let limited: Vec<String> = report.recent(cell.world.now(), 9).iter().map(|it| it.who.to_string()).collect();
         assert_eq!(limited, ["project busy"]);
 
