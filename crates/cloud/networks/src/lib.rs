@@ -84,7 +84,7 @@ pub use scope::AddressScope;
 pub use segment::Segment;
 pub use server::{
     PortRequest, ReleasedPorts, ServerNeeds, additional_port, bind_ports, check_requests, claim_ports, default_network,
-    ports_of, release_port, release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
+    port_ids_of, ports_of, release_port, release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
 pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};

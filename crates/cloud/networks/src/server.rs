@@ -209,8 +209,20 @@ pub fn return_ports(project: &ProjectId, count: u64) -> Txn {
 /// A server's ports in NIC order, which is the request order.
 pub fn ports_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<(Port, Revision)>, NetError> {
     let mut ports = plan::ports(reader, PortTerm::Server(server))?;
-    ports.sort_by_key(|(port, _)| (port.nic(), port.standard.created, port.id));
+    ports.sort_by_key(|(port, _)| nic_order(port));
     Ok(ports)
+}
+
+/// The ids of [`ports_of`], from the view's cache of decoded records.
+pub fn port_ids_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<PortId>, NetError> {
+    let term = PortTerm::Server(server).text();
+    let mut ports = reader.shared_by::<Port>(keys::PORTS, &term).collect::<Result<Vec<_>, _>>()?;
+    ports.sort_by_key(|(port, _)| nic_order(port));
+    Ok(ports.iter().map(|(port, _)| port.id).collect())
+}
+
+fn nic_order(port: &Port) -> (u32, Wall, PortId) {
+    (port.nic(), port.standard.created, port.id)
 }
 
 /// Gives a server's ports its new host name, except ports that their owner has named.

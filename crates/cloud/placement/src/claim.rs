@@ -264,7 +264,7 @@ impl<'a> Manifest<'a> {
     /// If it does not fit beside the others; a race lost after this check fails the commit with a conflict or an
     /// over-limit error.
     pub fn take(&mut self, claim: &Claim) -> Result<(), ClaimError> {
-        self.txn.absent(claim.key());
+        self.txn.absent(Claim::key_of(&claim.consumer));
         self.take_new(claim)
     }
 
@@ -285,7 +285,7 @@ impl<'a> Manifest<'a> {
             }
             self.txn.add(generation_key(provider.id), 1, None);
         }
-        self.txn.put(claim.key(), claim.encode());
+        self.txn.put(Claim::key_of(&claim.consumer), claim.encode());
         Ok(())
     }
 
@@ -382,9 +382,10 @@ pub fn set_holder(
     to: Holder,
     txn: &mut Txn,
 ) -> Result<Option<Claim>, DecodeError> {
-    let Some((claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(None) };
-    txn.replace(claim.key(), revision, Claim { holder: to, ..claim.clone() }.encode());
-    Ok(Some(claim))
+    let Some((mut claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(None) };
+    let holder = std::mem::replace(&mut claim.holder, to);
+    txn.replace(Claim::key_of(&consumer), revision, claim.encode());
+    Ok(Some(Claim { holder, ..claim }))
 }
 
 /// Adds to `txn` the transfer of the allocations of `from` to `to`; no counter changes. Returns the previous claim, if

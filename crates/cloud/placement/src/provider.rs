@@ -85,7 +85,7 @@ pub const USED: &str = "p/used/";
 
 /// The key of the usage counter of `class` at `provider`.
 pub fn used_key(provider: ProviderId, class: &str) -> Key {
-    Key::from(format!("{USED}{provider}/{class}"))
+    Key::from([USED, provider.as_uuid().hyphenated().encode_lower(&mut [0; 36]), "/", class].concat())
 }
 
 /// The key prefix of generation counters.
@@ -93,7 +93,7 @@ pub const GENERATION: &str = "p/generation/";
 
 /// The counter that is the generation of `provider`.
 pub fn generation_key(provider: ProviderId) -> Key {
-    Key::from(format!("{GENERATION}{provider}"))
+    Key::from([GENERATION, provider.as_uuid().hyphenated().encode_lower(&mut [0; 36])].concat())
 }
 
 /// The generation of `provider`: 0 when it is created.

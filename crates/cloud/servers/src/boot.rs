@@ -19,6 +19,7 @@ pub(crate) mod nics;
 pub(crate) mod request;
 pub(crate) mod resolve;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -84,25 +85,29 @@ impl UndoableStep<ServerOperationState> for Claim {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        let found = cx.view.read(|reader| reader.shared::<Server>(&id)).await??;
-        let (server, _) = found.ok_or_else(|| StepError::refused("the server no longer exists"))?;
         if cx.restored {
             return Err(StepError::refused(RESTORED));
         }
         if state.excluded.len() >= NODES_TRIED_MAX {
             return Err(StepError::refused(&state.last_error));
         }
-        if let Some(other) = cx.view.read_again(|reader| server.hints.pending_server(reader)).await?? {
-            let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
-            return Err(StepError::Retry { reason, unknown: false });
-        }
-        if let Some(advance) = self.continue_claim(cx, &server, state).await? {
-            return Ok(advance);
-        }
+        let (server, start) = cx.view.read(|reader| self.start(cx, reader, id, state)).await??;
+        let mut wanted = match start {
+            ClaimStart::Unclaimed(wanted) => wanted,
+            ClaimStart::Claimed(Ok(manifest)) => return Ok(manifest.apply(cx, state)),
+            ClaimStart::Claimed(Err(PlacementError::Final(error))) => return Err(error),
+            // Release the existing claim, then schedule it like any other server.
+            ClaimStart::Claimed(Err(
+                PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_),
+            )) => {
+                let (Advance::Done(txn) | Advance::Again(txn)) = cx.view.read(|reader| release(reader, id)).await??;
+                return Ok(Advance::Again(txn));
+            }
+        };
         // Unsuitable hosts, which the scheduler would otherwise propose again.
         let mut unsuitable = Vec::new();
         loop {
-            let decision = self.select(cx, &server, state, &unsuitable).await?;
+            let decision = self.select(cx, wanted, state, &unsuitable).await?;
             let (mut short, unsuitable_before) = (None, unsuitable.len());
             for host in &decision.hosts {
                 let plan = |reader: &Reader<'_>| self.manifest(cx, reader, &server, host);
@@ -129,6 +134,7 @@ impl UndoableStep<ServerOperationState> for Claim {
                 return Err(StepError::Retry { reason, unknown: false });
             }
             if (unsuitable_before + 1..UNSUITABLE_MAX).contains(&unsuitable.len()) {
+                wanted = cx.view.read_again(|reader| HostRequest::of(reader, &server)).await??;
                 continue;
             }
             let reason = no_valid_host(&decision, &state.last_error);
@@ -155,44 +161,61 @@ impl UndoableStep<ServerOperationState> for Claim {
     }
 }
 
+/// The point from which a server's claim continues.
+enum ClaimStart {
+    /// It has no claim yet.
+    Unclaimed(Box<HostRequest>),
+    /// Its capacity was claimed on acceptance, or by an earlier part of its manifest. This is the next part.
+    Claimed(Result<Manifest, PlacementError>),
+}
+
+/// A server's request to the scheduler.
+struct HostRequest {
+    request: SelectRequest,
+    /// The host of its volumes.
+    near: Option<String>,
+}
+
+impl HostRequest {
+    fn of(reader: &Reader<'_>, server: &Server) -> Result<Box<HostRequest>, StepError> {
+        Ok(Box::new(HostRequest { request: server.request(reader), near: disks::preferred_host(reader, server.id)? }))
+    }
+}
+
 impl Claim {
-    /// The next step for a server whose capacity was claimed on acceptance, or by an earlier part of its manifest;
-    /// `None` if it has no claim yet.
-    async fn continue_claim(
+    fn start(
         &self,
         cx: &StepCx,
-        server: &Server,
-        state: &mut ServerOperationState,
-    ) -> Result<Option<Advance>, StepError> {
-        let planned = cx.view.read_again(|reader| {
-            let Some((claim, _)) = reader.get::<CapacityClaim>(&server.id.consumer())? else { return Ok(None) };
-            let Some(node) = claim.node(reader)? else { return Ok(None) };
-            Ok::<_, StepError>(Some(self.manifest(cx, reader, server, &node.name)))
-        });
-        match planned.await?? {
-            None => Ok(None),
-            Some(Ok(manifest)) => Ok(Some(manifest.apply(cx, state))),
-            // Release the existing claim, then schedule it like any other server.
-            Some(Err(PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_))) => {
-                let (Advance::Done(txn) | Advance::Again(txn)) =
-                    cx.view.read(|reader| release(reader, server.id)).await??;
-                Ok(Some(Advance::Again(txn)))
-            }
-            Some(Err(PlacementError::Final(error))) => Err(error),
+        reader: &Reader<'_>,
+        id: ServerId,
+        state: &ServerOperationState,
+    ) -> Result<(Arc<Server>, ClaimStart), StepError> {
+        let found = reader.shared::<Server>(&id)?;
+        let (server, _) = found.ok_or_else(|| StepError::refused("the server no longer exists"))?;
+        if let Some(other) = server.hints.pending_server(reader)? {
+            let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
+            return Err(StepError::Retry { reason, unknown: false });
         }
+        let claim = reader.get::<CapacityClaim>(&id.consumer())?;
+        let start = match claim.map(|(claim, _)| claim.node(reader)).transpose()?.flatten() {
+            // The host of a reserved slot may have been disabled since. No part has been claimed there yet.
+            Some(node) => ClaimStart::Claimed(match node.exclusion().filter(|_| state.node.is_empty()) {
+                Some(reason) => Err(PlacementError::Unsuitable(reason)),
+                None => self.manifest(cx, reader, &server, &node.name),
+            }),
+            None => ClaimStart::Unclaimed(HostRequest::of(reader, &server)?),
+        };
+        Ok((server, start))
     }
 
     async fn select(
         &self,
         cx: &StepCx,
-        server: &Server,
+        wanted: Box<HostRequest>,
         state: &ServerOperationState,
         unsuitable: &[String],
     ) -> Result<SelectResponse, StepError> {
-        let inputs = cx.view.read_again(|reader| {
-            Ok::<_, StepError>((server.request(reader), disks::preferred_host(reader, server.id)?))
-        });
-        let (request, near) = inputs.await??;
+        let HostRequest { request, near } = *wanted;
         let excluded = [&state.excluded, unsuitable].concat();
         let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
         let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
@@ -399,12 +422,12 @@ impl Step<ServerOperationState> for Activate {
             let mut txn = Txn::new();
             let claim = placement::claim::set_holder(reader, id.consumer(), Holder::Consumer, &mut txn)?;
             disks::mark_attached(reader, id, &mut txn)?;
-            Ok::<_, StepError>((claim, txn, networks::ports_of(reader, id.guest()).map_err(StepError::fatal)?))
+            Ok::<_, StepError>((claim, txn, networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?))
         });
         let (Some(_), mut txn, ports) = claimed.await?? else {
             return Err(StepError::fatal("the server has no claim to activate"));
         };
-        server.ports = ports.into_iter().map(|(port, _)| port.id).collect();
+        server.ports = ports;
         txn.replace(Server::key_of(&id), revision, server.encode());
         Ok(Advance::Done(txn))
     }

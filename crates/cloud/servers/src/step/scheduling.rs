@@ -1,8 +1,6 @@
 //! Placing a server: asks the scheduler for nodes, and rechecks the server's constraints in the commit that claims one. The
 //! scheduler decided on an earlier state, and other servers may have been placed since.
 
-use std::collections::BTreeSet;
-
 use async_trait::async_trait;
 use coordinator::{StepCx, StepError};
 use placement::{ClaimError, Node, Provider};
@@ -22,6 +20,8 @@ pub const CANDIDATES: u32 = 4;
 pub const UNSUITABLE_MAX: usize = 64;
 /// Maximum number of nodes tried before a boot fails.
 pub const NODES_TRIED_MAX: usize = 3;
+/// Maximum number of child providers from the Placement API whose traits are preconditions of a claim.
+const GUARDED_PARTS_MAX: usize = 8;
 
 /// The method by which a scheduler is asked for nodes.
 pub const SELECT: &str = "/mainstay.scheduler.v1.SchedulerService/Select";
@@ -116,15 +116,25 @@ fn check_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn
     if needs.required.is_empty() && needs.forbidden.is_empty() {
         return Ok(());
     }
-    let own = reader.get::<Provider>(&node.provider).map_err(damaged)?;
+    let own = reader.shared::<Provider>(&node.provider).map_err(damaged)?;
     let parts = placement::tree::descendants(reader, node.provider).map_err(damaged)?;
-    let mut has = BTreeSet::new();
-    for (provider, revision) in own.into_iter().chain(parts) {
-        txn.unchanged(provider.key(), revision);
-        has.extend(provider.traits);
+    if let Some((_, revision)) = &own {
+        txn.unchanged(Provider::key_of(&node.provider), *revision);
     }
-    let missing = needs.required.difference(&has).next().map(|name| format!("{} does not have {name}", node.name));
-    let unwanted = needs.forbidden.intersection(&has).next().map(|name| format!("{} has {name}", node.name));
+    // A node may have more parts than a transaction has operations. Its record changes with each part that it reports.
+    let (reported, added): (Vec<_>, Vec<_>) =
+        parts.iter().partition(|(part, _)| placement::managed::is_managed(reader, part));
+    if let Some(entry) = reported.first().and_then(|_| reader.entry(&node.key())) {
+        txn.unchanged(node.key(), entry.modified);
+    }
+    for (part, revision) in added.into_iter().take(GUARDED_PARTS_MAX) {
+        txn.unchanged(part.key(), *revision);
+    }
+    let providers = || own.iter().map(|(own, _)| &**own).chain(parts.iter().map(|(part, _)| part));
+    let has = |name: &String| providers().any(|provider| provider.traits.contains(name));
+    let missing =
+        needs.required.iter().find(|name| !has(name)).map(|name| format!("{} does not have {name}", node.name));
+    let unwanted = needs.forbidden.iter().find(|name| has(name)).map(|name| format!("{} has {name}", node.name));
     missing.or(unwanted).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason)))
 }
 
