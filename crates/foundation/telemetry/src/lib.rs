@@ -15,6 +15,7 @@ mod otlp;
 mod ring;
 pub mod service;
 mod short_text;
+mod span_metrics;
 
 pub use cx::{Cx, RequestId, Span, SpanId, TraceId};
 pub use ring::{Query, Record, Ring, SpanArchive};

@@ -115,6 +115,9 @@ pub struct Gauge(Arc<Series>);
 #[derive(Clone)]
 pub struct Histogram(Arc<Family>);
 
+/// One series of a [`Histogram`] of durations. Recording needs no lookup and no lock.
+pub(crate) struct DurationSeries(Arc<Series>);
+
 /// Keeps a [`Gauge`] incremented until it is dropped.
 pub struct GaugeGuard(Arc<Series>);
 
@@ -283,22 +286,38 @@ impl Drop for GaugeGuard {
 impl Histogram {
     /// One more event with these label values that took `span`. For durations.
     pub fn record(&self, values: &[&str], span: Duration) {
-        self.observe(values, u64::try_from(span.as_micros()).unwrap_or(u64::MAX), &BUCKETS_US);
+        self.0.with_series(values, |series| series.record(span));
     }
 
     /// One more event with these label values, of `size` things. For sizes.
     pub fn size(&self, values: &[&str], size: u64) {
-        self.observe(values, size, &BUCKETS_COUNT);
+        self.0.with_series(values, |series| series.observe(size, &BUCKETS_COUNT));
     }
 
-    fn observe(&self, values: &[&str], number: u64, bounds: &[u64; BUCKETS]) {
-        self.0.with_series(values, |series| {
-            series.count.fetch_add(1, Ordering::Relaxed);
-            series.sum.fetch_add(number, Ordering::Relaxed);
-            if let Some(at) = bounds.iter().position(|bound| number <= *bound) {
-                series.buckets[at].fetch_add(1, Ordering::Relaxed);
-            }
-        });
+    /// The series with these label values, created on the first call. For durations.
+    pub(crate) fn series(&self, values: &[&str]) -> DurationSeries {
+        DurationSeries(self.0.with_series(values, Arc::clone))
+    }
+}
+
+impl DurationSeries {
+    /// One more event that took `span`.
+    pub(crate) fn record(&self, span: Duration) {
+        self.0.record(span);
+    }
+}
+
+impl Series {
+    fn record(&self, span: Duration) {
+        self.observe(u64::try_from(span.as_micros()).unwrap_or(u64::MAX), &BUCKETS_US);
+    }
+
+    fn observe(&self, number: u64, bounds: &[u64; BUCKETS]) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.sum.fetch_add(number, Ordering::Relaxed);
+        if let Some(at) = bounds.iter().position(|bound| number <= *bound) {
+            self.buckets[at].fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 

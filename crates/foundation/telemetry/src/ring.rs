@@ -11,7 +11,8 @@ use world::{Wall, World};
 
 use crate::cx::{RequestId, SpanId, TraceId};
 use crate::export::Outbox;
-use crate::metrics::{Histogram, Metrics, table};
+use crate::metrics::Metrics;
+use crate::span_metrics::SpanMetrics;
 
 /// Spans that a process remembers. 32,768 × about 230 B = 7.5 MiB.
 const SPANS_MAX: usize = 32_768;
@@ -103,7 +104,7 @@ struct Spans {
     /// Receives copies, once export is enabled.
     outbox: OnceLock<Outbox>,
     /// Span durations, once metrics are enabled.
-    seconds: OnceLock<Histogram>,
+    seconds: OnceLock<SpanMetrics>,
     archive: OnceLock<Arc<dyn SpanArchive>>,
 }
 
@@ -135,7 +136,7 @@ impl Ring {
 
     /// Counts and times later spans by name in `metrics`, from all rings that share this buffer.
     pub fn measure(&self, metrics: &Metrics) {
-        let _first_wins = self.spans.seconds.set(metrics.histogram(&table::SPANS));
+        let _first_wins = self.spans.seconds.set(SpanMetrics::new(metrics));
     }
 
     /// Offers each later span to `archive`, from all rings that share this buffer. Only the first call has an effect.
@@ -164,9 +165,8 @@ impl Ring {
     }
 
     pub(crate) fn push(&self, record: Record) {
-        // Calls (`/package.Service/Method`) are counted where they are served, by their verdict.
-        if let Some(seconds) = self.spans.seconds.get().filter(|_| !record.name.starts_with('/')) {
-            seconds.record(&[record.name, if record.error.is_some() { "error" } else { "ok" }], record.took);
+        if let Some(seconds) = self.spans.seconds.get() {
+            seconds.record(record.name, record.error.is_some(), record.took);
         }
         if let Some(outbox) = self.spans.outbox.get() {
             outbox.offer(&record);
