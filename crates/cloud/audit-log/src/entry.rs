@@ -36,7 +36,7 @@ impl Record for StoredEntry {
     fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(1 + self.0.encoded_len());
         out.push(self.version());
-        self.0.encode(&mut out).expect("a vector grows as needed");
+        self.0.encode_raw(&mut out);
         out.into()
     }
 

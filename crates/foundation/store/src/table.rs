@@ -9,7 +9,7 @@
 
 use std::fmt::{self, Display};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 
 use crate::about::{About, ListedTable};
@@ -88,10 +88,11 @@ pub trait Record: ListedTable + Sized + 'static {
     /// The bytes to store.
     fn encode(&self) -> Bytes {
         let stored = self.to_stored();
-        let mut out = BytesMut::with_capacity(1 + stored.encoded_len());
-        out.put_u8(self.version());
-        stored.encode(&mut out).expect("a BytesMut grows as needed");
-        out.freeze()
+        let mut out = Vec::with_capacity(1 + stored.encoded_len());
+        out.push(self.version());
+        // `Message::encode` would compute the length again.
+        stored.encode_raw(&mut out);
+        out.into()
     }
 
     /// From stored bytes.
