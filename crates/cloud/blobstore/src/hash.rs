@@ -19,7 +19,9 @@ impl Sha256 {
 
 impl fmt::Display for Sha256 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0))
+        let mut digits = [0; 64];
+        hex::encode_to_slice(self.0, &mut digits).expect("each byte has two digits");
+        f.write_str(str::from_utf8(&digits).expect("hex digits are ASCII"))
     }
 }
 
