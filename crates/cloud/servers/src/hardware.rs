@@ -100,6 +100,9 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
     for (of, (key, value)) in images.map(|one| ("image property", one)).chain(flavors.map(|one| ("extra spec", one))) {
         one(key, value, &mut words).map_err(|why| format!("The {of} {key}={value} cannot be met: {why}."))?;
     }
+    if words.is_empty() {
+        return Ok(words);
+    }
     let hardware = Hardware::from_properties(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
     Ok(hardware.properties())
 }
