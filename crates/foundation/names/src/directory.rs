@@ -206,9 +206,10 @@ impl Directory {
     /// The names of the processes of `role` that may become owners of new things: those that accept calls, or all
     /// listed ones if none does.
     pub fn owners(&self, role: Role) -> Vec<String> {
-        let listed = self.of(role);
+        let inside = self.inside.lock();
+        let Some(listed) = inside.by_role.get(&role) else { return Vec::new() };
         let names = |which: &dyn Fn(&Listing) -> bool| -> Vec<String> {
-            listed.iter().filter(|listing| which(listing)).map(|listing| listing.identity.name.clone()).collect()
+            listed.values().filter(|listing| which(listing)).map(|listing| listing.identity.name.clone()).collect()
         };
         let serving = names(&Listing::takes_calls);
         if serving.is_empty() { names(&|_| true) } else { serving }

@@ -195,10 +195,12 @@ impl Process {
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
         dispatch::Owners::new(move || {
-            let known = directory.owners(Role::Coordinator);
+            let mut known = directory.owners(Role::Coordinator);
             // Its own listing may not be in the directory yet.
-            let own = own.iter().filter(|own| !known.contains(own)).cloned().collect::<Vec<_>>();
-            known.into_iter().chain(own).collect()
+            if let Some(own) = own.as_ref().filter(|own| !known.contains(own)) {
+                known.push(own.clone());
+            }
+            known
         })
         .signed_by(&self.signatures.signer)
     }
