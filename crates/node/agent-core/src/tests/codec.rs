@@ -10,6 +10,8 @@ use driver::{
     Volume, VolumeLocation,
 };
 use node_spec::{FloatingAddress, Gateway, RouterState, VersionedState};
+use prost::Message;
+use proto::agent::state::v1::Record;
 use world::ids::uuid::Uuid;
 
 use super::model::{disk, guest, network, network_at, nic, port_at, spec, volume};
@@ -73,6 +75,13 @@ fn full_port() -> VersionedState<PortState> {
         ..(*port_at(11, 8, "g").value).clone()
     };
     VersionedState { revision: 8, value: Arc::new(value) }
+}
+
+/// A port without rare fields, with a document of this size.
+fn plain_port(document_bytes: usize) -> VersionedState<PortState> {
+    let metadata = [("latest/x", vec![7_u8; document_bytes]), ("", Vec::new())].into_iter().collect();
+    let port = PortState { allowed_pairs: Vec::new(), metadata, ..(*port_with_foreign_pair().value).clone() };
+    VersionedState::new(300, port)
 }
 
 fn pair(address: &str, mac: Option<&str>) -> AllowedPair {
@@ -252,12 +261,23 @@ fn every_entry_round_trips() {
             action,
             run,
             networks: vec![full_network()],
-            ports: vec![full_port()],
+            ports: vec![full_port(), plain_port(200)],
         })
     }));
+    entries.extend([0, 200, 20_000].map(plain_port).map(Entry::Port));
+    entries.push(Entry::Port(port_at(11, 0, "")));
     for entry in entries {
+        let record = Record { node: "node-1".into(), entry: Some(crate::codec::encode_entry(&entry)) };
+        assert_eq!(crate::encode("node-1", &entry), record.encode_to_vec(), "{entry:?}");
         assert_eq!(crate::decode(crate::encode("node-1", &entry)), Ok(("node-1".to_owned(), entry)));
     }
+}
+
+#[test]
+fn signed_command_is_encoded_like_its_entry() {
+    let signed = Record { node: "s".repeat(200), entry: None };
+    let entry = Entry::SignedCommand(signed.encode_to_vec().into());
+    assert_eq!(crate::encode_signed_command("n", &signed), crate::encode("n", &entry));
 }
 
 #[test]
@@ -330,6 +350,6 @@ fn ports_of_first_releases_are_read() {
         revision,
     };
     let record = first::Record { node: "n".into(), entry: Some(first::record::Entry::Port(port)) };
-    let read = crate::decode(prost::Message::encode_to_vec(&record).into());
+    let read = crate::decode(record.encode_to_vec().into());
     assert_eq!(read, Ok(("n".to_owned(), Entry::Port(full_port()))));
 }
