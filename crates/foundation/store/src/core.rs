@@ -16,7 +16,7 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 use planted::Bug;
 
-use crate::dictionary::{Dictionary, KeyHash};
+use crate::dictionary::{Dictionary, Id, KeyHash};
 use crate::port::{
     Batch, COUNTER_MAX, CommitError, Entry, Event, Key, KeyRange, Op, Page, Precondition, Revision, Txn, TxnError,
     Value,
@@ -63,9 +63,29 @@ pub struct KeyChange {
     /// Its entry after the prepared batches.
     pub after: Option<Entry>,
     hash: KeyHash,
+    /// The id of the key in the applied state.
+    id: Option<Id>,
+}
+
+/// Where the newest state of a key is.
+#[derive(Clone, Copy)]
+enum Place {
+    /// At this position of the pending changes.
+    Pending(usize),
+    /// In the applied state, under this id if the key exists.
+    Applied(KeyHash, Option<Id>),
 }
 
 impl Pending {
+    /// An empty group with capacity for this many commits and changed keys.
+    pub fn with_capacity(commits: usize, keys: usize) -> Pending {
+        Pending {
+            changes: Vec::with_capacity(keys),
+            positions: HashTable::with_capacity(keys),
+            batches: Vec::with_capacity(commits),
+        }
+    }
+
     /// The prepared batches, in order.
     pub fn batches(&self) -> &[Arc<Batch>] {
         &self.batches
@@ -95,16 +115,17 @@ impl Pending {
         self.positions.find(hash.spread(), |position| self.changes[*position].key == *key).copied()
     }
 
-    fn record(&mut self, core: &Core, event: &Event) {
-        let (hash, after) = (core.hash(&event.key), event.entry.clone());
-        if let Some(position) = self.position(hash, &event.key) {
-            self.changes[position].after = after;
-            return;
-        }
+    fn record(&mut self, core: &Core, place: Place, event: &Event) {
         let Pending { changes, positions, .. } = self;
-        positions.insert_unique(hash.spread(), changes.len(), |position| changes[*position].hash.spread());
-        let before = core.find(hash, &event.key).map(|(_, entry)| entry.clone());
-        changes.push(KeyChange { key: event.key.clone(), before, after, hash });
+        let after = event.entry.clone();
+        match place {
+            Place::Pending(position) => changes[position].after = after,
+            Place::Applied(hash, id) => {
+                positions.insert_unique(hash.spread(), changes.len(), |position| changes[*position].hash.spread());
+                let before = id.map(|id| core.state.item(id).1.clone());
+                changes.push(KeyChange { key: event.key.clone(), before, after, hash, id });
+            }
+        }
     }
 }
 
@@ -118,7 +139,7 @@ impl Core {
 
     /// Corrects the opened state by a change that the engine found in its log. Returns the replaced entry.
     pub fn recover(&mut self, key: Key, entry: Option<Entry>) -> Option<Entry> {
-        self.set(self.hash(&key), key, entry)
+        self.set(self.state.find(key.as_bytes()), key, entry)
     }
 
     /// The newest applied commit.
@@ -136,7 +157,7 @@ impl Core {
                 modified: self.revision,
             });
         }
-        self.find(self.hash(key), key).map(|(_, entry)| entry.clone())
+        self.state.get(key.as_bytes()).cloned()
     }
 
     /// At most `limit` entries of `range`.
@@ -177,20 +198,26 @@ impl Core {
         }
         let revision = pending.revision().unwrap_or(self.revision).next();
         let mut events = Vec::with_capacity(txn.ops.len());
+        // A transaction changes each key once, so no place is outdated by its earlier events.
+        let mut places = Vec::with_capacity(txn.ops.len());
         for op in &txn.ops {
-            events.extend(self.event(pending, revision, op)?);
+            let place = self.place(pending, op.key());
+            if let Some(event) = event_of(op, self.current(pending, place), revision)? {
+                events.push(event);
+                places.push(place);
+            }
         }
-        for event in &events {
-            pending.record(self, event);
+        for (place, event) in places.into_iter().zip(&events) {
+            pending.record(self, place, event);
         }
         pending.batches.push(Arc::new(Batch { revision, events }));
         Ok(revision)
     }
 
-    /// Makes everything prepared in `pending` visible: it is durable now.
+    /// Makes everything prepared in `pending` visible: it is durable now. The state must not have changed since.
     pub fn apply(&mut self, pending: Pending) {
-        for KeyChange { key, after, hash, .. } in pending.changes {
-            self.set(hash, key, after);
+        for KeyChange { key, after, id, .. } in pending.changes {
+            self.set(id, key, after);
         }
         for batch in pending.batches {
             let bytes = weight(&batch);
@@ -204,18 +231,9 @@ impl Core {
         }
     }
 
-    fn hash(&self, key: &Key) -> KeyHash {
-        self.state.hash(key.as_bytes())
-    }
-
-    /// The stored key and its applied entry.
-    fn find(&self, hash: KeyHash, key: &Key) -> Option<(&Key, &Entry)> {
-        self.state.find_hashed(hash, key.as_bytes()).map(|id| self.state.item(id))
-    }
-
-    /// Sets the entry of `key`; `None` removes it. Returns the replaced entry.
-    fn set(&mut self, hash: KeyHash, key: Key, entry: Option<Entry>) -> Option<Entry> {
-        match (self.state.find_hashed(hash, key.as_bytes()), entry) {
+    /// Sets the entry of `key`, which has `id` if it exists; `None` removes it. Returns the replaced entry.
+    fn set(&mut self, id: Option<Id>, key: Key, entry: Option<Entry>) -> Option<Entry> {
+        match (id, entry) {
             (Some(id), Some(entry)) => Some(std::mem::replace(self.state.value_mut(id), entry)),
             (Some(id), None) => self.state.remove(id),
             (None, Some(entry)) => {
@@ -226,17 +244,27 @@ impl Core {
         }
     }
 
+    fn place(&self, pending: &Pending, key: &Key) -> Place {
+        let hash = self.state.hash(key.as_bytes());
+        match pending.position(hash, key) {
+            Some(position) => Place::Pending(position),
+            None => Place::Applied(hash, self.state.find_hashed(hash, key.as_bytes())),
+        }
+    }
+
     /// The stored key and its entry after `pending`, if it exists then.
-    fn current<'a>(&'a self, pending: &'a Pending, key: &Key) -> Option<(&'a Key, &'a Entry)> {
-        let hash = self.hash(key);
-        match pending.position(hash, key).map(|position| &pending.changes[position]) {
-            Some(change) => change.after.as_ref().map(|entry| (&change.key, entry)),
-            None => self.find(hash, key),
+    fn current<'a>(&'a self, pending: &'a Pending, place: Place) -> Option<(&'a Key, &'a Entry)> {
+        match place {
+            Place::Pending(position) => {
+                let change = &pending.changes[position];
+                change.after.as_ref().map(|entry| (&change.key, entry))
+            }
+            Place::Applied(_, id) => id.map(|id| self.state.item(id)),
         }
     }
 
     fn holds(&self, pending: &Pending, precondition: &Precondition) -> bool {
-        let entry = self.current(pending, precondition.key()).map(|(_, entry)| entry);
+        let entry = self.current(pending, self.place(pending, precondition.key())).map(|(_, entry)| entry);
         match precondition {
             Precondition::Absent(_) => entry.is_none(),
             Precondition::Exists(_) => entry.is_some(),
@@ -248,28 +276,28 @@ impl Core {
             },
         }
     }
+}
 
-    /// The effect of `op`; `None` if there is none (the deletion of an absent key).
-    fn event(&self, pending: &Pending, revision: Revision, op: &Op) -> Result<Option<Event>, CommitError> {
-        let (stored_key, current) = self.current(pending, op.key()).unzip();
-        // All versions of a key share one allocation of its exact size. The caller's may be twice as large.
-        let key = stored_key.map_or_else(|| Key::new(Bytes::copy_from_slice(op.key().as_bytes())), Key::clone);
-        let created = current.map_or(revision, |entry| entry.created);
-        let wrong_kind = || CommitError::Invalid(TxnError::WrongKind { key: op.key().clone() });
-        let value = match (op, current.map(|entry| &entry.value)) {
-            (Op::Delete(_), None) => return Ok(None),
-            (Op::Delete(_), Some(_)) => return Ok(Some(Event { key, entry: None })),
-            (Op::Put(_, value), None | Some(Value::Record(_))) => Value::Record(value.clone()),
-            (Op::Put(..), Some(Value::Counter(_))) | (Op::Add { .. }, Some(Value::Record(_))) => {
-                return Err(wrong_kind());
-            }
-            (Op::Add { delta, limit, .. }, None) => Value::Counter(bounded_add(&key, 0, *delta, *limit)?),
-            (Op::Add { delta, limit, .. }, Some(Value::Counter(current))) => {
-                Value::Counter(bounded_add(&key, *current, *delta, *limit)?)
-            }
-        };
-        Ok(Some(Event { key, entry: Some(Entry { value, created, modified: revision }) }))
-    }
+/// The effect of `op` on the `stored` key and entry; `None` if there is none (the deletion of an absent key).
+fn event_of(op: &Op, stored: Option<(&Key, &Entry)>, revision: Revision) -> Result<Option<Event>, CommitError> {
+    let (stored_key, current) = stored.unzip();
+    // All versions of a key share one allocation of its exact size. The caller's may be twice as large.
+    let key = stored_key.map_or_else(|| Key::new(Bytes::copy_from_slice(op.key().as_bytes())), Key::clone);
+    let created = current.map_or(revision, |entry| entry.created);
+    let wrong_kind = || CommitError::Invalid(TxnError::WrongKind { key: op.key().clone() });
+    let value = match (op, current.map(|entry| &entry.value)) {
+        (Op::Delete(_), None) => return Ok(None),
+        (Op::Delete(_), Some(_)) => return Ok(Some(Event { key, entry: None })),
+        (Op::Put(_, value), None | Some(Value::Record(_))) => Value::Record(value.clone()),
+        (Op::Put(..), Some(Value::Counter(_))) | (Op::Add { .. }, Some(Value::Record(_))) => {
+            return Err(wrong_kind());
+        }
+        (Op::Add { delta, limit, .. }, None) => Value::Counter(bounded_add(&key, 0, *delta, *limit)?),
+        (Op::Add { delta, limit, .. }, Some(Value::Counter(current))) => {
+            Value::Counter(bounded_add(&key, *current, *delta, *limit)?)
+        }
+    };
+    Ok(Some(Event { key, entry: Some(Entry { value, created, modified: revision }) }))
 }
 
 /// The memory needed to retain `batch`, in bytes.

@@ -82,7 +82,8 @@ impl<J: Journal> Committer<J> {
 
     async fn commit(&mut self) -> Result<(), AppendError> {
         let Some(journal) = &mut self.journal else { return Ok(()) };
-        let mut pending = Pending::default();
+        let keys = self.group.iter().map(|(txn, _)| txn.ops.len()).sum();
+        let mut pending = Pending::with_capacity(self.group.len(), keys);
         let decided: Vec<_> = {
             let core = self.shared.core.read();
             self.group.drain(..).map(|(txn, reply)| (core.prepare(&mut pending, &txn), reply)).collect()

@@ -348,6 +348,12 @@ impl Txn {
     }
 
     fn changed_twice(&self) -> Option<&Key> {
+        // Few keys have the same length, so comparing all pairs of a small transaction is cheaper than sorting.
+        const PAIRWISE_OPS_MAX: usize = 24;
+        let is_first = |(index, op): (usize, &Op)| self.ops[..index].iter().all(|other| other.key() != op.key());
+        if self.ops.len() <= PAIRWISE_OPS_MAX && self.ops.iter().enumerate().all(is_first) {
+            return None;
+        }
         let mut keys: Vec<&Key> = self.ops.iter().map(Op::key).collect();
         keys.sort_unstable();
         keys.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0])
