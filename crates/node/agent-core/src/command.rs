@@ -37,6 +37,8 @@ impl TryFrom<PerformRequest> for Command {
         let operation = request.operation.take().ok_or_else(|| decode_error("no operation is named"))?;
         let action =
             Action::from_wire(&mut request)?.ok_or_else(|| decode_error("an action unknown to this release"))?;
+        let ports = request.ports.into_iter().map(|port| PortState::decode(port, action.builds()));
+        let ports = ports.collect::<Result<_, _>>()?;
         Ok(Command {
             operation: OperationId::from_uuid(id(&operation.operation)?),
             epoch: Epoch(operation.epoch),
@@ -46,7 +48,7 @@ impl TryFrom<PerformRequest> for Command {
             subject: action.subject(SubjectId::from_uuid(id(&request.guest)?)),
             action,
             networks: all(request.networks)?,
-            ports: all(request.ports)?,
+            ports,
         })
     }
 }

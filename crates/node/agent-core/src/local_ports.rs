@@ -85,17 +85,21 @@ impl LocalPorts {
     /// Adds a port, or replaces an older state of it.
     pub(crate) fn set(&mut self, update: &VersionedState<PortState>) {
         let (port, network) = (&update.value, update.value.network);
-        if self.get(network, port.id).is_some_and(|known| known.revision >= update.revision) {
-            return;
+        match self.get(network, port.id).map(|known| known.revision) {
+            Some(revision) if revision >= update.revision => return,
+            Some(_) => self.remove(network, port.id),
+            None => {}
         }
-        self.remove(network, port.id);
         let list = self.lists.entry(network).or_default();
         self.ports.insert((network, port.id), LocalPort { state: update.clone(), position: list.len() });
         list.push(Arc::clone(port));
         self.addresses.extend(address_hashes(port).map(|hash| (hash, port.id)));
         for group in groups_named(port) {
-            *self.references.entry((network, group)).or_default() += 1;
-            self.naming.insert(group, network);
+            let rules = self.references.entry((network, group)).or_default();
+            *rules += 1;
+            if *rules == 1 {
+                self.naming.insert(group, network);
+            }
         }
     }
 

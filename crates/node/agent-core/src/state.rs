@@ -26,12 +26,6 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
-    /// The ids of its networks and volumes.
-    fn resources(&self) -> impl Iterator<Item = Uuid> {
-        let networks = self.spec.nics.iter().map(|nic| *nic.network.as_uuid());
-        networks.chain(self.spec.volumes.iter().map(|volume| *volume.id.as_uuid()))
-    }
-
     /// The entry that reproduces it.
     pub(crate) fn entry(&self) -> Entry {
         let Guest { spec, run, power_state, unreported_end } = self.clone();
@@ -154,11 +148,17 @@ impl State {
 
     /// Runs `change`, which may add, remove or respecify the guest `id`.
     fn change_guest(&mut self, id: GuestId, change: impl FnOnce(&mut State)) {
-        for resource in self.guests.get(&id).into_iter().flat_map(Guest::resources) {
+        // While this reference exists, a changed specification is a new allocation.
+        let before = self.guests.get(&id).map(|guest| Arc::clone(&guest.spec));
+        change(self);
+        let after = self.guests.get(&id).map(|guest| &guest.spec);
+        if before.as_ref().map(Arc::as_ptr) == after.map(Arc::as_ptr) {
+            return;
+        }
+        for resource in before.iter().flat_map(|spec| resources(spec)) {
             self.users.remove(&(resource, id));
         }
-        change(self);
-        self.users.extend(self.guests.get(&id).into_iter().flat_map(Guest::resources).map(|resource| (resource, id)));
+        self.users.extend(after.into_iter().flat_map(|spec| resources(spec)).map(|resource| (resource, id)));
     }
 
     /// The guests whose specification has the network or volume with this id.
@@ -169,8 +169,14 @@ impl State {
 
     /// A port described just as its guest or NIC was removed stays forgotten.
     fn port(&mut self, port: &VersionedState<PortState>) {
-        if self.has_nic(&port.value) {
-            let metadata = port.value.metadata.sharing(&self.guests[&port.value.guest].spec);
+        let Some(Guest { spec, .. }) = self.guests.get(&port.value.guest) else { return };
+        if !spec.nics.iter().any(|nic| nic.port == port.value.id) {
+            return;
+        }
+        if port.value.metadata.is_sharing(spec) {
+            self.described.port(port);
+        } else {
+            let metadata = port.value.metadata.sharing(spec);
             self.described.port(&VersionedState::new(port.revision, PortState { metadata, ..(*port.value).clone() }));
         }
     }
@@ -206,13 +212,14 @@ impl State {
     /// The operation, created or raised to `epoch`.
     pub(crate) fn operation(&mut self, operation: OperationId, created: u64, epoch: Epoch) -> &mut Operation {
         self.served(epoch.0);
-        self.ages.insert((created, operation));
-        let known = self.operations.entry(operation).or_insert_with(|| Operation {
-            created,
-            epoch,
-            step: Step(0),
-            ended: BTreeMap::new(),
+        let mut is_new = false;
+        let known = self.operations.entry(operation).or_insert_with(|| {
+            is_new = true;
+            Operation { created, epoch, step: Step(0), ended: BTreeMap::new() }
         });
+        if is_new || known.created != created {
+            self.ages.insert((created, operation));
+        }
         known.epoch = known.epoch.max(epoch);
         known
     }
@@ -368,6 +375,12 @@ impl State {
         entries.extend(undoing.map(|(subject, reason)| Entry::Undoing { subject, reason }));
         entries
     }
+}
+
+/// The ids of a guest's networks and volumes.
+fn resources(spec: &GuestSpec) -> impl Iterator<Item = Uuid> {
+    let networks = spec.nics.iter().map(|nic| *nic.network.as_uuid());
+    networks.chain(spec.volumes.iter().map(|volume| *volume.id.as_uuid()))
 }
 
 /// The key under which `subject` is among the guests, if it is one.

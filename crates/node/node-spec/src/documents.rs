@@ -1,16 +1,20 @@
 //! The documents that the metadata service serves to a port.
 //!
 //! A node holds those of every port, and reads them only when it sets up a network. So they are packed into one
-//! allocation, and the parts that repeat the guest's specification can refer to it.
+//! allocation, and the parts that repeat the guest's specification can refer to it. From format 3, a command may carry
+//! the packed form too, without such references (`PortState.packed_metadata`).
 
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::guest::GuestSpec;
+use crate::message::{Result, decode_error};
 use crate::packed::{put_varint, put_with_length, take_varint, take_with_length};
 
-/// The paths that every port has. Each is stored as its index.
+/// The paths that every port has. Each is stored and sent as its index, so this list must not change.
 const COMMON_PATHS: [&str; 11] = [
     "openstack/latest/meta_data.json",
     "openstack/latest/network_data.json",
@@ -68,41 +72,73 @@ fn pack(path: &str, content: &[u8], sources: &[&[u8]], into: &mut Vec<u8>) {
     put_varint(sources[index].len() - (content.len() - own), into);
 }
 
+/// Reads the output of [`pack`].
+fn unpack<'a>(rest: &mut &'a [u8], guest: Option<&'a GuestSpec>) -> Option<(&'a str, Cow<'a, [u8]>)> {
+    let path = match *rest.split_off_first()? {
+        OTHER_PATH => std::str::from_utf8(take_with_length(rest)?).ok()?,
+        index => *COMMON_PATHS.get(usize::from(index))?,
+    };
+    let own = take_with_length(rest)?;
+    let source = *rest.split_off_first()?;
+    if source == NO_SOURCE {
+        return Some((path, Cow::Borrowed(own)));
+    }
+    let source = *sources(guest?).get(usize::from(source))?;
+    let shared = source.get(take_varint(rest)?..)?;
+    Some((path, if own.is_empty() { Cow::Borrowed(shared) } else { Cow::Owned([own, shared].concat()) }))
+}
+
 impl Documents {
     /// The documents in insertion order: path and content.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Cow<'_, [u8]>)> {
         let mut rest = &*self.packed;
-        std::iter::from_fn(move || {
-            let path = match COMMON_PATHS.get(usize::from(*rest.split_off_first()?)) {
-                Some(path) => *path,
-                None => std::str::from_utf8(take_with_length(&mut rest)?).ok()?,
-            };
-            let own = take_with_length(&mut rest)?;
-            let source = *rest.split_off_first()?;
-            if source == NO_SOURCE {
-                return Some((path, Cow::Borrowed(own)));
-            }
-            let source = *sources(self.guest.as_deref()?).get(usize::from(source))?;
-            let shared = source.get(take_varint(&mut rest)?..)?;
-            Some((path, if own.is_empty() { Cow::Borrowed(shared) } else { Cow::Owned([own, shared].concat()) }))
-        })
+        std::iter::from_fn(move || unpack(&mut rest, self.guest.as_deref()))
+    }
+
+    /// The value of `PortState.packed_metadata`.
+    pub fn into_packed(self) -> Bytes {
+        let standalone: Documents = if self.guest.is_some() { self.iter().collect() } else { self };
+        Bytes::from(standalone.packed)
+    }
+
+    /// Reads the output of [`Documents::into_packed`]. The documents refer to `guest` for the parts that it has too.
+    pub(crate) fn from_packed(mut packed: &[u8], guest: Option<&Arc<GuestSpec>>) -> Result<Documents> {
+        let mut is_complete = false;
+        let next = || {
+            is_complete = packed.is_empty();
+            unpack(&mut packed, None)
+        };
+        let documents = Documents::new(std::iter::from_fn(next), guest);
+        if is_complete { Ok(documents) } else { Err(decode_error("a malformed metadata document")) }
+    }
+
+    /// Packs `documents`. They refer to `guest` for the parts that it has too.
+    pub(crate) fn new<P: AsRef<str>, C: AsRef<[u8]>>(
+        documents: impl Iterator<Item = (P, C)>,
+        guest: Option<&Arc<GuestSpec>>,
+    ) -> Documents {
+        let (sources, mut packed) = (guest.map(|guest| sources(guest)), Vec::with_capacity(DOCUMENTS_BYTES_USUAL));
+        let sources = sources.as_slice().as_flattened();
+        documents.for_each(|(path, content)| pack(path.as_ref(), content.as_ref(), sources, &mut packed));
+        // A copy, because the allocator does not shrink a block in place.
+        Documents { packed: packed.as_slice().into(), guest: guest.cloned() }
     }
 
     /// Equal documents that refer to `guest` for the parts that it has too.
     #[must_use]
     pub fn sharing(&self, guest: &Arc<GuestSpec>) -> Documents {
-        let (sources, mut packed) = (sources(guest), Vec::with_capacity(DOCUMENTS_BYTES_USUAL));
-        self.iter().for_each(|(path, content)| pack(path, &content, &sources, &mut packed));
-        Documents { packed: packed.as_slice().into(), guest: Some(Arc::clone(guest)) }
+        Documents::new(self.iter(), Some(guest))
+    }
+
+    /// Whether they refer to `guest` already.
+    pub fn is_sharing(&self, guest: &Arc<GuestSpec>) -> bool {
+        self.guest.as_ref().is_some_and(|own| Arc::ptr_eq(own, guest))
     }
 }
 
 impl<P: AsRef<str>, C: AsRef<[u8]>> FromIterator<(P, C)> for Documents {
     fn from_iter<I: IntoIterator<Item = (P, C)>>(documents: I) -> Documents {
-        let mut packed = Vec::with_capacity(DOCUMENTS_BYTES_USUAL);
-        documents.into_iter().for_each(|(path, content)| pack(path.as_ref(), content.as_ref(), &[], &mut packed));
-        // A copy, because the allocator does not shrink a block in place.
-        Documents { packed: packed.as_slice().into(), guest: None }
+        Documents::new(documents.into_iter(), None)
     }
 }
 
@@ -136,6 +172,15 @@ mod tests {
     }
 
     #[test]
+    fn malformed_packed_documents_are_rejected() {
+        // Truncated, with an unknown path, and with a reference to a specification.
+        let malformed: [&[u8]; 3] = [&[0, 2, b'{'], &[200, 0, NO_SOURCE], &[0, 0, 0, 0]];
+        for packed in malformed {
+            assert!(Documents::from_packed(packed, None).is_err(), "{packed:?}");
+        }
+    }
+
+    #[test]
     fn parts_of_the_specification_are_stored_once() {
         let members = format!(r#""name":"{}"}}"#, "n".repeat(200));
         let image = message::ImageRef {
@@ -161,7 +206,12 @@ mod tests {
         let documents: Documents = given.into_iter().collect();
         let shared = documents.sharing(&guest);
         assert!(shared == documents && shared.packed.len() < 100, "{}", shared.packed.len());
+        for sent in [documents.clone(), shared.clone()].map(Documents::into_packed) {
+            assert_eq!(Documents::from_packed(&sent, None).unwrap(), documents);
+            assert_eq!(Documents::from_packed(&sent, Some(&guest)).unwrap().packed, shared.packed);
+        }
         let changed = Arc::new(GuestSpec { network_data: String::new(), ..(*guest).clone() });
+        assert!(shared.is_sharing(&guest) && !shared.is_sharing(&changed) && !documents.is_sharing(&guest));
         assert!(shared.sharing(&changed) == documents && shared != Documents::default());
     }
 }

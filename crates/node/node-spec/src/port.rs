@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -9,6 +10,7 @@ use proto::agent::v1 as message;
 
 use crate::VersionedState;
 use crate::documents::Documents;
+use crate::guest::GuestSpec;
 use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
 use crate::router::FloatingAddress;
@@ -180,6 +182,7 @@ impl From<&VersionedState<PortState>> for message::PortState {
             secured: value.secured,
             rules: value.rules.iter().map(Into::into).collect(),
             metadata: value.metadata.iter().map(document).collect(),
+            packed_metadata: Bytes::new(),
             dhcp_options: value.dhcp_options.iter().map(option).collect(),
             floating: value.floating.iter().map(Into::into).collect(),
         }
@@ -189,6 +192,13 @@ impl From<&VersionedState<PortState>> for message::PortState {
 impl TryFrom<message::PortState> for VersionedState<PortState> {
     type Error = DecodeError;
     fn try_from(port: message::PortState) -> Result<VersionedState<PortState>> {
+        PortState::decode(port, None)
+    }
+}
+
+impl PortState {
+    /// Decodes a port. Its documents refer to `guest` for the parts that it has too.
+    pub fn decode(port: message::PortState, guest: Option<&Arc<GuestSpec>>) -> Result<VersionedState<PortState>> {
         let option =
             |option: &message::DhcpOption| Ok(DhcpOption { code: to_u8(option.code)?, value: option.value.to_vec() });
         let own = parse_all::<IpNet>(&port.allowed_pairs)?.into_iter().map(AllowedPair::from);
@@ -206,7 +216,10 @@ impl TryFrom<message::PortState> for VersionedState<PortState> {
             project: port.project,
             secured: port.secured,
             rules: all(port.rules)?,
-            metadata: port.metadata.iter().map(|file| (&file.path, &file.content)).collect(),
+            metadata: match port.packed_metadata.is_empty() {
+                true => Documents::new(port.metadata.iter().map(|file| (&file.path, &file.content)), guest),
+                false => Documents::from_packed(&port.packed_metadata, guest)?,
+            },
             dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
             floating: all(port.floating)?,
         };
