@@ -57,18 +57,15 @@ impl Guard {
             Ok(())
         })
     }
-}
 
-#[async_trait]
-impl Store for Guard {
-    async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
+    async fn commit_guarded(&self, txn: &Txn) -> Result<Revision, CommitError> {
         let mut cached = self.cached.lock().clone();
         for _ in 0..ATTEMPTS_MAX {
-            let (precondition, format) = match cached.take().filter(|(_, format)| self.check(&txn, *format).is_ok()) {
+            let (precondition, format) = match cached.take().filter(|(_, format)| self.check(txn, *format).is_ok()) {
                 Some(cached) => cached,
                 None => {
                     let (precondition, format) = self.refresh().await?;
-                    self.check(&txn, format).map_err(CommitError::Invalid)?;
+                    self.check(txn, format).map_err(CommitError::Invalid)?;
                     (precondition, format)
                 }
             };
@@ -81,12 +78,23 @@ impl Store for Guard {
                 Err(CommitError::Invalid(TxnError::TooManyOperations { .. } | TxnError::TooLarge { .. }))
                     if format == Format::PREVIOUS && txn.check().is_ok() =>
                 {
-                    return self.store.commit(txn).await;
+                    return self.store.commit_borrowed(txn).await;
                 }
                 outcome => return outcome,
             }
         }
         Err(CommitError::NotNow { reason: "the state of the store keeps changing".into() })
+    }
+}
+
+#[async_trait]
+impl Store for Guard {
+    async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
+        self.commit_guarded(&txn).await
+    }
+
+    async fn commit_borrowed(&self, txn: &Txn) -> Result<Revision, CommitError> {
+        self.commit_guarded(txn).await
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {

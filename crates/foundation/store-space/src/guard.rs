@@ -23,6 +23,15 @@ impl Guard {
     pub fn new(store: Arc<dyn Store>, monitor: &Arc<Monitor>) -> Guard {
         Guard { store, monitor: Arc::clone(monitor) }
     }
+
+    fn admit(&self, txn: &Txn) -> Result<(), CommitError> {
+        let may_refuse = || user_change().is_some_and(|origin| !origin.is_removal());
+        if !self.monitor.admit_write(written_bytes(txn), may_refuse) {
+            let reason = "etcd is near its quota; `mainstay status` names the fix".into();
+            return Err(CommitError::NotNow { reason });
+        }
+        Ok(())
+    }
 }
 
 /// The origin of the running task, if that is a user's request for a change.
@@ -45,12 +54,13 @@ fn written_bytes(txn: &Txn) -> u64 {
 #[async_trait]
 impl Store for Guard {
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        let may_refuse = || user_change().is_some_and(|origin| !origin.is_removal());
-        if !self.monitor.admit_write(written_bytes(&txn), may_refuse) {
-            let reason = "etcd is near its quota; `mainstay status` names the fix".into();
-            return Err(CommitError::NotNow { reason });
-        }
+        self.admit(&txn)?;
         self.store.commit(txn).await
+    }
+
+    async fn commit_borrowed(&self, txn: &Txn) -> Result<Revision, CommitError> {
+        self.admit(txn)?;
+        self.store.commit_borrowed(txn).await
     }
 
     /// Every decision begins with this call, so it can use the new measurement.

@@ -54,6 +54,18 @@ pub(crate) struct ObservedStore {
     pub(crate) observer: OnceLock<Arc<dyn CommitObserver>>,
 }
 
+impl ObservedStore {
+    /// Shows `txn` to the observer. Returns the function to call once it is applied.
+    fn before_commit(&self, txn: &Txn) -> impl FnOnce(Revision) + Send + use<> {
+        let on_applied = self.observer.get().and_then(|observer| observer.before_commit(txn));
+        move |revision| {
+            if let Some(on_applied) = on_applied {
+                on_applied(revision);
+            }
+        }
+    }
+}
+
 #[async_trait]
 impl Store for ObservedStore {
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
@@ -73,12 +85,13 @@ impl Store for ObservedStore {
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        let on_applied = self.observer.get().and_then(|observer| observer.before_commit(&txn));
-        let revision = self.store.commit(txn).await?;
-        if let Some(on_applied) = on_applied {
-            on_applied(revision);
-        }
-        Ok(revision)
+        let on_applied = self.before_commit(&txn);
+        self.store.commit(txn).await.inspect(|revision| on_applied(*revision))
+    }
+
+    async fn commit_borrowed(&self, txn: &Txn) -> Result<Revision, CommitError> {
+        let on_applied = self.before_commit(txn);
+        self.store.commit_borrowed(txn).await.inspect(|revision| on_applied(*revision))
     }
 
     async fn head(&self) -> Result<Revision, ReadError> {

@@ -440,6 +440,11 @@ pub trait Store: Send + Sync {
     /// Applies `txn` atomically.
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError>;
 
+    /// [`Store::commit`] for a caller that keeps `txn`. A store that copies it anyway overrides this, to copy it only once.
+    async fn commit_borrowed(&self, txn: &Txn) -> Result<Revision, CommitError> {
+        self.commit(txn.clone()).await
+    }
+
     /// The revision of the newest commit. A view that has applied it may answer reads that began before this call.
     async fn head(&self) -> Result<Revision, ReadError> {
         Ok(self.get(&Key::HEAD).await?.map_or(Revision::ZERO, |entry| entry.modified))

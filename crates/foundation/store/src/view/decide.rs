@@ -225,7 +225,7 @@ impl View {
         loop {
             let sent = match commit_hook {
                 Some(commit_hook) => commit_hook.commit(&*self.store, txn.clone()).await,
-                None => self.store.commit(txn.clone()).await,
+                None => self.store.commit_borrowed(txn).await,
             };
             let unknown = match (sent, doubt) {
                 (Ok(revision), _) => return Ok(TxnOutcome::Committed(revision)),
