@@ -34,7 +34,7 @@ pub enum PortCount {
 pub struct LocationTable {
     ports: PortTable,
     hints: Hints,
-    /// The block that was written last, unless it is full.
+    /// The block that was written last, unless it is closed.
     open: Option<usize>,
     /// Positions without a block.
     free: Vec<usize>,
@@ -123,9 +123,11 @@ impl LocationTable {
         let (filling, rest) = added.split_at(added.len().min(first.len().next_multiple_of(BLOCK_PORTS) - first.len()));
         first.extend_from_slice(filling);
         let (mut positions, mut buffer) = (Vec::new(), Vec::with_capacity(BLOCK_BYTES_USUAL));
+        // The open block is encoded again by the next update. After a large one, it is closed as soon as it may stay.
+        let closed_min = if added.len() >= LIVE_MIN as usize { LIVE_MIN as usize } else { BLOCK_PORTS };
         for records in first.chunks(BLOCK_PORTS).chain(rest.chunks(BLOCK_PORTS)) {
             let position = self.store(Block::of(records, &mut buffer));
-            self.open = (records.len() < BLOCK_PORTS).then_some(position);
+            self.open = (records.len() < closed_min).then_some(position);
             positions.push(position);
         }
         self.index(&positions, indexed, first.len() + rest.len());
