@@ -179,6 +179,14 @@ impl<'a> Describer<'a> {
         Ok(Some(described))
     }
 
+    /// The MTU and the subnets of a network. A deleted one has the default MTU and no subnets.
+    pub fn mtu_and_subnets(&mut self, id: NetworkId) -> Result<(u16, Vec<Arc<Subnet>>), NetError> {
+        let Some(CachedNetwork { network, subnets }) = self.cached(id)? else {
+            return Ok((crate::network::MTU_DEFAULT, Vec::new()));
+        };
+        Ok((network.mtu, subnets.iter().map(|(subnet, _)| Arc::clone(subnet)).collect()))
+    }
+
     fn cached(&mut self, id: NetworkId) -> Result<Option<&CachedNetwork>, NetError> {
         if !self.networks.contains_key(&id) {
             let found = self.reader.shared::<Network>(&id)?;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use node_spec::GuestId;
 use store::{Reader, Record, Revision, Txn};
@@ -213,12 +214,17 @@ pub fn ports_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<(Port, Revis
     Ok(ports)
 }
 
-/// The ids of [`ports_of`], from the view's cache of decoded records.
-pub fn port_ids_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<PortId>, NetError> {
+/// [`ports_of`], from the view's cache of decoded records.
+pub fn cached_ports_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<(Arc<Port>, Revision)>, NetError> {
     let term = PortTerm::Server(server).text();
     let mut ports = reader.shared_by::<Port>(keys::PORTS, &term).collect::<Result<Vec<_>, _>>()?;
     ports.sort_by_key(|(port, _)| nic_order(port));
-    Ok(ports.iter().map(|(port, _)| port.id).collect())
+    Ok(ports)
+}
+
+/// The ids of [`ports_of`].
+pub fn port_ids_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<PortId>, NetError> {
+    Ok(cached_ports_of(reader, server)?.iter().map(|(port, _)| port.id).collect())
 }
 
 fn nic_order(port: &Port) -> (u32, Wall, PortId) {

@@ -28,7 +28,7 @@ use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
 use dispatch::{CommandOutcome, VERSION};
-use placement::{Claim as CapacityClaim, ClaimError, Holder, Node};
+use placement::{Claim as CapacityClaim, ClaimError, Node};
 use planted::Bug;
 use proto::agent::v1::Build as BuildCommand;
 use proto::agent::v1::perform_request::Action;
@@ -271,15 +271,17 @@ impl Claim {
             ClaimError::Damaged(error) => fatal(&error),
         };
         let mut capacity = placement::claim::Manifest::new(reader);
-        match reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))? {
+        let claimed = reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))?;
+        let was_claimed = claimed.is_some();
+        match claimed {
             // It was claimed when the server was accepted, or by an earlier part.
             Some((claim, revision)) => drop(txn.unchanged(claim.key(), revision)),
             None => {
-                let takes = capacity.divide(node.provider, &server.resources()).map_err(short)?;
                 let (project, user) = (server.project.to_string(), server.user.to_string());
-                let claim =
-                    CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user);
-                capacity.take(&claim).map_err(short)?;
+                let claim = |takes| {
+                    CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user)
+                };
+                capacity.take_under(node.provider, server.resources(), claim).map_err(short)?;
             }
         }
         let keys = KeySource { world: cx.cx.world(), vault: &self.context.vault };
@@ -300,7 +302,11 @@ impl Claim {
                 is_complete: false,
             });
         }
-        let existing_ports = networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len();
+        // A server has ports only while it has a claim.
+        let existing_ports = match was_claimed {
+            true => networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len(),
+            false => 0,
+        };
         if existing_ports == 0 {
             // The first part checks the constraints: from then on the server counts for its group and its node.
             bind(reader, server, &node, &mut txn)?;
@@ -366,13 +372,13 @@ impl UndoableStep<ServerOperationState> for Build {
         if cx.restored && !Box::pin(step::has_guest(&self.0, cx, &state.node)).await? {
             return Err(StepError::refused(RESTORED));
         }
-        if disks::export_next(&self.0, cx, id, &mut state.exported).await? {
-            return Ok(Advance::Again(Txn::new()));
-        }
         let password = step::input(cx)?.admin_password;
-        let built = cx.view.read_again(|reader| guest::build(reader, id, &password)).await?;
+        let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
         let mut command: BuildCommand = built.map_err(StepError::fatal)?;
         if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
+            if Box::pin(disks::export_next(&self.0, cx, id, &mut state.exported)).await? {
+                return Ok(Advance::Again(Txn::new()));
+            }
             Box::pin(disks::add_exports(&self.0, cx, (id, &state.node), &mut command)).await?;
         }
         let outcome = match step::send_command(&self.0, cx, &state.node, Action::Build(command)).await {
@@ -407,8 +413,17 @@ impl Step<ServerOperationState> for Activate {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let (mut server, revision) =
-            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+        let id = step::subject(cx)?;
+        let found = cx.view.read(|reader| {
+            let server = reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+            let mut txn = Txn::new();
+            if !placement::claim::hand_over(reader, id.consumer(), &mut txn)? {
+                return Err(StepError::fatal("the server has no claim to activate"));
+            }
+            disks::mark_attached(reader, id, &mut txn)?;
+            Ok::<_, StepError>((server, txn, networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?))
+        });
+        let ((mut server, revision), mut txn, ports) = found.await??;
         let now = cx.cx.world().wall();
         // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {
@@ -417,16 +432,6 @@ impl Step<ServerOperationState> for Activate {
         }
         (server.task, server.node, server.updated) = (None, Some(state.node.clone()), now);
         server.launched = server.launched.or(Some(now));
-        let id = server.id;
-        let claimed = cx.view.read_again(|reader| {
-            let mut txn = Txn::new();
-            let claim = placement::claim::set_holder(reader, id.consumer(), Holder::Consumer, &mut txn)?;
-            disks::mark_attached(reader, id, &mut txn)?;
-            Ok::<_, StepError>((claim, txn, networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?))
-        });
-        let (Some(_), mut txn, ports) = claimed.await?? else {
-            return Err(StepError::fatal("the server has no claim to activate"));
-        };
         server.ports = ports;
         txn.replace(Server::key_of(&id), revision, server.encode());
         Ok(Advance::Done(txn))

@@ -1,13 +1,14 @@
 //! Translates a server's records into the command sent to its node.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 
 use bytes::Bytes;
+use networks::Port;
 use networks::node::Describer;
-use networks::{NetworkId, Port};
 use node_spec::{Documents, GuestSpec, ImageRef, MigrationState, Nic};
 use nodes::description;
 use proto::agent::v1 as wire;
+use proto::release::Format;
 use store::{Reader, Record};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, VolumeRecord, qos};
@@ -45,22 +46,32 @@ pub fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Re
 }
 
 fn describe(reader: &Reader<'_>, server: &Server, admin_password: &str) -> Result<wire::Build, GuestError> {
-    let ports = ports_of(reader, server.id)?;
+    let cached = networks::cached_ports_of(reader, server.id.guest())?;
+    let ports: Cow<'_, [Port]> = match &cached[..] {
+        [(only, _)] => Cow::Borrowed(std::slice::from_ref(&**only)),
+        several => several.iter().map(|(port, _)| Port::clone(port)).collect(),
+    };
     let user_data = user_data_of(reader, server)?;
-    let surroundings = GuestNetworks::of(reader, &ports)?;
+    let mut describer = Describer::new(reader);
+    let surroundings = GuestNetworks::of(&mut describer, &ports)?;
     let data = GuestMetadata::of(server, &ports, &user_data.files, &surroundings);
     let documents = metadata::documents(server, &ports, &data, &user_data);
+    let (documents, packed) = match store_format::mark::level(reader).0 > Format::PREVIOUS {
+        true => (Documents::default(), documents.into_packed()),
+        false => (documents, Bytes::new()),
+    };
     // Guests install injected files only from the config drive.
     let config_drive = server.config_drive || server.has_files || !surroundings.reaches_metadata_service(&ports);
     let data = GuestMetadata { meta_data: metadata::drive_data(data.meta_data, admin_password), ..data };
-    let spec = GuestSpec { config_drive, ..spec(reader, server, &ports, data, user_data)? };
-    let mut describer = Describer::new(reader);
-    let network_ids: BTreeSet<NetworkId> = ports.iter().map(|port| port.network).collect();
-    let networks = network_ids.into_iter().map(|network| description::network(reader, &mut describer, network));
+    let nics = ports.iter().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
+    let spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
+    let networks = surroundings.networks.keys().map(|network| description::network(reader, &mut describer, *network));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
-    for (port, documents) in ports.iter().zip(std::iter::repeat_n(documents, ports.len())) {
-        described.extend(description::port(reader, &mut describer, port, documents)?);
+    for (port, (documents, packed_metadata)) in ports.iter().zip(std::iter::repeat_n((documents, packed), ports.len()))
+    {
+        let port = description::port(reader, &mut describer, port, documents)?;
+        described.extend(port.map(|port| wire::PortState { packed_metadata, ..port }));
     }
     Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described })
 }
@@ -78,7 +89,8 @@ pub fn documents_of(reader: &Reader<'_>, port: &Port) -> Documents {
         let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
         let ports = ports_of(reader, id)?;
         let user_data = user_data_of(reader, &server)?;
-        let data = GuestMetadata::of(&server, &ports, &user_data.files, &GuestNetworks::of(reader, &ports)?);
+        let surroundings = GuestNetworks::of(&mut Describer::new(reader), &ports)?;
+        let data = GuestMetadata::of(&server, &ports, &user_data.files, &surroundings);
         Ok(metadata::documents(&server, &ports, &data, &user_data))
     };
     // A port without its server has no metadata; the error is reported where the server is read.
@@ -101,11 +113,10 @@ fn user_data_of(reader: &Reader<'_>, server: &Server) -> Result<UserData, GuestE
 fn spec(
     reader: &Reader<'_>,
     server: &Server,
-    ports: &[Port],
+    nics: Vec<Nic>,
     data: GuestMetadata,
     user_data: UserData,
 ) -> Result<GuestSpec, GuestError> {
-    let nics = ports.iter().map(|port| nic(reader, port)).collect::<Result<_, _>>()?;
     Ok(GuestSpec {
         id: server.id.guest(),
         name: server.name.clone(),
@@ -140,14 +151,8 @@ pub(crate) fn image(content: &Content) -> ImageRef {
 }
 
 /// The NIC of a port.
-fn nic(reader: &Reader<'_>, port: &Port) -> Result<Nic, GuestError> {
-    let network = reader.shared::<networks::Network>(&port.network)?;
-    Ok(Nic {
-        port: port.id,
-        network: port.network,
-        mac: port.mac.to_string(),
-        mtu: network.map_or(networks::network::MTU_DEFAULT, |(network, _)| network.mtu),
-    })
+fn nic(port: &Port, mtu: u16) -> Nic {
+    Nic { port: port.id, network: port.network, mac: port.mac.to_string(), mtu }
 }
 
 /// The command to hot-plug the NIC of `port`, including the descriptions of the port and its network.
@@ -155,8 +160,9 @@ pub(crate) fn plug(reader: &Reader<'_>, port: &Port) -> Result<wire::Plug, Guest
     let mut describer = Describer::new(reader);
     let networks = description::network(reader, &mut describer, port.network)?;
     let ports = description::port(reader, &mut describer, port, documents_of(reader, port))?;
+    let (mtu, _) = describer.mtu_and_subnets(port.network)?;
     Ok(wire::Plug {
-        nic: Some((&nic(reader, port)?).into()),
+        nic: Some((&nic(port, mtu)).into()),
         networks: networks.into_iter().collect(),
         ports: ports.into_iter().collect(),
     })

@@ -9,9 +9,9 @@ use std::collections::btree_map::Entry;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use networks::{Ipv6Mode, NetError, Network, NetworkId, Port, Subnet};
+use networks::node::Describer;
+use networks::{Ipv6Mode, NetError, NetworkId, Port, Subnet};
 use serde::Serialize;
-use store::Reader;
 
 /// The networks of a guest's ports.
 #[derive(Clone, Debug, Default)]
@@ -22,14 +22,11 @@ pub struct GuestNetworks {
 
 impl GuestNetworks {
     /// The networks of `ports`.
-    pub fn of(reader: &Reader<'_>, ports: &[Port]) -> Result<GuestNetworks, NetError> {
+    pub fn of(describer: &mut Describer<'_>, ports: &[Port]) -> Result<GuestNetworks, NetError> {
         let mut networks = BTreeMap::new();
         for port in ports {
             let Entry::Vacant(entry) = networks.entry(port.network) else { continue };
-            let network = reader.shared::<Network>(&port.network)?;
-            let mtu = network.map_or(networks::network::MTU_DEFAULT, |(network, _)| network.mtu);
-            let subnets = networks::plan::cached_subnets(reader, port.network)?.into_iter().map(|(subnet, _)| subnet);
-            entry.insert((mtu, subnets.collect()));
+            entry.insert(describer.mtu_and_subnets(port.network)?);
         }
         Ok(GuestNetworks { networks })
     }
