@@ -54,6 +54,20 @@ struct FlowState {
     quiet: bool,
 }
 
+/// The position of a flow's first item among the quiet or the busy flows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Front {
+    Quiet(Ticket),
+    Busy(u64, Ticket),
+}
+
+impl FlowState {
+    fn front(&self) -> Option<Front> {
+        let first = *self.tickets.first()?;
+        Some(if self.quiet { Front::Quiet(first) } else { Front::Busy(self.tag, first) })
+    }
+}
+
 impl<Flow, Item> Default for FairQueue<Flow, Item> {
     fn default() -> Self {
         FairQueue {
@@ -206,25 +220,35 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
 
     /// Applies `change` to the state of `flow`, and updates the indexes.
     fn update(&mut self, flow: &Flow, change: impl FnOnce(&mut FlowState)) {
-        let new = || FlowState { tickets: BTreeSet::new(), cost: 0, tag: self.virtual_time, quiet: true };
-        let state = self.flows.entry(flow.clone()).or_insert_with(new);
-        if let (Some(&first), Some(&last)) = (state.tickets.first(), state.tickets.last()) {
-            self.quiet.remove(&first);
-            self.busy.remove(&(state.tag, first));
-            self.by_cost.remove(&(state.cost, last));
-        } else {
-            self.emptied.remove(&(state.tag, flow.clone()));
-        }
-        change(state);
-        if let (Some(&first), Some(&last)) = (state.tickets.first(), state.tickets.last()) {
-            if state.quiet {
-                self.quiet.insert(first);
-            } else {
-                self.busy.insert((state.tag, first));
+        let state = match self.flows.get_mut(flow) {
+            Some(state) => state,
+            None => {
+                let new = FlowState { tickets: BTreeSet::new(), cost: 0, tag: self.virtual_time, quiet: true };
+                self.flows.entry(flow.clone()).or_insert(new)
             }
-            self.by_cost.insert((state.cost, last));
-        } else {
-            self.emptied.insert((state.tag, flow.clone()));
+        };
+        let front_before = state.front();
+        match state.tickets.last() {
+            Some(&last) => self.by_cost.remove(&(state.cost, last)),
+            None => self.emptied.remove(&(state.tag, flow.clone())),
+        };
+        change(state);
+        match state.tickets.last() {
+            Some(&last) => self.by_cost.insert((state.cost, last)),
+            None => self.emptied.insert((state.tag, flow.clone())),
+        };
+        let front = state.front();
+        if front != front_before {
+            match front_before {
+                Some(Front::Quiet(first)) => self.quiet.remove(&first),
+                Some(Front::Busy(tag, first)) => self.busy.remove(&(tag, first)),
+                None => false,
+            };
+            match front {
+                Some(Front::Quiet(first)) => self.quiet.insert(first),
+                Some(Front::Busy(tag, first)) => self.busy.insert((tag, first)),
+                None => false,
+            };
         }
         self.forget_emptied();
     }
