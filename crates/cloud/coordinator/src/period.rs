@@ -7,6 +7,7 @@
 //! Periods exist from format 3 on. Before the first one, keys have the period 0.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::release::Format;
@@ -37,6 +38,11 @@ impl SigningPeriod {
     /// The record, with the revision that names the period.
     pub(crate) fn read(reader: &Reader<'_>) -> Result<Option<(SigningPeriod, Revision)>, DecodeError> {
         reader.get::<SigningPeriod>(&SigningPeriod::ID)
+    }
+
+    /// The same, from the view's cache of decoded records.
+    pub(crate) fn shared(reader: &Reader<'_>) -> Result<Option<(Arc<SigningPeriod>, Revision)>, DecodeError> {
+        reader.shared::<SigningPeriod>(&SigningPeriod::ID)
     }
 }
 

@@ -40,8 +40,8 @@ fn describes(claims: &OperationClaims, operation: &Operation) -> bool {
 pub(crate) fn check_key(reader: &Reader<'_>, signer: &SignerInfo, created: Revision, now: Wall) -> Result<(), Refusal> {
     let removal = reader.entry_of::<RemovedMember>(&signer.certificate_key);
     let was_removed = removal.is_some_and(|removal| removal.created < created);
-    let period = SigningPeriod::read(reader).ok().flatten();
-    let was_valid = period.is_none_or(|(period, revision)| was_valid((&period, revision), signer, created, now));
+    let period = SigningPeriod::shared(reader).ok().flatten();
+    let was_valid = period.is_none_or(|(period, revision)| was_valid((&*period, revision), signer, created, now));
     if was_valid && !was_removed { Ok(()) } else { Err(Refusal::RevokedKey(signer.identity.clone())) }
 }
 
