@@ -1,7 +1,7 @@
 //! Wrappers of bodies: responses with an action at their end, and requests that announce their end early.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
@@ -34,6 +34,13 @@ pub(crate) struct LookaheadBody {
 impl LookaheadBody {
     pub(crate) fn new(body: Body) -> LookaheadBody {
         LookaheadBody { body, next: Poll::Pending }
+    }
+
+    /// Reads the next frame if it is ready. A generated client encodes its message at this point.
+    pub(crate) fn prefetch(&mut self) {
+        if self.next.is_pending() {
+            self.next = http_body::Body::poll_frame(Pin::new(&mut self.body), &mut Context::from_waker(Waker::noop()));
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! `mainstay-subject` and `mainstay-work`.
 
 use std::io::Write;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +57,25 @@ pub(crate) fn write(headers: &mut HeaderMap, cx: &Cx) {
             // HPACK then leaves it out of its table, where values that never repeat would only displace the others.
             value.set_sensitive(true);
             headers.insert(name, value);
+        }
+    }
+}
+
+/// The names of context headers that are in the HPACK table of one connection, as a bit set.
+#[derive(Default)]
+pub(crate) struct IndexedNames(AtomicU8);
+
+impl IndexedNames {
+    /// Lets HPACK index the first value of each name, so that later calls send the name as an index, not as text.
+    pub(crate) fn index_new(&self, headers: &mut HeaderMap) {
+        let indexed = self.0.load(Ordering::Relaxed);
+        for (bit, name) in [&TIMEOUT, &TRACE, &REQUEST, &SUBJECT, &OPERATION].into_iter().enumerate() {
+            if indexed & (1 << bit) == 0
+                && let Some(value) = headers.get_mut(name)
+            {
+                value.set_sensitive(false);
+                self.0.fetch_or(1 << bit, Ordering::Relaxed);
+            }
         }
     }
 }

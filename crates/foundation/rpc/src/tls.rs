@@ -11,6 +11,7 @@ mod client;
 mod clock;
 mod connection;
 mod handshakes;
+mod http2;
 mod keepalive;
 mod pinned;
 mod probe;

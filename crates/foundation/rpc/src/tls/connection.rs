@@ -5,10 +5,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use h2::Reason;
 use http::uri::{Authority, Scheme, Uri};
 use http::{Request, Response};
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use pki::KeyHash;
 use rustls::pki_types::ServerName;
@@ -20,7 +19,7 @@ use tonic::Status;
 use tonic::body::Body;
 use world::{BoxFuture, Wall, World};
 
-use super::keepalive::SlottedTimer;
+use super::http2::{self, Client};
 use super::socket::tune_outgoing;
 use super::trust::{Direction, TrustedCas, VerifiedPeer};
 use super::{EXPIRY_GRACE, STREAMS_MAX, clock, polled_when_woken};
@@ -32,17 +31,12 @@ use crate::{admission, authz};
 
 /// The time limit for connecting, including the handshake.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Without these probes, a peer that does not answer although its host is up would never be noticed. The limit is generous,
-/// because a process that is starved or paused for a while is no reason to drop its connection; the kernel notices a dead host
-/// much sooner.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
-const KEEPALIVE_WAIT: Duration = Duration::from_secs(10);
 /// Calls in progress on one connection; somewhat fewer than the server accepts, because cancelled calls count for a
 /// while.
 const CALLS_MAX: usize = STREAMS_MAX - 24;
 /// The part of those that only health checks and liveness may use, so that a busy process does not appear to hang.
 const RESERVED_CALLS: usize = 16;
-/// A request returned by a closing connection is retried on a new one. This many in a row indicate a bug in the peer.
+/// A call that finds its connection closing uses a new one. This many in a row indicate a bug in the peer.
 const CONNECTIONS_MAX: usize = 3;
 
 /// The address of an endpoint, and the identity that is expected there.
@@ -74,7 +68,7 @@ enum State {
 /// An established connection.
 #[derive(Clone)]
 struct OpenConnection {
-    sender: SendRequest<LookaheadBody>,
+    client: Client,
     /// Each call holds one slot until it ends. HTTP/2 would also queue excess calls, but if the connection closed
     /// meanwhile, it would be unknown whether they were sent.
     slots: Slots,
@@ -110,8 +104,8 @@ impl Slots {
 }
 
 impl OpenConnection {
-    fn is_usable(&self) -> bool {
-        !self.sender.is_closed() && !self.peer.is_distrusted()
+    fn is_usable(&mut self) -> bool {
+        !self.client.is_closed() && !self.peer.is_distrusted()
     }
 }
 
@@ -126,7 +120,7 @@ impl Connection {
 
     /// Whether it is connected, or connecting.
     pub(super) fn is_active(&self) -> bool {
-        match &*self.0.state.lock() {
+        match &mut *self.0.state.lock() {
             State::Idle => false,
             State::Connecting(_) => true,
             State::Connected(open) => open.is_usable(),
@@ -148,31 +142,26 @@ impl Wire for Connection {
             let is_critical = admission::is_critical(request.uri().path());
             let mut request = request.map(LookaheadBody::new);
             for _ in 0..CONNECTIONS_MAX {
-                let OpenConnection { mut sender, slots, peer } = inner.connection().await?;
+                let OpenConnection { mut client, slots, peer } = inner.connection().await?;
                 // The semaphore is closed as soon as the connection is found to be closed.
                 let Ok(slot) = slots.acquire(is_critical).await else { continue };
-                let mut failed = match sender.try_send_request(request).await {
-                    Ok(response) => {
-                        let response = response.map(|body| hold_until_end(Body::new(body), slot));
-                        if !is_endless {
-                            return Ok(response);
-                        }
-                        let end = Box::pin(async move {
-                            peer.distrusted().await;
-                            elsewhere("leaving", "the CA of the peer's certificate was replaced")
-                        });
-                        return Ok(response.map(|body| end_with(body, end)));
-                    }
-                    Err(failed) => failed,
-                };
-                if sender.is_closed() {
+                // Before the check, so that the connection has little time to close until the request is queued.
+                request.body_mut().prefetch();
+                if client.is_closed() {
                     slots.close();
+                    continue;
                 }
-                match failed.take_message() {
-                    // The connection was closing, and nothing of the request was sent.
-                    Some(back) => request = back,
-                    None => return Err(status_of(&failed.into_error())),
+                let call = client.start(&inner.world, request).map_err(|error| elsewhere("unsent", chain(&error)))?;
+                let response = call.response().await.map_err(|error| status_of(&error))?;
+                let response = response.map(|body| hold_until_end(Body::new(body), slot));
+                if !is_endless {
+                    return Ok(response);
                 }
+                let end = Box::pin(async move {
+                    peer.distrusted().await;
+                    elsewhere("leaving", "the CA of the peer's certificate was replaced")
+                });
+                return Ok(response.map(|body| end_with(body, end)));
             }
             Err(elsewhere("unsent", format!("{} closes each connection at once", inner.endpoint.authority)))
         })
@@ -191,10 +180,16 @@ impl Inner {
     }
 
     async fn connection(self: &Arc<Self>) -> Result<OpenConnection, Status> {
-        let mut attempt = match &mut *self.state.lock() {
-            State::Connected(open) if open.is_usable() => return Ok(open.clone()),
-            State::Connecting(attempt) => attempt.clone(),
-            state @ (State::Idle | State::Connected(_)) => {
+        let mut attempt = {
+            let mut state = self.state.lock();
+            if let State::Connected(open) = &mut *state
+                && open.is_usable()
+            {
+                return Ok(open.clone());
+            }
+            if let State::Connecting(attempt) = &*state {
+                attempt.clone()
+            } else {
                 let (result_tx, attempt) = watch::channel(None);
                 *state = State::Connecting(attempt.clone());
                 // In its own task, because the first caller may be cancelled before the connection is ready.
@@ -226,19 +221,11 @@ impl Inner {
         let (end, key) = expiry_and_key(&stream)?;
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let peer = self.endpoint.trusted.register(certificates, Direction::Outgoing, self.world.wall());
-        let mut http = Builder::new(TokioExecutor::new());
-        http.timer(SlottedTimer::new(&self.world))
-            .keep_alive_interval(KEEPALIVE_EVERY)
-            .keep_alive_timeout(KEEPALIVE_WAIT)
-            .keep_alive_while_idle(true)
-            .initial_max_send_streams(STREAMS_MAX);
-        let (sender, connection) = http.handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
+        let (client, mut connection) = http2::handshake(&self.world, stream).await.map_err(|error| chain(&error))?;
         let (world, owner, revoked) = (self.world.clone(), Arc::downgrade(self), Arc::clone(&self.endpoint.revoked));
         self.world.spawn("rpc client", async move {
-            let mut connection = pin!(connection);
             let (ended, refused) = (pin!(clock::reached(&world, end)), pin!(revoked.wait_until_revoked(key)));
             let over = pin!(polled_when_woken(select(ended, refused)));
-            // The calls on the connection receive its error.
             match select(connection.as_mut(), over).await {
                 Either::Left(_) => {}
                 Either::Right((Either::Left(_), _)) => {
@@ -249,7 +236,7 @@ impl Inner {
                 Either::Right((Either::Right(_), _)) => retire(&owner),
             }
         });
-        Ok(OpenConnection { sender, slots: Slots::new(), peer })
+        Ok(OpenConnection { client, slots: Slots::new(), peer })
     }
 }
 
@@ -271,18 +258,12 @@ fn expiry_and_key(stream: &TlsStream<TcpStream>) -> Result<(Wall, KeyHash), Stri
 }
 
 /// The status of a call on a broken connection. In two cases HTTP/2 guarantees that the server has not processed it.
-fn status_of(error: &hyper::Error) -> Status {
-    let mut source = std::error::Error::source(error);
-    while let Some(inner) = source {
-        if let Some(error) = inner.downcast_ref::<h2::Error>() {
-            let refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
-            if error.is_remote() && (refused || error.is_go_away()) {
-                return elsewhere("unsent", chain(error));
-            }
-        }
-        source = inner.source();
+fn status_of(error: &h2::Error) -> Status {
+    let refused = error.is_reset() && error.reason() == Some(Reason::REFUSED_STREAM);
+    if error.is_remote() && (refused || error.is_go_away()) {
+        return elsewhere("unsent", chain(error));
     }
-    Status::unavailable(chain(error))
+    Status::unavailable(format!("connection error: {}", chain(error)))
 }
 
 /// An error with its causes.
