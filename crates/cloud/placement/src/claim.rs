@@ -10,8 +10,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, DecodeError, Key, Op, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
 use crate::inventory::Inventory;
@@ -247,15 +248,13 @@ pub fn divide(
 /// Several claims that are committed atomically.
 pub struct Manifest<'a> {
     reader: &'a Reader<'a>,
-    /// The amounts of earlier claims in this manifest.
-    taken: Allocations,
     txn: Txn,
 }
 
 impl<'a> Manifest<'a> {
     /// An empty manifest.
     pub fn new(reader: &'a Reader<'a>) -> Manifest<'a> {
-        Manifest { reader, taken: BTreeMap::new(), txn: Txn::new() }
+        Manifest { reader, txn: Txn::new() }
     }
 
     /// Adds `claim`.
@@ -281,11 +280,44 @@ impl<'a> Manifest<'a> {
                 let used = used_key(provider.id, class);
                 let capacity = self.check_counter(&provider, class, &used, *wanted)?;
                 self.txn.add(used, delta(*wanted), Some(capacity));
-                *self.taken.entry(*id).or_default().entry(class.clone()).or_default() += wanted;
             }
             self.txn.add(generation_key(provider.id), 1, None);
         }
         self.txn.put(Claim::key_of(&claim.consumer), claim.encode());
+        Ok(())
+    }
+
+    /// [`Manifest::divide`], then [`Manifest::take`] of the `claim` of those allocations. Reads each counter once if the
+    /// root supplies everything.
+    ///
+    /// # Errors
+    /// Those of the two methods.
+    pub fn take_under(
+        &mut self,
+        root: ProviderId,
+        resources: BTreeMap<ResourceClass, u64>,
+        claim: impl FnOnce(Allocations) -> Claim,
+    ) -> Result<(), ClaimError> {
+        let (provider, revision) = self.reader.shared::<Provider>(&root)?.ok_or(ClaimError::NoProvider(root))?;
+        let increments = resources.iter().map(|(class, wanted)| {
+            let used = used_key(root, class);
+            let capacity = self.check_counter(&provider, class, &used, *wanted).ok()?;
+            Some((used, *wanted, capacity))
+        });
+        let Some(increments) = increments.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()) else {
+            let allocations = self.divide(root, &resources)?;
+            return self.take(&claim(allocations));
+        };
+        let mut allocations = Allocations::new();
+        allocations.insert(root, resources);
+        let claim = claim(allocations);
+        let key = Claim::key_of(&claim.consumer);
+        self.txn.absent(key.clone()).unchanged(Provider::key_of(&root), revision);
+        self.txn.ops.reserve(increments.len() + 2);
+        for (used, wanted, capacity) in increments {
+            self.txn.add(used, delta(wanted), Some(capacity));
+        }
+        self.txn.add(generation_key(root), 1, None).put(key, claim.encode());
         Ok(())
     }
 
@@ -326,8 +358,11 @@ impl<'a> Manifest<'a> {
 
     /// The same, given the key of the counter.
     fn check_counter(&self, provider: &Provider, class: &str, used: &Key, wanted: u64) -> Result<u64, ClaimError> {
-        let taken = self.taken.get(&provider.id).and_then(|taken| taken.get(class)).copied().unwrap_or(0);
-        let used = self.reader.counter(used).saturating_add(taken);
+        let taken = self.txn.ops.iter().filter_map(|op| match op {
+            Op::Add { key, delta, .. } if key == used => Some(delta.unsigned_abs()),
+            Op::Add { .. } | Op::Put(..) | Op::Delete(_) => None,
+        });
+        let used = taken.fold(self.reader.counter(used), u64::saturating_add);
         let inventory = provider.inventories.get(class);
         let capacity = inventory.map_or(0, Inventory::capacity);
         let free = capacity.saturating_sub(used);
@@ -386,6 +421,37 @@ pub fn set_holder(
     let holder = std::mem::replace(&mut claim.holder, to);
     txn.replace(Claim::key_of(&consumer), revision, claim.encode());
     Ok(Some(Claim { holder, ..claim }))
+}
+
+/// [`set_holder`] to [`Holder::Consumer`], without decoding the claim. Returns whether the claim exists.
+///
+/// # Errors
+/// If the claim cannot be read.
+pub fn hand_over(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Result<bool, DecodeError> {
+    let key = Claim::key_of(&consumer);
+    let Some(entry) = reader.entry(&key) else { return Ok(false) };
+    let Some(record) = entry.record().and_then(|record| without_operation(record)) else {
+        return Ok(set_holder(reader, consumer, Holder::Consumer, txn)?.is_some());
+    };
+    txn.replace(key, entry.modified, record);
+    Ok(true)
+}
+
+/// A stored claim without its `operation` field; `None` if it is damaged or has another version.
+fn without_operation(record: &[u8]) -> Option<Vec<u8>> {
+    const OPERATION: u32 = 6;
+    let mut rest = record.strip_prefix(&[Claim::VERSION])?;
+    let mut kept = Vec::with_capacity(record.len());
+    kept.push(Claim::VERSION);
+    while !rest.is_empty() {
+        let field = rest;
+        let (number, wire_type) = decode_key(&mut rest).ok()?;
+        skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
+        if number != OPERATION {
+            kept.extend_from_slice(&field[..field.len() - rest.len()]);
+        }
+    }
+    Some(kept)
 }
 
 /// Adds to `txn` the transfer of the allocations of `from` to `to`; no counter changes. Returns the previous claim, if
@@ -521,6 +587,9 @@ mod tests {
         for claim in [&held, &handed_over] {
             assert_eq!(Claim::decode(&claim.encode()).as_ref(), Ok(claim));
         }
+        let expected = Claim { holder: Holder::Consumer, ..held.clone() }.encode();
+        assert_eq!(without_operation(&held.encode()), Some(expected.to_vec()));
+        assert_eq!(without_operation(&held.encode()[..5]), None);
         let before = stored::Claim { operation: Bytes::new(), ..held.to_stored() };
         assert_eq!(Claim::from_stored(before).map(|claim| claim.holder), Ok(Holder::Consumer));
     }
