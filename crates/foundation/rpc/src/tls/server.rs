@@ -225,6 +225,7 @@ async fn serve(
     });
     let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     http.timer(SlottedTimer::new(world))
+        .auto_date_header(false)
         .keep_alive_interval(Some(KEEPALIVE_EVERY))
         .keep_alive_timeout(KEEPALIVE_WAIT)
         .max_concurrent_streams(u32::try_from(STREAMS_MAX).ok());
