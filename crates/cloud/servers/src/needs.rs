@@ -39,11 +39,9 @@ pub struct Needs {
 impl Needs {
     /// The requirements of a server with this flavor and an image that requires these traits.
     pub fn of(flavor: &Flavor, image: &[String]) -> Needs {
-        let mut needs = Needs {
-            resources: amounts(flavor).map(|(class, amount)| (class.to_owned(), amount)).collect(),
-            required: image.iter().cloned().collect(),
-            ..Needs::default()
-        };
+        let mut needs = Needs::default();
+        needs.resources.extend(amounts(flavor).map(|(class, amount)| (class.to_owned(), amount)));
+        needs.required.extend(image.iter().cloned());
         for (key, value) in &flavor.extra_specs {
             if let Some(name) = key.strip_prefix(TRAIT) {
                 let traits = if value == "forbidden" { &mut needs.forbidden } else { &mut needs.required };
@@ -120,6 +118,11 @@ impl Server {
         Needs::of(&Flavor { disk_gib: 0, ..self.flavor.clone() }, &self.content.traits)
     }
 
+    /// Whether it requires or forbids any trait.
+    pub(crate) fn constrains_traits(&self) -> bool {
+        !self.content.traits.is_empty() || self.flavor.extra_specs.keys().any(|key| key.starts_with(TRAIT))
+    }
+
     /// The resources that it claims on its node.
     pub fn resources(&self) -> BTreeMap<String, u64> {
         self.needs().resources
@@ -158,6 +161,13 @@ fn volumes_to_place(reader: &Reader<'_>, server: &Server) -> u64 {
 
 /// Finds servers by the traits that they require.
 pub const BY_TRAIT: &str = "server by required trait";
+
+/// The terms of [`BY_TRAIT`]: [`Needs::required`], without computing the other requirements.
+pub(crate) fn trait_terms(server: &Server, terms: &mut store::Terms) {
+    terms.extend(&server.content.traits);
+    let required = server.flavor.extra_specs.iter().filter(|(_, value)| *value != "forbidden");
+    terms.extend(required.filter_map(|(key, _)| key.strip_prefix(TRAIT)));
+}
 
 /// Counts, by node and trait, the servers that require a trait which their node has lost. They keep running; the
 /// operator decides how to proceed.

@@ -112,10 +112,10 @@ fn check_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), 
 
 /// Enforces required and forbidden traits, which may have changed since the node was chosen.
 fn check_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), PlacementError> {
-    let needs = server.needs();
-    if needs.required.is_empty() && needs.forbidden.is_empty() {
+    if !server.constrains_traits() {
         return Ok(());
     }
+    let needs = server.needs();
     let own = reader.shared::<Provider>(&node.provider).map_err(damaged)?;
     let parts = placement::tree::descendants(reader, node.provider).map_err(damaged)?;
     if let Some((_, revision)) = &own {
