@@ -1,7 +1,8 @@
 //! Recently decoded records, so that the view and its readers decode a value once.
 //!
-//! A record is found by its stored bytes, so the cache is never stale and needs no invalidation. Each value has one slot,
-//! and replaces the previous occupant.
+//! A record is found by the address of its stored bytes, so a lookup does not read them. The cache keeps those bytes alive,
+//! so it is never stale and needs no invalidation. Each address belongs to one small set, which evicts its least recently
+//! used record.
 
 use std::any::Any;
 use std::hash::BuildHasher;
@@ -13,15 +14,19 @@ use parking_lot::Mutex;
 
 use crate::table::{DecodeError, Record};
 
-/// Enough for the records of the operations in progress.
-const SLOTS: usize = 2048;
+/// Together enough for the records of the operations in progress.
+const SETS: usize = 1024;
+const SLOTS_PER_SET: usize = 4;
 /// Larger values are decoded for each read.
 const VALUE_BYTES_MAX: usize = 8192;
 
 /// A decoded record of any table.
 pub(super) type AnyRecord = Arc<dyn Any + Send + Sync>;
 
-type Slot = Mutex<Option<(Bytes, AnyRecord)>>;
+type Slot = Option<(Bytes, AnyRecord)>;
+
+/// The most recently used record first, and the empty slots last.
+type Set = Mutex<[Slot; SLOTS_PER_SET]>;
 
 /// How a decode uses the cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,7 +40,7 @@ pub(super) enum Caching {
 }
 
 #[derive(Default)]
-pub(super) struct RecordCache(OnceLock<Box<[Slot]>>);
+pub(super) struct RecordCache(OnceLock<Box<[Set]>>);
 
 impl RecordCache {
     pub(super) fn decoded<R: Record + Send + Sync>(&self, value: &Bytes) -> Result<Arc<R>, DecodeError> {
@@ -62,21 +67,59 @@ impl RecordCache {
         if caching == Caching::Bypass || value.len() > VALUE_BYTES_MAX {
             return decode(value);
         }
-        let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Slot::default()).collect());
-        let slot = &slots[FixedState::default().hash_one(&value[..]) as usize % SLOTS];
-        let mut occupant = slot.lock();
-        let found = occupant.as_ref().filter(|(stored, record)| stored == value && has_type(&**record));
-        if let Some(record) = found.map(|(_, record)| Arc::clone(record)) {
+        let sets = self.0.get_or_init(|| (0..SETS).map(|_| Set::default()).collect());
+        let set = &sets[FixedState::default().hash_one(value.as_ptr().addr()) as usize % SETS];
+        let mut slots = set.lock();
+        let found = slots.iter().map_while(Option::as_ref).enumerate().find_map(|(at, (stored, record))| {
+            let is_same = stored.as_ptr() == value.as_ptr() && stored.len() == value.len();
+            (is_same && has_type(&**record)).then(|| (at, Arc::clone(record)))
+        });
+        if let Some((at, record)) = found {
             if caching == Caching::Evict {
-                *occupant = None;
+                slots[at] = None;
+                slots[at..].rotate_left(1);
+            } else {
+                slots[..=at].rotate_right(1);
             }
             return Ok(record);
         }
-        drop(occupant);
+        drop(slots);
         let record = decode(value)?;
         if caching == Caching::Retain {
-            let _freed_without_the_lock = slot.lock().replace((value.clone(), Arc::clone(&record)));
+            let mut slots = set.lock();
+            slots.rotate_right(1);
+            let _freed_without_the_lock = slots[0].replace((value.clone(), Arc::clone(&record)));
+            drop(slots);
         }
         Ok(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn find(cache: &RecordCache, value: &Bytes, caching: Caching) -> AnyRecord {
+        cache.find_or(value, caching, |record| record.is::<Vec<u8>>(), |value| Ok(Arc::new(value.to_vec()))).unwrap()
+    }
+
+    #[test]
+    fn record_in_use_outlasts_those_used_once() {
+        let (cache, value) = (RecordCache::default(), Bytes::from_static(b"in use"));
+        let first = find(&cache, &value, Caching::Retain);
+        for number in 0..4 * SETS * SLOTS_PER_SET {
+            find(&cache, &Bytes::from(number.to_string()), Caching::Retain);
+            assert!(Arc::ptr_eq(&first, &find(&cache, &value, Caching::Retain)));
+        }
+        assert!(Arc::ptr_eq(&first, &find(&cache, &value, Caching::Evict)));
+        assert!(!Arc::ptr_eq(&first, &find(&cache, &value, Caching::Retain)));
+    }
+
+    #[test]
+    fn prefix_of_a_value_is_another_value() {
+        let (cache, value) = (RecordCache::default(), Bytes::from_static(b"whole"));
+        for value in [value.clone(), value.slice(..3)] {
+            assert_eq!(find(&cache, &value, Caching::Retain).downcast_ref::<Vec<u8>>(), Some(&value.to_vec()));
+        }
     }
 }
