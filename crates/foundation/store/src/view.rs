@@ -46,7 +46,7 @@ use world::{Mono, Wall, World};
 
 use self::cache::Caching;
 use self::changes::Changes;
-use self::schema::Schema;
+use self::schema::{PreparedChange, Schema};
 use crate::about::limit::Limiter;
 use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
@@ -67,6 +67,9 @@ const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a read that accepts an older state waits for the newest.
 const ANY_STATE_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The most changes for which a view keeps a buffer between commits.
+const BUFFERED_CHANGES_MAX: usize = 1024;
+
 /// The view. Share it in an [`Arc`].
 pub struct View {
     world: World,
@@ -84,6 +87,8 @@ pub struct View {
     revision: AtomicU64,
     is_complete: AtomicBool,
     changes: Changes,
+    /// The empty buffer of [`View::apply`]. A new one of that size would cause page faults.
+    prepared: Mutex<Vec<PreparedChange>>,
     relay: Arc<Relay>,
     advanced: Notify,
     /// Notified when a caller waits for the load.
@@ -149,6 +154,7 @@ impl View {
             is_complete: AtomicBool::new(state.pages.is_none()),
             inner: RwLock::new(state),
             changes: Changes::default(),
+            prepared: Mutex::default(),
             relay,
             advanced: Notify::new(),
             load_requested: Arc::default(),
@@ -346,15 +352,18 @@ impl View {
 
     fn apply(&self, batches: &[Arc<Batch>]) {
         let Some(last) = batches.last() else { return };
-        let mut changes = Vec::with_capacity(batches.iter().map(|batch| batch.events.len()).sum());
+        let mut changes = std::mem::take(&mut *self.prepared.lock());
+        changes.reserve(batches.iter().map(|batch| batch.events.len()).sum());
         for event in batches.iter().flat_map(|batch| &batch.events) {
             changes.push(self.schema.prepare(event.key.clone(), event.entry.clone(), Caching::Retain));
         }
         let mut inner = self.inner.write();
-        inner.set_all(changes);
+        inner.set_all(changes.drain(..));
         inner.revision = last.revision;
         self.revision.store(last.revision.as_u64(), Ordering::SeqCst);
         drop(inner);
+        changes.shrink_to(BUFFERED_CHANGES_MAX);
+        *self.prepared.lock() = changes;
         self.confirm();
         self.relay.publish(batches);
         self.changes.publish(batches);
