@@ -72,6 +72,9 @@ impl Derived for Forest {
     }
 
     fn settle(&mut self) {
+        if self.changed.is_empty() {
+            return;
+        }
         let changed = std::mem::take(&mut self.changed);
         let now = changed.iter().filter_map(|id| self.root_now(*id));
         let roots: BTreeSet<ProviderId> = now.chain(changed.iter().filter_map(|id| self.root_before(*id))).collect();
