@@ -105,7 +105,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(migration::BY_STALE_COPY, Migration::TABLE, migration::stale_copy_terms),
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::of::<Server>(reports::BY_STALL, |server, terms| terms.extend(server.stall())),
-        Index::of::<Server>(needs::BY_TRAIT, |server, terms| terms.extend(server.needs().required)),
+        Index::of(needs::BY_TRAIT, needs::trait_terms),
         Index::of(list::BY_AGE, list::terms),
         Index::of(list::BY_STATUS, list::status_terms),
         Index::of::<Server>(BY_NODE, |server, terms| terms.extend(&server.node)),
