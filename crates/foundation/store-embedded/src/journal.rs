@@ -19,9 +19,9 @@ use store::engine::{AppendError, Journal};
 use store::{Entry, Revision};
 
 use crate::lock::Lock;
-use crate::log::Log;
+use crate::log::{Log, Row};
 use crate::open::Observer;
-use crate::rows::{self, Row};
+use crate::rows;
 
 /// WAL pages of 4 KiB that trigger a checkpoint. More: slower to open; fewer: more pages written twice.
 const CHECKPOINT_PAGES: u32 = 4096;
@@ -60,7 +60,7 @@ impl SqliteJournal {
             seen.store(pages.cast_unsigned(), Ordering::Relaxed);
             Ok(())
         }))?;
-        connection.set_prepared_statement_cache_capacity(32);
+        connection.set_prepared_statement_cache_capacity(48);
         Ok(SqliteJournal { connection, log, last_write: None, log_pages, full: false, observer, _lock: lock })
     }
 
@@ -148,18 +148,10 @@ impl SqliteJournal {
         let Some(revision) = group.revision() else { return Ok(()) };
         let changes = group.key_changes().iter().filter(|change| change.before.is_some() || change.after.is_some());
         let changes: Vec<&KeyChange> = changes.collect();
-        let add_to = |log: &mut Log| {
-            for KeyChange { key, before, after, .. } in &changes {
-                log.add(key, before.as_ref(), after.as_ref());
-            }
-        };
         // On a full disk, a flush frees the pages of deleted rows. If it needs more than it frees, the group alone may fit.
         let deletes = || changes.iter().any(|change| change.after.is_none());
         if (self.full || self.log.is_long()) && self.log.attempts_flush(deletes()) {
-            let mut log = self.log.clone();
-            add_to(&mut log);
-            let flush = log.into_flush();
-            match self.transact(revision, |connection| rows::flush(connection, &flush)) {
+            match self.transact(revision, |connection| rows::flush(connection, &self.log.flush_with(&changes))) {
                 Ok(()) => {
                     self.log.clear();
                     self.full = false;
@@ -181,7 +173,9 @@ impl SqliteJournal {
             }
             return Err(error);
         }
-        add_to(&mut self.log);
+        for KeyChange { key, before, after, .. } in &changes {
+            self.log.add(key, before.as_ref(), after.as_ref());
+        }
         self.log.continue_after(rows.last().map_or(0, |(number, ..)| *number));
         Ok(())
     }

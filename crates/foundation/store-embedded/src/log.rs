@@ -14,10 +14,11 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
 use foldhash::fast::RandomState;
+use store::core::KeyChange;
 use store::{Entry, Key, Revision, Value};
 
 /// The number of the log's first row. It exceeds those of the heap, because a higher number means a newer row.
-const FIRST_LOG_ROW: i64 = 1 << 62;
+pub(crate) const FIRST_LOG_ROW: i64 = 1 << 62;
 /// Bits of a heap row's number below its revision. A commit changes fewer keys, and a revision has 53 bits.
 const POSITION_BITS: u32 = 8;
 /// The log is flushed at this many bytes of values.
@@ -30,6 +31,9 @@ const FREED_BYTES_MAX: usize = 512 << 10;
 const REPLACED_DIVISOR: u64 = 8;
 /// After a flush has failed for lack of space, one group for this many rows skips the attempt.
 const RETRY_ROWS: u64 = 256;
+
+/// The number, key and entry of a row; without an entry it is a tombstone.
+pub(crate) type Row<'a> = (i64, &'a Key, Option<&'a Entry>);
 
 /// The location of a key's row outside the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +55,14 @@ impl Location {
 }
 
 /// The combined effect of the log's rows on one key.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct LoggedChange {
     replaces: Option<Location>,
     entry: Option<Entry>,
 }
 
 /// The content of the log table.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Log {
     rows_max: u64,
     rows: u64,
@@ -74,13 +78,29 @@ pub(crate) struct Log {
 
 /// The writes of a flush, in the order in which they must be made.
 #[derive(Debug, Default)]
-pub(crate) struct Flush {
+pub(crate) struct Flush<'a> {
     /// The replaced records, with their revisions.
-    pub(crate) replaced: Vec<(Revision, Key)>,
+    pub(crate) replaced: Vec<(Revision, &'a Key)>,
     /// The changes of the sorted table; `None` deletes.
-    pub(crate) sorted: Vec<(Key, Option<Entry>)>,
+    pub(crate) sorted: Vec<(&'a Key, Option<&'a Entry>)>,
     /// The new rows of the heap, with their numbers.
-    pub(crate) heap: Vec<(i64, Key, Entry)>,
+    pub(crate) heap: Vec<Row<'a>>,
+}
+
+impl<'a> Flush<'a> {
+    fn add(&mut self, key: &'a Key, replaces: Option<Location>, entry: Option<&'a Entry>) {
+        let location = entry.map(|entry| Location::of(key, entry));
+        match replaces {
+            Some(Location::Heap(revision)) => self.replaced.push((revision, key)),
+            Some(Location::Sorted) if location != replaces => self.sorted.push((key, None)),
+            Some(Location::Sorted) | None => {}
+        }
+        match location {
+            Some(Location::Sorted) => self.sorted.push((key, entry)),
+            Some(Location::Heap(revision)) => self.heap.push((*heap_rows(revision).start(), key, entry)),
+            None => {}
+        }
+    }
 }
 
 /// The numbers that the heap's rows of `revision` may have.
@@ -161,25 +181,21 @@ impl Log {
         *self = Log { changes, ..Log::new(self.rows_max) };
     }
 
-    /// The writes that make its rows unnecessary, each list in the order of its table.
-    pub(crate) fn into_flush(self) -> Flush {
+    /// The writes that make its rows and those of `group` unnecessary, each list in the order of its table.
+    pub(crate) fn flush_with<'a>(&'a self, group: &[&'a KeyChange]) -> Flush<'a> {
+        let mut group: HashMap<&Key, &KeyChange, RandomState> = group.iter().map(|&it| (&it.key, it)).collect();
         let mut flush = Flush::default();
-        for (key, LoggedChange { replaces, entry }) in self.changes {
-            let location = entry.as_ref().map(|entry| Location::of(&key, entry));
-            match replaces {
-                Some(Location::Heap(revision)) => flush.replaced.push((revision, key.clone())),
-                Some(Location::Sorted) if location != replaces => flush.sorted.push((key.clone(), None)),
-                Some(Location::Sorted) | None => {}
-            }
-            match location.zip(entry) {
-                Some((Location::Sorted, entry)) => flush.sorted.push((key, Some(entry))),
-                Some((Location::Heap(revision), entry)) => flush.heap.push((*heap_rows(revision).start(), key, entry)),
-                None => {}
-            }
+        for (key, logged) in &self.changes {
+            let entry = group.remove(key).map_or(&logged.entry, |newer| &newer.after);
+            flush.add(key, logged.replaces, entry.as_ref());
+        }
+        for (key, change) in group {
+            let replaces = change.before.as_ref().map(|before| Location::of(key, before));
+            flush.add(key, replaces, change.after.as_ref());
         }
         flush.replaced.sort_unstable();
-        flush.sorted.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        flush.heap.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+        flush.sorted.sort_unstable_by_key(|(key, _)| *key);
+        flush.heap.sort_unstable_by_key(|(number, key, _)| (*number, *key));
         for of_revision in flush.heap.chunk_by_mut(|one, other| one.0 == other.0) {
             for (position, (number, ..)) in (0_i64..).zip(of_revision) {
                 *number += position;

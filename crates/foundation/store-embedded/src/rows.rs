@@ -1,26 +1,32 @@
 //! The statements that write rows. The caller begins and ends the transaction.
 
+use std::sync::LazyLock;
+
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, params};
-use store::{Entry, Key, Revision, Value};
+use store::{Entry, Revision, Value};
 
-use crate::log::{Flush, heap_rows};
+use crate::log::{FIRST_LOG_ROW, Flush, Row, heap_rows};
 use crate::schema::{COUNTER, HEAP, LOG, RECORD, TOMBSTONE};
 
 /// Rows that one statement inserts. Starting and ending a statement costs more than a row.
 const ROWS_PER_INSERT: usize = 8;
-const COLUMNS: usize = 6;
 
-/// The number, key and entry of a row; without an entry it is a tombstone.
-pub(crate) type Row<'a> = (i64, &'a Key, Option<&'a Entry>);
+static NUMBERED_LOG: LazyLock<Insert> = LazyLock::new(|| Insert::new(LOG, true));
+static CONTINUED_LOG: LazyLock<Insert> = LazyLock::new(|| Insert::new(LOG, false));
+static NUMBERED_HEAP: LazyLock<Insert> = LazyLock::new(|| Insert::new(HEAP, true));
 
-/// Appends `rows` to the log.
+/// Appends `rows`, whose numbers continue those of the log.
 pub(crate) fn append(connection: &Connection, rows: &[Row<'_>]) -> rusqlite::Result<()> {
-    insert(connection, LOG, rows)
+    // SQLite gives a row without a number the next one, and then need not search the table for a duplicate.
+    let is_first = rows.first().is_some_and(|(number, ..)| *number == FIRST_LOG_ROW);
+    let (numbered, continued) = rows.split_at(usize::from(is_first));
+    NUMBERED_LOG.run(connection, numbered)?;
+    CONTINUED_LOG.run(connection, continued)
 }
 
 /// Empties the log, and makes the writes of `flush`. Deletions come first, so that it can succeed on a full disk.
-pub(crate) fn flush(connection: &Connection, flush: &Flush) -> rusqlite::Result<()> {
+pub(crate) fn flush(connection: &Connection, flush: &Flush<'_>) -> rusqlite::Result<()> {
     connection.prepare_cached(&format!("DELETE FROM {LOG}"))?.execute([])?;
     let mut delete_sorted = connection.prepare_cached("DELETE FROM entry WHERE key = ?1")?;
     // The key is unique, and a statement that names one row needs no rollback journal of its own.
@@ -38,14 +44,13 @@ pub(crate) fn flush(connection: &Connection, flush: &Flush) -> rusqlite::Result<
          ON CONFLICT (key) DO UPDATE SET value = ?3, kind = ?2, created = ?4, modified = ?5",
     )?;
     for (key, entry) in &flush.sorted {
-        let (kind, value, created, modified) = columns(entry.as_ref());
+        let (kind, value, created, modified) = columns(*entry);
         match entry {
             Some(_) => put_sorted.execute(params![key.as_bytes(), kind, value, created, modified])?,
             None => delete_sorted.execute([key.as_bytes()])?,
         };
     }
-    let rows: Vec<Row<'_>> = flush.heap.iter().map(|(number, key, entry)| (*number, key, Some(entry))).collect();
-    insert(connection, HEAP, &rows)
+    NUMBERED_HEAP.run(connection, &flush.heap)
 }
 
 /// Sets the revision of the newest commit, in both rows of `meta`.
@@ -54,26 +59,45 @@ pub(crate) fn set_revision(connection: &Connection, revision: Revision) -> rusql
     update.execute([signed(revision)]).map(drop)
 }
 
-fn insert(connection: &Connection, table: &str, rows: &[Row<'_>]) -> rusqlite::Result<()> {
-    let (whole, rest) = rows.split_at(rows.len() - rows.len() % ROWS_PER_INSERT);
-    for (rows, count) in [(whole, ROWS_PER_INSERT), (rest, rest.len())].into_iter().filter(|it| !it.0.is_empty()) {
+/// The statements that insert 1 to [`ROWS_PER_INSERT`] rows into one table.
+struct Insert {
+    statements: Vec<String>,
+    binds_number: bool,
+}
+
+impl Insert {
+    fn new(table: &str, binds_number: bool) -> Insert {
+        let (number, row) = if binds_number { (", n", "(?,?,?,?,?,?)") } else { ("", "(?,?,?,?,?)") };
         // With `OR FAIL`, SQLite keeps no journal for undoing the statement alone.
-        let values = vec!["(?,?,?,?,?,?)"; count].join(",");
-        let mut statement = connection.prepare_cached(&format!("INSERT OR FAIL INTO {table} VALUES {values}"))?;
-        for chunk in rows.chunks(count) {
-            for (first, (number, key, entry)) in (1_usize..).step_by(COLUMNS).zip(chunk) {
-                let (kind, value, created, modified) = columns(*entry);
-                statement.raw_bind_parameter(first, number)?;
-                statement.raw_bind_parameter(first + 1, key.as_bytes())?;
-                statement.raw_bind_parameter(first + 2, kind)?;
-                statement.raw_bind_parameter(first + 3, value)?;
-                statement.raw_bind_parameter(first + 4, created)?;
-                statement.raw_bind_parameter(first + 5, modified)?;
-            }
-            statement.raw_execute()?;
-        }
+        let statement = |count: usize| {
+            let values = vec![row; count].join(",");
+            format!("INSERT OR FAIL INTO {table} (key, kind, value, created, modified{number}) VALUES {values}")
+        };
+        Insert { statements: (1..=ROWS_PER_INSERT).map(statement).collect(), binds_number }
     }
-    Ok(())
+
+    fn run(&self, connection: &Connection, rows: &[Row<'_>]) -> rusqlite::Result<()> {
+        let parameters = 5 + usize::from(self.binds_number);
+        let (whole, rest) = rows.split_at(rows.len() - rows.len() % ROWS_PER_INSERT);
+        for (rows, count) in [(whole, ROWS_PER_INSERT), (rest, rest.len())].into_iter().filter(|it| !it.0.is_empty()) {
+            let mut statement = connection.prepare_cached(&self.statements[count - 1])?;
+            for chunk in rows.chunks(count) {
+                for (first, (number, key, entry)) in (1_usize..).step_by(parameters).zip(chunk) {
+                    let (kind, value, created, modified) = columns(*entry);
+                    statement.raw_bind_parameter(first, key.as_bytes())?;
+                    statement.raw_bind_parameter(first + 1, kind)?;
+                    statement.raw_bind_parameter(first + 2, value)?;
+                    statement.raw_bind_parameter(first + 3, created)?;
+                    statement.raw_bind_parameter(first + 4, modified)?;
+                    if self.binds_number {
+                        statement.raw_bind_parameter(first + 5, number)?;
+                    }
+                }
+                statement.raw_execute()?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `kind`, `value`, `created` and `modified`.
