@@ -237,7 +237,7 @@ impl FakeMachine {
     }
 
     pub(crate) fn watch(&self, node: &str, watcher: Arc<dyn Watcher>) {
-        self.networks.lock().forget_underlay(node);
+        self.networks.lock().restart_agent(node);
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 

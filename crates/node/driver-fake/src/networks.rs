@@ -18,6 +18,8 @@ struct Host {
     networks: BTreeMap<NetworkId, FakeNetwork>,
     /// The newest one, as in a real host's tunnel.
     underlay: Option<Arc<Underlay>>,
+    /// Whether the running agent process has applied `underlay`.
+    is_underlay_current: bool,
 }
 
 /// The networks of all nodes of a machine.
@@ -31,8 +33,9 @@ impl Networks {
         }
         let Some(host) = self.0.get_mut(node) else { return };
         let underlay = &state.remote.underlay;
-        if host.underlay.as_ref().is_none_or(|known| !underlay.peers.is_older_than(&known.peers)) {
-            host.underlay = Some(Arc::clone(underlay));
+        let known = host.underlay.as_ref().filter(|_| host.is_underlay_current);
+        if known.is_none_or(|known| !underlay.peers.is_older_than(&known.peers)) {
+            (host.underlay, host.is_underlay_current) = (Some(Arc::clone(underlay)), true);
         }
         let network = host.networks.entry(state.spec.id).or_default();
         network.ports = Some(state.ports.clone());
@@ -48,15 +51,16 @@ impl Networks {
     }
 
     pub(crate) fn boot(&mut self, node: &str) {
-        self.forget_underlay(node);
-        let networks = self.0.get_mut(node).into_iter().flat_map(|host| host.networks.values_mut());
-        networks.for_each(|network| network.ports = None);
-    }
-
-    /// Each agent process numbers the versions of its underlay from the start.
-    pub(crate) fn forget_underlay(&mut self, node: &str) {
         if let Some(host) = self.0.get_mut(node) {
             host.underlay = None;
+            host.networks.values_mut().for_each(|network| network.ports = None);
+        }
+    }
+
+    /// The tunnel outlives an agent process, but each process numbers the versions of its underlay from the start.
+    pub(crate) fn restart_agent(&mut self, node: &str) {
+        if let Some(host) = self.0.get_mut(node) {
+            host.is_underlay_current = false;
         }
     }
 
