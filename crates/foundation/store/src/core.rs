@@ -69,7 +69,7 @@ pub struct KeyChange {
 
 /// Where the newest state of a key is.
 #[derive(Clone, Copy)]
-enum Place {
+enum KeyLocation {
     /// At this position of the pending changes.
     Pending(usize),
     /// In the applied state, under this id if the key exists.
@@ -115,12 +115,12 @@ impl Pending {
         self.positions.find(hash.spread(), |position| self.changes[*position].key == *key).copied()
     }
 
-    fn record(&mut self, core: &Core, place: Place, event: &Event) {
+    fn record(&mut self, core: &Core, location: KeyLocation, event: &Event) {
         let Pending { changes, positions, .. } = self;
         let after = event.entry.clone();
-        match place {
-            Place::Pending(position) => changes[position].after = after,
-            Place::Applied(hash, id) => {
+        match location {
+            KeyLocation::Pending(position) => changes[position].after = after,
+            KeyLocation::Applied(hash, id) => {
                 positions.insert_unique(hash.spread(), changes.len(), |position| changes[*position].hash.spread());
                 let before = id.map(|id| core.state.item(id).1.clone());
                 changes.push(KeyChange { key: event.key.clone(), before, after, hash, id });
@@ -198,17 +198,17 @@ impl Core {
         }
         let revision = pending.revision().unwrap_or(self.revision).next();
         let mut events = Vec::with_capacity(txn.ops.len());
-        // A transaction changes each key once, so no place is outdated by its earlier events.
-        let mut places = Vec::with_capacity(txn.ops.len());
+        // A transaction changes each key once, so no location is outdated by its earlier events.
+        let mut locations = Vec::with_capacity(txn.ops.len());
         for op in &txn.ops {
-            let place = self.place(pending, op.key());
-            if let Some(event) = event_of(op, self.current(pending, place), revision)? {
+            let location = self.location(pending, op.key());
+            if let Some(event) = event_of(op, self.current(pending, location), revision)? {
                 events.push(event);
-                places.push(place);
+                locations.push(location);
             }
         }
-        for (place, event) in places.into_iter().zip(&events) {
-            pending.record(self, place, event);
+        for (location, event) in locations.into_iter().zip(&events) {
+            pending.record(self, location, event);
         }
         pending.batches.push(Arc::new(Batch { revision, events }));
         Ok(revision)
@@ -244,27 +244,27 @@ impl Core {
         }
     }
 
-    fn place(&self, pending: &Pending, key: &Key) -> Place {
+    fn location(&self, pending: &Pending, key: &Key) -> KeyLocation {
         let hash = self.state.hash(key.as_bytes());
         match pending.position(hash, key) {
-            Some(position) => Place::Pending(position),
-            None => Place::Applied(hash, self.state.find_hashed(hash, key.as_bytes())),
+            Some(position) => KeyLocation::Pending(position),
+            None => KeyLocation::Applied(hash, self.state.find_hashed(hash, key.as_bytes())),
         }
     }
 
     /// The stored key and its entry after `pending`, if it exists then.
-    fn current<'a>(&'a self, pending: &'a Pending, place: Place) -> Option<(&'a Key, &'a Entry)> {
-        match place {
-            Place::Pending(position) => {
+    fn current<'a>(&'a self, pending: &'a Pending, location: KeyLocation) -> Option<(&'a Key, &'a Entry)> {
+        match location {
+            KeyLocation::Pending(position) => {
                 let change = &pending.changes[position];
                 change.after.as_ref().map(|entry| (&change.key, entry))
             }
-            Place::Applied(_, id) => id.map(|id| self.state.item(id)),
+            KeyLocation::Applied(_, id) => id.map(|id| self.state.item(id)),
         }
     }
 
     fn holds(&self, pending: &Pending, precondition: &Precondition) -> bool {
-        let entry = self.current(pending, self.place(pending, precondition.key())).map(|(_, entry)| entry);
+        let entry = self.current(pending, self.location(pending, precondition.key())).map(|(_, entry)| entry);
         match precondition {
             Precondition::Absent(_) => entry.is_none(),
             Precondition::Exists(_) => entry.is_some(),

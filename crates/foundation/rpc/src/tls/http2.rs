@@ -47,16 +47,16 @@ const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 #[derive(Clone)]
 pub(super) struct Client {
     streams: SendRequest<Bytes>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
-struct Shared {
+struct SharedState {
     /// When the peer last sent a part of a response, or answered a ping.
     heard_at: Mutex<Instant>,
     names: IndexedNames,
 }
 
-impl Shared {
+impl SharedState {
     fn record_activity(&self) {
         *self.heard_at.lock() = TokioTimer::new().now();
     }
@@ -78,7 +78,7 @@ where
     let (streams, mut connection) = builder.handshake::<T, Bytes>(io).await?;
     let pings = connection.ping_pong().expect("a new connection has its ping handle");
     let timer = SlottedTimer::new(world);
-    let shared = Arc::new(Shared { heard_at: Mutex::new(timer.now()), names: IndexedNames::default() });
+    let shared = Arc::new(SharedState { heard_at: Mutex::new(timer.now()), names: IndexedNames::default() });
     let silent = until_silent(timer, pings, Arc::clone(&shared));
     let driver: BoxFuture<'static, ()> = Box::pin(async move {
         let silent = pin!(polled_when_woken(silent));
@@ -89,7 +89,7 @@ where
 }
 
 /// Pings a quiet peer, and completes when a ping is not answered in time.
-async fn until_silent(timer: SlottedTimer, mut pings: PingPong, shared: Arc<Shared>) {
+async fn until_silent(timer: SlottedTimer, mut pings: PingPong, shared: Arc<SharedState>) {
     loop {
         let due = *shared.heard_at.lock() + KEEPALIVE_EVERY;
         if timer.now() < due {
@@ -140,7 +140,7 @@ pub(super) struct Call {
     response: ResponseFuture,
     /// Dropping it unused stops the task that sends a streaming request.
     upload: Option<oneshot::Sender<()>>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
 impl Call {
@@ -223,7 +223,7 @@ async fn wait_for_window(stream: &mut SendStream<Bytes>) -> bool {
 pub(super) struct ResponseBody {
     stream: RecvStream,
     is_data_complete: bool,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
 impl ResponseBody {
