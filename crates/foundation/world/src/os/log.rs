@@ -152,6 +152,10 @@ impl Writer {
                 Request::Rewrite(records, done) => {
                     let begun = Instant::now();
                     let result = self.guarded(|writer| writer.rewrite(records));
+                    if result.is_err() {
+                        // The partial copy would occupy the space that further appends need.
+                        let _removed_or_absent = std::fs::remove_file(self.path.with_extension("new"));
+                    }
                     let written = if result.is_ok() { self.bytes.load(Ordering::Relaxed) } else { 0 };
                     self.counts.wrote(1, written as usize, begun);
                     let _caller_left = done.send(result);
