@@ -272,6 +272,10 @@ impl Committer {
 
     fn compact(&mut self, revision: u64) {
         let view = self.view.get().and_then(Weak::upgrade);
+        // The retained history depends on the store's size, which a loading view does not know yet.
+        if view.as_ref().is_some_and(|view| !view.is_complete()) {
+            return;
+        }
         let stored = view.and_then(|view| view.peek(|reader| reader.tally().map(Tally::total))).unwrap_or_default();
         let Some(before) = self.compactor.committed(revision, self.lane.plan().bytes(), stored) else { return };
         let etcd = Arc::clone(&self.reader.etcd);
