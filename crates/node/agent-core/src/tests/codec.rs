@@ -273,6 +273,69 @@ fn every_entry_round_trips() {
     }
 }
 
+/// The literals name every field, so that a new one fails to compile until the encoder is checked for it.
+#[test]
+fn encoder_writes_every_field_of_action_and_port() {
+    use node_spec::message::bytes;
+    use proto::agent::state::v1 as stored;
+    use proto::agent::v1 as wire;
+
+    let (port, action) = (plain_port(200), Action::Guest(GuestAction::Build(spec(11))));
+    let file = |(path, content): (&str, std::borrow::Cow<'_, [u8]>)| wire::MetadataFile {
+        path: path.to_owned(),
+        content: content.into_owned().into(),
+    };
+    let port_state = wire::PortState {
+        id: bytes(port.value.id.as_uuid()),
+        guest: bytes(port.value.guest.as_uuid()),
+        mac: port.value.mac.clone(),
+        addresses: vec!["10.0.0.5/24".into()],
+        allowed_pairs: Vec::new(),
+        host_name: "g".into(),
+        secured: true,
+        rules: port.value.rules.iter().map(wire::Rule::from).collect(),
+        metadata: port.value.metadata.iter().map(file).collect(),
+        network: bytes(port.value.network.as_uuid()),
+        revision: 300,
+        dhcp_options: Vec::new(),
+        foreign_pairs: Vec::new(),
+        floating: Vec::new(),
+        domain: "example.net".into(),
+        project: "p1".into(),
+        packed_metadata: bytes::Bytes::new(),
+    };
+    let begun = ActionBegun {
+        operation: OperationId::from_uuid(Uuid::from_u128(9)),
+        epoch: Epoch(1),
+        step: Step(2),
+        created: 3,
+        floor: 4,
+        subject: action.subject(guest(11).into()),
+        action,
+        run: Run(5),
+        networks: vec![full_network()],
+        ports: vec![port.clone()],
+    };
+    let expected = stored::ActionBegun {
+        operation: bytes(begun.operation.as_uuid()),
+        epoch: 1,
+        step: 2,
+        created: 3,
+        floor: 4,
+        guest: bytes(begun.subject.id().as_uuid()),
+        run: 5,
+        action: crate::codec::encode_begun(&begun).action,
+        networks: Vec::new(),
+        ports: Vec::new(),
+        network_states: begun.networks.iter().map(Into::into).collect(),
+        port_states: vec![port_state],
+        volumes: Vec::new(),
+        pool: String::new(),
+    };
+    let record = Record { node: "n".into(), entry: Some(stored::record::Entry::Begun(expected)) };
+    assert_eq!(crate::encode("n", &Entry::Begun(begun)), record.encode_to_vec());
+}
+
 #[test]
 fn signed_command_is_encoded_like_its_entry() {
     let signed = Record { node: "s".repeat(200), entry: None };
