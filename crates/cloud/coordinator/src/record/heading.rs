@@ -77,7 +77,22 @@ mod tests {
     fn heading_agrees_with_the_decoded_record() {
         let cases = [(None, "", false), (Some(true), "p", false), (Some(true), "", false), (Some(false), "", true)];
         for (is_user, project, is_internal) in cases {
-            let claims = is_user.map(|is_user| OperationClaims { is_user, project: project.into(), ..<_>::default() });
+            // Every field is named, so that a new one fails to compile here.
+            let claims = is_user.map(|is_user| OperationClaims {
+                id: vec![1; 16].into(),
+                kind: "boot".into(),
+                version: 300,
+                subject: "server".into(),
+                input_digest: vec![3; 32].into(),
+                actor: "user".into(),
+                is_user,
+                project: project.into(),
+                action: "create".into(),
+                request_digest: vec![4; 32].into(),
+                at_us: 5,
+                reason: "test".into(),
+                related: vec![vec![6; 16].into()],
+            });
             let stored = stored::Operation {
                 id: vec![1; 16].into(),
                 kind: "boot".into(),
