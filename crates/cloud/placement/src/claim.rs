@@ -438,6 +438,8 @@ pub fn hand_over(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Re
 }
 
 /// A stored claim without its `operation` field; `None` if it is damaged or has another version.
+///
+/// Every boot clears this one field, and copying the other bytes avoids decoding and encoding the allocations.
 fn without_operation(record: &[u8]) -> Option<Vec<u8>> {
     const OPERATION: u32 = 6;
     let mut rest = record.strip_prefix(&[Claim::VERSION])?;
