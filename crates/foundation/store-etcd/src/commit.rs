@@ -314,3 +314,35 @@ fn outcome(error: CallError) -> Outcome {
         CallError::Compacted | CallError::Full => Outcome::Refused(error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use store::tally::Usage;
+
+    use super::*;
+    use crate::Settings;
+    use crate::revision::Generation;
+
+    #[tokio::test]
+    async fn history_is_not_compacted_while_the_view_loads() {
+        let world = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
+        // The test observes the decision, so this member need not answer.
+        let member = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoints = vec![format!("http://{}", member.local_addr().unwrap())];
+        let settings = Settings { endpoints, tls: None, prefix: "/test/".into(), generation: 0, user: None };
+        let (cluster, keys) = crate::open::cluster(&world, settings).unwrap();
+        let reader = Reader { etcd: Arc::new(cluster), keys, generation: Generation(0), unfinished: Arc::default() };
+        // This view loads only when a caller waits for it.
+        let view = View::opening(&world, Arc::new(store::memory::open(&world)), Vec::new());
+        let shared = Arc::new(OnceLock::from(Arc::downgrade(&view)));
+        let mut committer = Committer::new(&world, reader, mpsc::channel(1).1, Arc::default(), shared);
+        // A compaction that the committer has started is not due again.
+        let mut compacts_at = |revision: u64| {
+            committer.compact(revision);
+            committer.compactor.committed(revision, 0, Usage::default()).is_none()
+        };
+        assert!(!compacts_at(1_000_000));
+        view.complete().await;
+        assert!(compacts_at(2_000_000));
+    }
+}
