@@ -31,6 +31,7 @@ pub(super) const TARGETS: &[&str] = &[
     "monitoring",
     "kernel",
     "storms",
+    "replays",
     "planted",
 ];
 
