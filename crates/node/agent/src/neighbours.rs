@@ -86,7 +86,8 @@ pub(crate) struct NeighbourStore {
     members: Mutex<BTreeMap<String, Member>>,
     pending: Mutex<Pending>,
     changed: Notify,
-    batch_full: Notify,
+    /// Ends the wait for further changes.
+    flush: Notify,
 }
 
 impl NeighbourStore {
@@ -105,7 +106,7 @@ impl NeighbourStore {
             members: Mutex::new(saved.into_iter().map(|(node, records)| (node, Member::Inactive(records))).collect()),
             pending: Mutex::default(),
             changed: Notify::new(),
-            batch_full: Notify::new(),
+            flush: Notify::new(),
         });
         let (writer, world) = (Arc::clone(&store), world.clone());
         world.clone().spawn("agent neighbours", async move { writer.write(&world).await });
@@ -137,11 +138,12 @@ impl NeighbourStore {
             SavedUpdate::Record(_) if pending.bytes > PENDING_BYTES_MAX => pending.needs_snapshots = true,
             SavedUpdate::Record(record) => {
                 let was_full = pending.bytes >= BATCH_BYTES;
-                pending.is_packed = true;
+                // From format 3 on, the agent's log lacks the nodes of routers, and so does a snapshot of format 2.
+                let is_first = !std::mem::replace(&mut pending.is_packed, true);
                 pending.bytes += record.len();
                 pending.records.push(record);
-                if !was_full && pending.bytes >= BATCH_BYTES {
-                    self.batch_full.notify_one();
+                if is_first || (!was_full && pending.bytes >= BATCH_BYTES) {
+                    self.flush.notify_one();
                 }
             }
         }
@@ -176,7 +178,7 @@ impl NeighbourStore {
         let mut live_bytes = 0;
         loop {
             self.changed.notified().await;
-            let _elapsed = world.timeout(DEBOUNCE, self.batch_full.notified()).await;
+            let _elapsed = world.timeout(DEBOUNCE, self.flush.notified()).await;
             let Pending { records, needs_snapshots, is_packed, .. } = {
                 let mut pending = self.pending.lock();
                 let next = Pending { is_packed: pending.is_packed, ..Pending::default() };
@@ -287,6 +289,19 @@ mod tests {
         let updates = saved.locations.iter().chain(saved.later.iter().flat_map(|update| &update.locations));
         let records = records.into_iter().map(|record| Neighbours::decode(record).unwrap());
         (records.collect(), updates.map(|update| update.revision).collect())
+    }
+
+    #[test]
+    fn only_the_first_packed_update_is_written_at_once() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let store = NeighbourStore::open(&world).await.unwrap();
+            for revision in [51, 52] {
+                store.save_soon(difference(revision, 1));
+                world.sleep(DEBOUNCE / 2).await;
+                assert_eq!(world.disk().open_log(LOG).await.unwrap().1.len(), 1);
+            }
+        });
     }
 
     #[test]
