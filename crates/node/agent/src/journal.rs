@@ -223,7 +223,8 @@ impl Journal {
                 live_bytes = live_bytes.max(self.estimated_bytes());
             }
             if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
-                match self.log.rewrite_from(Box::new(self.live())).await {
+                let Some(records) = self.live() else { continue };
+                match self.log.rewrite_from(Box::new(records)).await {
                     Ok(()) => {}
                     // On a full disk the old log remains; compaction is retried once it has doubled again.
                     Err(DiskError::Full { .. }) => self.signatures.lock().write_failed(),
@@ -293,26 +294,29 @@ impl Journal {
         self.healthy.close();
     }
 
-    fn states(&self) -> Vec<(String, MemberState)> {
+    /// The states of all members. `None`: a node is gone, because the process is shutting down.
+    fn states(&self) -> Option<Vec<(String, MemberState)>> {
         let state = |member: &Member| match member {
             Member::Inactive(state) => Some(MemberState::Logged(Arc::clone(state))),
             Member::Active(node) => node.upgrade().map(MemberState::Running),
         };
-        self.members.lock().iter().filter_map(|(name, member)| Some((name.clone(), state(member)?))).collect()
+        self.members.lock().iter().map(|(name, member)| Some((name.clone(), state(member)?))).collect()
     }
 
     fn estimated_bytes(&self) -> u64 {
-        self.states().iter().map(|(_, state)| state.read(State::estimated_bytes)).sum()
+        self.states().iter().flatten().map(|(_, state)| state.read(State::estimated_bytes)).sum()
     }
 
     /// The records of the compacted log. Each node is read when its records are needed, so no append may complete meanwhile.
-    fn live(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
+    /// `None`: only the present log has the state of some node.
+    fn live(&self) -> Option<impl Iterator<Item = Bytes> + Send + use<>> {
+        let states = self.states()?;
         let format = *self.format.borrow();
         let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
         records.append(&mut self.signatures.lock().take_retained());
-        records.into_iter().chain(self.states().into_iter().flat_map(|(name, state)| {
+        Some(records.into_iter().chain(states.into_iter().flat_map(|(name, state)| {
             state.read(State::live).into_iter().map(move |entry| agent_core::encode(&name, &entry))
-        }))
+        })))
     }
 }
 
@@ -331,7 +335,17 @@ mod tests {
             world.disk().open_log(LOG).await.unwrap().0.append(vec![boot.clone()]).await.unwrap();
             let journal = Journal::open(&world).await.unwrap();
             assert_ne!(journal.logged_state("n1"), State::default());
-            assert!(journal.live().any(|record| record == boot));
+            assert!(journal.live().unwrap().any(|record| record == boot));
+        });
+    }
+
+    #[test]
+    fn log_is_not_compacted_once_a_node_is_gone() {
+        world_sim::run(async {
+            let journal = Journal::open(&world_sim::world()).await.unwrap();
+            assert!(journal.live().is_some());
+            journal.members.lock().insert("n1".to_owned(), Member::Active(Weak::new()));
+            assert!(journal.live().is_none());
         });
     }
 }

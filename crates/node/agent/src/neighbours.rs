@@ -150,26 +150,26 @@ impl NeighbourStore {
         self.changed.notify_one();
     }
 
-    /// The started nodes, and the records of the others.
-    fn members(&self) -> (Vec<NamedView>, Vec<Bytes>) {
+    /// The started nodes, and the records of the others. `None`: a node is gone, because the process is shutting down.
+    fn members(&self) -> Option<(Vec<NamedView>, Vec<Bytes>)> {
         let (mut active, mut retained) = (Vec::new(), Vec::new());
         for (node, member) in self.members.lock().iter() {
             match member {
                 Member::Inactive(records) => retained.extend(records.iter().cloned()),
-                Member::Active(view) => active.extend(view.upgrade().map(|view| (node.clone(), view))),
+                Member::Active(view) => active.push((node.clone(), view.upgrade()?)),
             }
         }
-        (active, retained)
+        Some((active, retained))
     }
 
-    fn snapshots(&self, is_packed: bool) -> impl Iterator<Item = Bytes> + Send + use<> {
-        let (active, retained) = self.members();
+    fn snapshots(&self, is_packed: bool) -> Option<impl Iterator<Item = Bytes> + Send + use<>> {
+        let (active, retained) = self.members()?;
         let encode = move |(node, view): NamedView| encode_snapshot(node, view.snapshot(), is_packed);
-        retained.into_iter().chain(active.into_iter().map(encode))
+        Some(retained.into_iter().chain(active.into_iter().map(encode)))
     }
 
     fn snapshots_bytes(&self) -> u64 {
-        let (active, retained) = self.members();
+        let (active, retained) = self.members().unwrap_or_default();
         let sizes = active.iter().map(|(_, view)| view.snapshot_bytes()).chain(retained.iter().map(Bytes::len));
         sizes.sum::<usize>() as u64
     }
@@ -193,7 +193,8 @@ impl NeighbourStore {
             }
             let written = if needs_snapshots || agent_core::rewrite_due(self.log.bytes(), live_bytes) {
                 drop(records);
-                let written = self.log.rewrite_from(Box::new(self.snapshots(is_packed))).await;
+                let Some(snapshots) = self.snapshots(is_packed) else { return };
+                let written = self.log.rewrite_from(Box::new(snapshots)).await;
                 live_bytes = live_bytes.max(self.log.bytes());
                 written
             } else {
@@ -301,6 +302,18 @@ mod tests {
                 world.sleep(DEBOUNCE / 2).await;
                 assert_eq!(world.disk().open_log(LOG).await.unwrap().1.len(), 1);
             }
+        });
+    }
+
+    #[test]
+    fn saved_view_outlasts_its_node() {
+        world_sim::run(async {
+            let (world, view) = (world_sim::world(), Arc::new(FixedView));
+            let store = NeighbourStore::open(&world).await.unwrap();
+            store.join("n1", Arc::<FixedView>::downgrade(&view));
+            assert_eq!(save(&world, &store, SavedUpdate::Snapshot).await.1, [50]);
+            drop(view);
+            assert_eq!(save(&world, &store, SavedUpdate::Snapshot).await.1, [50]);
         });
     }
 
