@@ -169,7 +169,7 @@ impl<'a> Pusher<'a> {
         let tracker = Tracker::load(records).map_err(|error| error.to_string())?;
         let settles = Some(world.now() + SETTLES_WITHIN);
         reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
-        reconciler.assign_missing(&tracker).await;
+        reconciler.assign_missing(&tracker, &endpoints).await;
         let (sender, ended) = mpsc::unbounded_channel();
         Ok(Pusher {
             world,
@@ -320,7 +320,7 @@ impl<'a> Pusher<'a> {
         self.reconciler.note(&mut self.routers_due, std::mem::take(&mut self.state.router_nodes));
         let (is_settled, connected, unreachable) = (self.settles.is_none(), &self.state.connected, &self.unreachable);
         let is_connected = |node: &str| !is_settled || (connected.contains_key(node) && !unreachable.contains(node));
-        self.reconciler.write(&mut self.routers_due, &self.state.tracker, &is_connected).await;
+        self.reconciler.write(&mut self.routers_due, &self.state.tracker, &self.state.endpoints, &is_connected).await;
     }
 
     /// Makes the calls that are due, until all have ended or the round `ends`.

@@ -24,7 +24,7 @@ use store::{DecideError, Reader, Record, Txn, View};
 use world::ids::uuid::Uuid;
 use world::{Mono, World};
 
-use crate::underlay;
+use crate::underlay::{self, Endpoints};
 
 /// The extra delay of each further coordinator.
 const STAGGER: Duration = Duration::from_secs(1);
@@ -135,14 +135,14 @@ impl RouterReconciler {
 
     /// Gives nodes to the routers that have none yet, such as those of an earlier release. They are down until then, and
     /// have no gateway node that waiting for the nodes to connect would preserve.
-    pub(crate) async fn assign_missing(&self, tracker: &Tracker) {
+    pub(crate) async fn assign_missing(&self, tracker: &Tracker, endpoints: &Endpoints) {
         let (mut missing, now) = (RouterSchedule::default(), self.world.now());
         for router in tracker.routers() {
             if self.view.peek(|reader| reader.entry_of::<RouterNodes>(&router).is_none()) {
                 missing.add(router, now);
             }
         }
-        while !missing.is_empty() && self.write(&mut missing, tracker, &|_: &str| true).await {}
+        while !missing.is_empty() && self.write(&mut missing, tracker, endpoints, &|_: &str| true).await {}
     }
 
     /// Stores some of the updates that are due. Returns whether all succeeded; failed ones stay scheduled.
@@ -150,6 +150,7 @@ impl RouterReconciler {
         &self,
         due: &mut RouterSchedule,
         tracker: &Tracker,
+        endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> bool {
         if due.is_empty() {
@@ -167,8 +168,10 @@ impl RouterReconciler {
         let (mut small, mut large) = (Vec::new(), Vec::new());
         for _ in 0..CHECKS_AT_ONCE {
             let Some(router) = due.take(now) else { break };
-            match self.view.peek(|reader| self.plan_assignment(reader, &mut Txn::new(), router, tracker, is_connected))
-            {
+            let planned = self
+                .view
+                .peek(|reader| self.plan_assignment(reader, &mut Txn::new(), router, tracker, endpoints, is_connected));
+            match planned {
                 Ok(PlannedChange::None) => {}
                 Ok(PlannedChange::Small) => small.push(router),
                 // The write reports an error.
@@ -181,7 +184,7 @@ impl RouterReconciler {
         let commits: Vec<&[RouterId]> = small.chunks(ROUTERS_PER_COMMIT).chain(large.chunks(1)).collect();
         let mut writes = Vec::with_capacity(commits.len());
         for routers in &commits {
-            writes.push(self.assign(routers, tracker, is_connected));
+            writes.push(self.assign(routers, tracker, endpoints, is_connected));
         }
         let results = join_all(writes).await;
         let mut is_stored = true;
@@ -202,10 +205,13 @@ impl RouterReconciler {
         &self,
         routers: &[RouterId],
         tracker: &Tracker,
+        endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> Result<(), RouterNodesError> {
         let change = |reader: &Reader<'_>, txn: &mut Txn| {
-            let plan = |router: &RouterId| self.plan_assignment(reader, txn, *router, tracker, is_connected).map(drop);
+            let plan = |router: &RouterId| {
+                self.plan_assignment(reader, txn, *router, tracker, endpoints, is_connected).map(drop)
+            };
             routers.iter().try_for_each(plan)
         };
         self.view.decide_until(self.world.now() + STAGGER, change).await.map(drop)
@@ -227,6 +233,7 @@ impl RouterReconciler {
         txn: &mut Txn,
         id: RouterId,
         tracker: &Tracker,
+        endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> Result<PlannedChange, RouterNodesError> {
         let Some(plan) = tracker.plan_nodes(id, self.settings.format() >= PAGED_FORMAT) else {
@@ -250,7 +257,8 @@ impl RouterReconciler {
         let gateway_node = self.gateway_node(reader, &router, tracker, is_connected)?;
         let mut finders = BTreeMap::new();
         for network in tracker.joined_by(id) {
-            finders.extend(self.finder(reader, (id, network), tracker, is_connected)?.map(|finder| (network, finder)));
+            let finder = self.finder(reader, (id, network), tracker, endpoints, is_connected)?;
+            finders.extend(finder.map(|finder| (network, finder)));
         }
         if !plan.write(txn, gateway_node, &finders) {
             return Ok(PlannedChange::None);
@@ -280,11 +288,15 @@ impl RouterReconciler {
         reader: &Reader<'_>,
         (router, network): (RouterId, NetworkId),
         tracker: &'t Tracker,
+        endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> Result<Option<&'t str>, RouterNodesError> {
         let present = tracker.finder(router, network).filter(|node| tracker.has_network(node, network));
+        // Real nodes cannot reach a simulated one.
+        let real = endpoints.real_nodes().filter(|real| tracker.nodes_with(network).any(|node| real.contains(&**node)));
+        let is_eligible = |node: &&str| real.is_none_or(|real| real.contains(*node));
         let mut first = None;
-        for node in candidates(network.as_uuid(), present, tracker.nodes_with(network)) {
+        for node in candidates(network.as_uuid(), present, tracker.nodes_with(network)).filter(is_eligible) {
             if is_connected(node) && underlay::has_overlay(reader, &self.settings, node)? {
                 return Ok(Some(node));
             }

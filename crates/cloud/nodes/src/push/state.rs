@@ -45,7 +45,7 @@ pub(super) struct NewChanges {
 
 pub(super) struct PushState {
     pub(super) tracker: Tracker,
-    endpoints: Endpoints,
+    pub(super) endpoints: Endpoints,
     /// The revision that the tracker is current to.
     pub(super) seen: Revision,
     /// Connected nodes, whose full state has been pushed or scheduled for this session.

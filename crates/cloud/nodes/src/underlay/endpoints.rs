@@ -123,6 +123,11 @@ impl Endpoints {
         }
     }
 
+    /// The nodes with an address that is not simulated; `None`: there are none.
+    pub(crate) fn real_nodes(&self) -> Option<&BTreeSet<String>> {
+        self.meshes.get(&Mesh { is_simulated: false, is_encrypted: false }).filter(|members| !members.is_empty())
+    }
+
     /// Appends the packed record of `node`, if the node is known.
     pub(crate) fn write_peer(&self, node: &str, into: &mut Vec<u8>) {
         if let Some(known) = self.nodes.get(node) {

@@ -86,7 +86,8 @@ pub(super) struct Cell {
 impl Cell {
     pub(super) async fn start(nodes: usize, format: Format) -> Cell {
         let world = world_sim::world();
-        let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
+        let indexes = [networks::indexes(), placement::indexes()].concat();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
         let (cloud, me) =
             (Networks::new(&world, view.clone()), Requester { project: "p".parse().unwrap(), admin: true });
         cloud.bootstrap(&me.project, &[]).await.unwrap();

@@ -2,12 +2,15 @@
 
 use networks::router::{self, Interface, NewRouter};
 use networks::{RouterId, RouterNodes, Subnet, SubnetId, release_ports};
+use node_spec::underlay::{NodeAddress, SIMULATED_ADDRESS};
 use node_spec::{RouterNodeTables, RouterNodeUpdate};
 use proto::agent::v1::shared_update::Subject;
+use proto::coordinator::v1::SessionRequest;
 use store::Record;
 
 use super::differences::{Cell, subjects};
 use super::*;
+use crate::enrol::enrol;
 
 /// The requests to each node, in the order of their names.
 type Requests = Vec<Vec<wire::ApplyNetworksRequest>>;
@@ -138,5 +141,35 @@ fn another_node_is_the_finder_once_one_is_gone() {
         assert_eq!(finder(&[]).await, second, "a returning node changes nothing");
         let all = ["n0", "n1", "n2"].map(str::to_owned);
         assert_eq!(finder(&all).await, second, "their hosts may still be up");
+    });
+}
+
+#[test]
+fn simulated_node_is_no_finder_beside_a_real_one() {
+    world_sim::run(async {
+        let (cell, settings) = (Cell::start(2, PACKED_FORMAT).await, Settings::defaults());
+        add_router(&cell).await;
+        let finder = async || {
+            cell.requests().await;
+            let (page, _) = pages(&cell).await.remove(0);
+            page.nodes[&page.finders[&cell.network]].clone()
+        };
+        let report = |fact: &str, value: &str| SessionRequest {
+            endpoint: "192.0.2.1:5010".into(),
+            facts: [(fact.to_owned(), value.to_owned())].into(),
+            ..SessionRequest::default()
+        };
+        let simulated = finder().await;
+        let real = if simulated == "n0" { "n1" } else { "n0" };
+        let address = NodeAddress::simulated_fact("[2001:db8::1]:4789".parse().unwrap(), &[1; 32]);
+        let request = report(SIMULATED_ADDRESS, &address);
+        enrol(&cell.world, cell.cloud.view(), &settings, &simulated, &request).await.unwrap();
+        assert_eq!(finder().await, simulated, "no real node is known");
+
+        let request = report("wireguard", address.split_once(' ').unwrap().1);
+        enrol(&cell.world, cell.cloud.view(), &settings, real, &request).await.unwrap();
+        assert_eq!(finder().await, real);
+        cell.connect_all_but(&[real.to_owned()]);
+        assert_eq!(finder().await, real, "its host may still be up");
     });
 }
