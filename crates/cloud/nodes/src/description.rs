@@ -6,10 +6,15 @@ use config::Settings;
 use networks::node::{Describer, NodeList};
 use networks::{NetError, NetworkId, Port, PortId, RouterId};
 use node_spec::{Documents, VersionedState};
+use prost::Message;
 use proto::agent::v1 as wire;
 use store::Reader;
 
 use crate::underlay;
+
+/// A message gets no further port once its ports have this size. One port may have hundreds of KiB of user data, files and
+/// rules, and an agent refuses a call of more than 4 MiB that it has to queue.
+const PORT_BYTES_AT_ONCE: usize = 1024 * 1024;
 
 /// Returns the metadata documents for the guest of a port. Implemented by the `servers` crate.
 pub type MetadataOf = fn(&Reader<'_>, &Port) -> Documents;
@@ -49,24 +54,39 @@ pub(crate) fn routers(
     described.map(|router| Ok((&VersionedState::new(reader.revision().as_u64(), router?)).into())).collect()
 }
 
-/// The descriptions of networks and ports for `node`. Deleted and migrated ones are omitted: a node receives only its
-/// own.
+/// The networks and ports of one message.
+#[derive(Default)]
+pub(crate) struct NodeDescriptions {
+    pub(crate) networks: Vec<wire::NetworkState>,
+    pub(crate) ports: Vec<wire::PortState>,
+    /// How many of the requested ports are described or omitted. The others need a further message.
+    pub(crate) ports_handled: usize,
+}
+
+/// The descriptions of networks for `node`, and of the first ports, as many as fit in a message. Deleted and migrated ones
+/// are omitted: a node receives only its own.
 pub(crate) fn on_node(
     reader: &Reader<'_>,
     node: &str,
     networks: &BTreeSet<NetworkId>,
     ports: &[PortId],
     metadata: MetadataOf,
-) -> Result<(Vec<wire::NetworkState>, Vec<wire::PortState>), NetError> {
+) -> Result<NodeDescriptions, NetError> {
     let mut describer = Describer::new(reader);
     let networks = networks.iter().map(|id| network(reader, &mut describer, *id));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
-    let mut described = Vec::with_capacity(ports.len());
-    for id in ports {
+    let (mut described, mut ports_handled, mut bytes) = (Vec::with_capacity(ports.len()), 0_usize, 0_usize);
+    while bytes < PORT_BYTES_AT_ONCE
+        && let Some(id) = ports.get(ports_handled)
+    {
+        ports_handled += 1;
         let Some((found, _)) = reader.shared::<Port>(id)?.filter(|(port, _)| port.node() == Some(node)) else {
             continue;
         };
-        described.extend(port(reader, &mut describer, &found, metadata(reader, &found))?);
+        if let Some(state) = port(reader, &mut describer, &found, metadata(reader, &found))? {
+            bytes += state.encoded_len();
+            described.push(state);
+        }
     }
-    Ok((networks, described))
+    Ok(NodeDescriptions { networks, ports: described, ports_handled })
 }

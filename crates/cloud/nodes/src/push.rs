@@ -51,7 +51,8 @@ const RESYNC_PAUSE: Duration = Duration::from_millis(500);
 const NODES_AT_ONCE: usize = 64;
 /// A push of this size counts against [`LARGE_BYTES_MAX`].
 const LARGE_BYTES: usize = 64 * 1024;
-/// No call starts while the running large pushes have this size, since each has its own encoded copy.
+/// No call starts while the running large pushes have this size, since each has its own encoded copy. A node's own ports
+/// do not count: they are described later, one bounded message at a time.
 const LARGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A large push counts only for this long, so that nodes that hang do not stop the others.
 const LARGE_WAIT_MAX: Duration = Duration::from_secs(2);

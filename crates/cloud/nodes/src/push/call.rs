@@ -17,7 +17,7 @@ use store::{Reader, View};
 use telemetry::{Cx, Ring};
 use world::ids::uuid::Uuid;
 
-use crate::description::{self, MetadataOf};
+use crate::description::{self, MetadataOf, NodeDescriptions};
 use crate::sessions::NodeSessions;
 
 /// Timeout after which a call is retried.
@@ -67,16 +67,17 @@ impl NodeCaller {
             // An empty request needs no signature.
             return Ok(Answer::Known(self.send(&target, wire::ApplyNetworksRequest::default()).await?.known));
         };
-        let mut chunks = ports.chunks(PORTS_AT_ONCE);
+        let mut unsent = ports.as_slice();
         let (mut unknown, mut behind) = (BTreeSet::new(), BTreeSet::new());
         loop {
-            let chunk = chunks.next().unwrap_or_default();
+            let chunk = &unsent[..unsent.len().min(PORTS_AT_ONCE)];
             if !(chunk.is_empty() && routers.is_empty() && networks.is_empty()) {
                 let described = self.view.read(|reader| self.describe(reader, node, &routers, &networks, chunk)).await;
-                (request.routers, request.networks, request.ports) =
-                    described.map_err(|error| rpc::Error::not_now(error.to_string()))?;
+                let (of_routers, on_node) = described.map_err(|error| rpc::Error::not_now(error.to_string()))?;
+                unsent = &unsent[on_node.ports_handled..];
+                (request.routers, request.networks, request.ports) = (of_routers, on_node.networks, on_node.ports);
             }
-            let is_last = chunks.len() == 0;
+            let is_last = unsent.is_empty();
             if is_last && unknown.is_empty() && behind.is_empty() {
                 request.known = known.take();
             }
@@ -103,13 +104,13 @@ impl NodeCaller {
         routers: &BTreeMap<RouterId, NodeList>,
         networks: &BTreeSet<NetworkId>,
         ports: &[PortId],
-    ) -> (Vec<wire::RouterState>, Vec<wire::NetworkState>, Vec<wire::PortState>) {
+    ) -> (Vec<wire::RouterState>, NodeDescriptions) {
         let routers = description::routers(reader, node, routers, &self.settings)
             .inspect_err(|error| tracing::error!(%node, %error, "a router cannot be described"));
-        let (networks, ports) = description::on_node(reader, node, networks, ports, self.metadata)
+        let on_node = description::on_node(reader, node, networks, ports, self.metadata)
             .inspect_err(|error| tracing::error!(%node, %error, "a network cannot be described"))
-            .unwrap_or_default();
-        (routers.unwrap_or_default(), networks, ports)
+            .unwrap_or_else(|_| NodeDescriptions { ports_handled: ports.len(), ..NodeDescriptions::default() });
+        (routers.unwrap_or_default(), on_node)
     }
 
     async fn send(

@@ -85,6 +85,10 @@ pub(super) struct Cell {
 
 impl Cell {
     pub(super) async fn start(nodes: usize, format: Format) -> Cell {
+        Cell::start_with(nodes, format, no_documents).await
+    }
+
+    async fn start_with(nodes: usize, format: Format, metadata: MetadataOf) -> Cell {
         let world = world_sim::world();
         let indexes = [networks::indexes(), placement::indexes()].concat();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
@@ -101,7 +105,7 @@ impl Cell {
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
         let (ring, peers) = (Ring::new(&cell.world, "test"), Arc::clone(&cell.agents) as Arc<dyn Peers>);
-        start(&view, &ring, &peers, &cell.sessions, &cell.settings, no_documents, others);
+        start(&view, &ring, &peers, &cell.sessions, &cell.settings, metadata, others);
         cell
     }
 
@@ -199,5 +203,28 @@ fn busy_wide_network_is_pushed_in_few_sweeps() {
             assert!(updates.iter().all(|(is_complete, _)| !is_complete));
             assert_eq!(updates.iter().map(|(_, size)| size).sum::<usize>(), 2 * 50, "each change is sent once");
         }
+    });
+}
+
+fn large_documents(_: &Reader<'_>, _: &Port) -> Documents {
+    [("latest/user-data", vec![7_u8; 128 * 1024])].into_iter().collect()
+}
+
+#[test]
+fn large_ports_are_split_across_messages() {
+    world_sim::run(async {
+        let cell = Cell::start_with(1, PACKED_FORMAT, large_documents).await;
+        cell.connect_all_but(&["n0".to_owned()]);
+        for _ in 1..40 {
+            cell.create(0..1).await;
+        }
+        cell.requests().await;
+        cell.connect_all_but(&[]);
+        let requests = cell.requests().await.remove(0);
+        let shape: Vec<_> = requests.iter().map(|request| (request.ports.len(), request.known.is_some())).collect();
+        assert_eq!(shape, [(8, false), (8, false), (8, false), (8, false), (8, true)]);
+        let ports: BTreeSet<_> =
+            requests.iter().flat_map(|request| &request.ports).map(|port| port.id.to_vec()).collect();
+        assert_eq!(ports.len(), 40);
     });
 }
