@@ -1,0 +1,171 @@
+//! The arguments for the guest's own disks and CDs, and for their controllers.
+
+use std::collections::BTreeMap;
+
+use driver::ImageFormat;
+use driver::hardware::{Bus, ScsiModel};
+use qemu::format_name;
+use serde_json::json;
+
+use super::volumes::{volume, volumes_of};
+use super::{CommandLine, Plan, fd};
+use crate::guest::hardware::HardwareRecord;
+
+pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
+    let wanted = &plan.wanted;
+    let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
+    if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
+        overlay(line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
+        match image.format == ImageFormat::Iso {
+            true => buses.attach(
+                cd_bus(plan, recorded),
+                Medium::Cd,
+                "drive=rescue-base,id=rescue,bootindex=0",
+                recorded,
+                line,
+            ),
+            false => {
+                buses.attach(wanted.disk_bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", recorded, line)
+            }
+        }
+    }
+    if !plan.spec.has_disk() {
+        // Before all other disks: guests name disks in slot order.
+        for at in volumes_of(plan).filter(|at| at.0.is_root) {
+            volume(at, recorded, line);
+        }
+    } else {
+        root(plan, recorded, &mut buses, line);
+    }
+    if plan.config_drive {
+        line.pair("-add-fd", format!("fd={},set=3", fd::CONFIG));
+        line.json(
+            "-blockdev",
+            json!({"driver": "file", "node-name": "config-file", "filename": "/dev/fdset/3", "read-only": true}),
+        );
+        line.json(
+            "-blockdev",
+            json!({"driver": "raw", "node-name": "config", "file": "config-file", "read-only": true}),
+        );
+        // A guest OS that cannot read its disk over virtio cannot read this over virtio either.
+        let bus = wanted.cd_bus.unwrap_or(wanted.disk_bus);
+        buses.attach(bus, Medium::Cd, "drive=config,id=config-drive", recorded, line);
+    }
+}
+
+/// The overlay disk, and the CD if the image is an ISO.
+fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line: &mut CommandLine) {
+    let format = plan.spec.image.format;
+    overlay(line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
+    buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", recorded, line);
+    if format == ImageFormat::Iso {
+        buses.attach(cd_bus(plan, recorded), Medium::Cd, "drive=base,id=cd,bootindex=2", recorded, line);
+    }
+}
+
+fn cd_bus(plan: &Plan<'_>, recorded: &HardwareRecord) -> Bus {
+    plan.wanted.cd_bus.unwrap_or(if recorded.is_q35() { Bus::Sata } else { Bus::Ide })
+}
+
+/// The block nodes of a disk and its base image, each specified by name, descriptor and fd set.
+fn overlay(line: &mut CommandLine, (name, fd, set): (&str, i32, u8), image: Option<(&str, i32, u8, ImageFormat)>) {
+    line.pair("-add-fd", format!("fd={fd},set={set}"));
+    let mut backing = serde_json::Value::Null;
+    if let Some((name, fd, set, format)) = image {
+        line.pair("-add-fd", format!("fd={fd},set={set}"));
+        let file = format!("{name}-file");
+        line.json(
+            "-blockdev",
+            json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "read-only": true}),
+        );
+        let mut base = json!({"driver": format_name(format), "node-name": name, "file": file, "read-only": true});
+        if format_name(format) == "qcow2" {
+            // An image has no backing file, regardless of its header.
+            base["backing"] = serde_json::Value::Null;
+        }
+        line.json("-blockdev", base);
+        // A CD is attached next to the disk, which starts empty: the firmware falls back to the CD until the disk is
+        // bootable.
+        if format != ImageFormat::Iso {
+            backing = name.into();
+        }
+    }
+    let file = format!("{name}-file");
+    line.json(
+        "-blockdev",
+        json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "discard": "unmap"}),
+    );
+    line.json(
+        "-blockdev",
+        json!({"driver": "qcow2", "node-name": name, "file": file, "backing": backing, "discard": "unmap"}),
+    );
+}
+
+/// The content of a drive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Medium {
+    Disk,
+    Cd,
+}
+
+/// The disk controllers, added on demand.
+struct Buses {
+    scsi: ScsiModel,
+    /// The number of drives on each.
+    used: BTreeMap<&'static str, u8>,
+}
+
+impl Buses {
+    fn attach(
+        &mut self,
+        bus: Bus,
+        medium: Medium,
+        options: &str,
+        recorded: &mut HardwareRecord,
+        line: &mut CommandLine,
+    ) {
+        let before = self.used.entry(bus.word()).or_default();
+        let number = *before;
+        *before += 1;
+        let is_q35 = recorded.is_q35();
+        let mut controller = |device: &str, name: &str| {
+            if number == 0 {
+                line.pair("-device", format!("{device},id={name},{}", recorded.address(name)));
+            }
+        };
+        let device = match (bus, medium) {
+            (Bus::Virtio, _) => {
+                let id = options.split("id=").nth(1).and_then(|rest| rest.split(',').next()).unwrap_or(options);
+                format!("virtio-blk-pci,{options},{}", recorded.address(id))
+            }
+            (Bus::Scsi, _) => {
+                let model = match self.scsi {
+                    ScsiModel::Virtio => "virtio-scsi-pci",
+                    ScsiModel::Lsi => "lsi53c895a",
+                    ScsiModel::Pvscsi => "pvscsi",
+                };
+                controller(model, "scsi");
+                let device = if medium == Medium::Cd { "scsi-cd" } else { "scsi-hd" };
+                format!("{device},bus=scsi.0,{options}")
+            }
+            (Bus::Usb, _) => {
+                controller("qemu-xhci", "usb");
+                format!("usb-storage,bus=usb.0,{options}")
+            }
+            (Bus::Ide | Bus::Sata, _) => {
+                let address = match (bus, is_q35) {
+                    (Bus::Sata, false) => {
+                        controller("ich9-ahci", "sata");
+                        format!("sata.{number}")
+                    }
+                    // The machine's built-in controller, which is of this type.
+                    (_, true) => format!("ide.{number}"),
+                    (_, false) => format!("ide.{},unit={}", number / 2, number % 2),
+                };
+                let device = if medium == Medium::Cd { "ide-cd" } else { "ide-hd" };
+                format!("{device},bus={address},{options}")
+            }
+        };
+        line.pair("-device", device);
+    }
+}
