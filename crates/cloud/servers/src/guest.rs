@@ -136,6 +136,7 @@ fn spec(
         migration_state: MigrationState::Resident,
         rescue: server.rescue.as_ref().map(image),
         is_flat: server.content.is_flat,
+        assignment: node_spec::Assignment::default(),
     })
 }
 

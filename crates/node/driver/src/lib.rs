@@ -19,13 +19,14 @@ use tokio::sync::mpsc;
 pub use calls::{Driver, Hypervisor, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use node_spec::{
-    CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter,
-    FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,
-    ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet, MigrationControl,
-    MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic, ObservedState,
-    OutgoingMigration, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol, Reconfigure, Remote,
-    RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet, Underlay, VersionedState,
-    Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port, router, underlay,
+    Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption,
+    Exporter, FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat,
+    ImageId, ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet,
+    MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic,
+    ObservedState, OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol,
+    Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet,
+    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port,
+    router, underlay,
 };
 
 /// Why a run ended.

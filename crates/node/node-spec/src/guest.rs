@@ -2,6 +2,7 @@
 
 use proto::agent::v1 as message;
 
+use crate::assignment::Assignment;
 use crate::hardware::Properties;
 use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, decode_error, id, to_u16};
@@ -95,6 +96,8 @@ pub struct GuestSpec {
     pub rescue: Option<ImageRef>,
     /// Whether its disk has no backing file, because the base image is no longer available.
     pub is_flat: bool,
+    /// The resources of its node that are assigned to it.
+    pub assignment: Assignment,
 }
 
 /// Placeholder image hash for a guest without a local disk: nodes of earlier releases require a hash.
@@ -164,6 +167,7 @@ impl From<&GuestSpec> for message::GuestSpec {
             migration_state: (&spec.migration_state).into(),
             rescue: spec.rescue.as_ref().map(Into::into),
             is_flat: spec.is_flat,
+            assignment: spec.assignment.message(),
         }
     }
 }
@@ -194,6 +198,7 @@ impl TryFrom<message::GuestSpec> for GuestSpec {
             migration_state: spec.migration_state.map(TryInto::try_into).transpose()?.unwrap_or_default(),
             rescue: spec.rescue.map(TryInto::try_into).transpose()?,
             is_flat: spec.is_flat,
+            assignment: spec.assignment.map(Into::into).unwrap_or_default(),
         })
     }
 }

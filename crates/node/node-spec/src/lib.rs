@@ -5,7 +5,8 @@
 //! (`proto/mainstay/agent/v1/description.proto`), which commands and the log share. A new attribute is a field of both
 //! message and type; in data from an earlier release it is missing and reads as its default.
 //!
-//! - [`guest`]: a guest with its image and NICs; [`hardware`]: its virtual hardware.
+//! - [`guest`]: a guest with its image and NICs; [`hardware`]: its virtual hardware; [`assignment`]: its
+//!   share of the node.
 //! - [`reconfigure`]: rebuild, resize and rescue; [`migration`]: migration to another node.
 //! - [`volume`]: a disk that outlives the guests it is attached to.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
@@ -17,6 +18,7 @@
 //!
 //! Out of scope: deciding the desired state and applying it.
 
+pub mod assignment;
 pub mod commands;
 mod documents;
 pub mod group;
@@ -44,6 +46,7 @@ pub mod volume;
 
 use std::sync::Arc;
 
+pub use assignment::{Assignment, PartClaim};
 pub use documents::Documents;
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};

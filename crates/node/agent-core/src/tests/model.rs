@@ -64,6 +64,7 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
         migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
+        assignment: node_spec::Assignment::default(),
         id: guest(number),
         name: format!("g{number}"),
         vcpus: 1,

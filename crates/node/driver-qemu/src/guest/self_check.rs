@@ -120,6 +120,7 @@ fn spec(id: GuestId) -> GuestSpec {
         migration_state: MigrationState::Resident,
         rescue: None,
         is_flat: true,
+        assignment: driver::Assignment::default(),
     }
 }
 

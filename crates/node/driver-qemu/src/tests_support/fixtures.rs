@@ -16,6 +16,7 @@ pub(crate) fn spec() -> GuestSpec {
         migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
+        assignment: driver::Assignment::default(),
         id: id("6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f"),
         name: "one".into(),
         vcpus: 1,
