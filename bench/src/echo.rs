@@ -43,6 +43,13 @@ impl AgentService for Echo {
         }))
     }
 
+    async fn take_connections(
+        &self,
+        _: Request<wire::TakeConnectionsRequest>,
+    ) -> Result<Response<wire::TakeConnectionsResponse>, Status> {
+        Err(Status::unimplemented("only commands are measured"))
+    }
+
     async fn describe_guest(
         &self,
         _: Request<wire::DescribeGuestRequest>,

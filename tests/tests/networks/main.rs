@@ -3,6 +3,7 @@
 //! Emulated guests take tens of seconds to boot, so there is one cell, and the scenarios run in sequence.
 
 mod failures;
+mod migration;
 mod tenant;
 
 use std::time::Duration;
@@ -49,6 +50,7 @@ fn servers_on_three_hosts_stay_reachable() {
     let explained = rig.operator(&control, &["explain", "web-1", "web-2", "--port", "22"]).unwrap();
     assert_eq!((&explained["reached"], &explained["hosts"]), (&true.into(), &serde_json::json!([])), "{explained}");
 
+    migration::snat_connection_survives(&outside, &tenant, web_2, &[n1, n3, n2]);
     failures::agents_are_killed(&mut rig, &nodes, &tenant, &created);
     failures::control_is_down(&mut rig, &control, &tenant, &created);
     failures::floating_ip_is_reassociated(&tenant, &created);

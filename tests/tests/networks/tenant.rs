@@ -22,6 +22,7 @@ pub(crate) struct Tenant {
 /// A server with its fixed IP and its floating IP.
 #[derive(Debug)]
 pub(crate) struct Server {
+    id: String,
     pub(crate) port: String,
     pub(crate) address: String,
     pub(crate) floating: String,
@@ -106,7 +107,19 @@ impl Tenant {
         let (port, address) = (port.text("/ports/0/id"), port.text("/ports/0/fixed_ips/0/ip_address"));
         let floating_id = self.make("floatingip", &json!({ "floating_network_id": public, "port_id": port }));
         let shown = self.admin.get(&format!("/network/v2.0/floatingips/{floating_id}")).is(200);
-        Server { port, address, floating: shown.text("/floatingip/floating_ip_address"), floating_id }
+        Server { id, port, address, floating: shown.text("/floatingip/floating_ip_address"), floating_id }
+    }
+
+    /// Live-migrates a server, and waits until it is on `host`.
+    pub(crate) fn migrate(&self, server: &Server, host: &str) {
+        let path = format!("/compute/v2.1/servers/{}", server.id);
+        let live = json!({ "os-migrateLive": { "host": host, "block_migration": true, "disk_over_commit": false } });
+        self.admin.post(&format!("{path}/action"), &live).is(202);
+        until(&format!("the server is on {host}"), ANSWERS_WITHIN, || {
+            let shown = self.admin.get(&path).is(200).body["server"].clone();
+            let has_arrived = shown["OS-EXT-SRV-ATTR:host"] == host && shown["OS-EXT-STS:task_state"].is_null();
+            if has_arrived { Ok(()) } else { Err(shown.to_string()) }
+        });
     }
 
     /// Associates one server's floating IP with another server.

@@ -12,12 +12,12 @@ use placement::Node;
 use problems::{Problem, ProblemKind};
 use store::{DecodeError, Reader};
 
+use endpoints::WIREGUARD_BYTES;
 pub(crate) use endpoints::{Endpoints, UnderlayMode, mode};
 use facts::{BRIDGES, KEY, NO_KEY, PATHS, is_encrypted};
 
-/// Encapsulation overhead between hosts over IPv6: VXLAN, and WireGuard around it.
+/// The overhead of VXLAN over IPv6.
 const VXLAN_BYTES: u64 = 70;
-const WIREGUARD_BYTES: u64 = 80;
 
 /// The largest network MTU that needs no fragmentation between nodes.
 pub fn mtu(settings: &Settings) -> u16 {

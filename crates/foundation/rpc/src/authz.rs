@@ -50,13 +50,16 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/SteerMove", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/SetPassword", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.StatsService/GetStats", &[Role::Coordinator]),
-    // The only node-to-node call. It requires the key that a coordinator sent to both nodes.
+    // The only node-to-node calls. They require the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
+    rule("/mainstay.agent.v1.AgentService/TakeConnections", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/SetPassword", &[Role::Api]),
     endless("/mainstay.coordinator.v1.NodesService/Attend", &[Role::Agent]), // compatibility
     rule("/mainstay.coordinator.v1.NodesService/Offer", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/Report", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/KeepPassword", &[Role::Agent]),
+    rule("/mainstay.coordinator.v1.FirmwareStateService/GetFirmwareState", &[Role::Agent]),
+    rule("/mainstay.coordinator.v1.FirmwareStateService/PutFirmwareState", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/ReadConsole", &[Role::Api]),
     rule("/mainstay.coordinator.v1.ServersService/GetDiagnostics", &[Role::Api]),
     endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility

@@ -19,6 +19,7 @@ use world::{Mono, World};
 
 use crate::blobs::Blobs;
 use crate::config::Config;
+use crate::firmware_state::{self, BackgroundSaves, StateSync};
 use crate::journal::Journal;
 use crate::neighbours::{RemoteView, SavedUpdate};
 use crate::offer::{Offer, OfferOverrides};
@@ -34,6 +35,7 @@ pub struct Node {
     pub(crate) world: World,
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) outbox: Outbox,
+    pub(crate) firmware_saves: BackgroundSaves,
     pub(crate) offer: Offer,
     pub(crate) self_check: SelfCheck,
     pub(crate) commands: CommandVerifier,
@@ -94,6 +96,7 @@ impl Node {
             world: world.clone(),
             blobs: Arc::new(blobs),
             outbox: Outbox::default(),
+            firmware_saves: BackgroundSaves::default(),
             offer: Offer::default(),
             self_check: SelfCheck::default(),
             commands: CommandVerifier::new(&config.name, &config.verifier),
@@ -122,6 +125,21 @@ impl Node {
         self.offer.replace(own);
     }
 
+    /// Offers the PCI devices that `rules` select, and sends the offer to the cell if that has changed it.
+    pub fn offer_devices(&self, rules: Vec<driver::pci::DeviceRule>) {
+        let hypervisor = &self.config.driver.hypervisor;
+        let before = hypervisor.capacity().parts;
+        hypervisor.offer_devices(rules);
+        if hypervisor.capacity().parts != before {
+            self.offer.raise();
+        }
+    }
+
+    /// Why PCI devices that the operator has named are not offered.
+    pub fn device_problems(&self) -> Vec<String> {
+        self.config.driver.hypervisor.device_problems()
+    }
+
     /// Completes when the guests found at startup have been handled: adopted, or being acted on.
     pub async fn ready(&self) {
         let _closed = self.ready.acquire().await;
@@ -135,7 +153,7 @@ impl Node {
     /// Whether nothing is in progress on it.
     pub fn is_idle(&self) -> bool {
         let is_core_idle = self.inner.lock().core.is_idle();
-        is_core_idle && !self.self_check.is_failing() && self.offer.is_acknowledged()
+        is_core_idle && !self.self_check.is_failing() && self.offer.is_acknowledged() && self.firmware_saves.is_idle()
     }
 
     /// Executes `command`, and answers on completion. A caller that disconnects does not cancel it.
@@ -262,7 +280,16 @@ impl Node {
     /// Makes a driver call. If its result leads only to a call of an action, that is made in the same task.
     async fn call(self: Arc<Self>, mut id: CallId, mut caller: Caller, mut op: Op) {
         loop {
-            let result = ops::call(&self.config, &self.blobs, caller, op).await;
+            let sent = if let Op::Send(spec, to) = &op { Some((Arc::clone(spec), to.clone())) } else { None };
+            let result = match StateSync::for_call(&self, &op) {
+                // Boxed, so that the task of every other call is small.
+                Some(sync) => Box::pin(sync.call(caller, op)).await,
+                None => ops::call(&self.config, &self.blobs, caller, op).await,
+            };
+            if let Some((spec, to)) = sent.filter(|_| result.is_ok()) {
+                // Before the departure is logged, so the destination cannot have resumed the guest.
+                Box::pin(self.send_connections(&spec, &to)).await;
+            }
             let inner = &mut *self.inner.lock();
             let mut effects = self.decide(inner, Input::Called(id, result));
             let is_single = effects.len() == 1;
@@ -314,6 +341,12 @@ impl Node {
                 Effect::Ready => {
                     self.ready.close();
                     self.connect();
+                    // Their state may have changed while no agent was running.
+                    let guests =
+                        inner.core.reports().into_iter().filter_map(|report| inner.core.described(report.guest));
+                    for spec in guests.filter(|spec| driver::Security::of(&spec.hardware).has_state()) {
+                        firmware_state::changed(self, spec.id);
+                    }
                 }
                 Effect::WakeAt(when) => self.wake_at(when),
             }
@@ -389,6 +422,12 @@ impl Watcher for DriverEvents {
     fn changed(&self) {
         if let Some(node) = self.0.upgrade() {
             node.offer.raise();
+        }
+    }
+
+    fn firmware_state_changed(&self, guest: GuestId) {
+        if let Some(node) = self.0.upgrade() {
+            firmware_state::changed(&node, guest);
         }
     }
 

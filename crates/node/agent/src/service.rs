@@ -8,13 +8,15 @@ use agent_core::{Action, Command, Refusal, VolumeAction};
 use driver::{ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
 use futures_util::Stream;
 use node_spec::DecodeError;
-use node_spec::message::{bytes, id};
+use node_spec::connection::CONNECTIONS_MAX;
+use node_spec::message::{all, bytes, id};
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
     ApplyNetworksRequest, ApplyNetworksResponse, ConsoleSessionRequest, ConsoleSessionResponse, DescribeGuestRequest,
     DescribeGuestResponse, FindPortRequest, FindPortResponse, ListGuestsRequest, ListGuestsResponse, PerformRequest,
     PerformResponse, ReadConsoleRequest, ReadConsoleResponse, SetPasswordRequest, SetPasswordResponse,
-    SteerMoveRequest, SteerMoveResponse, TakeGuestRequest, TakeGuestResponse, TakeStockRequest, TakeStockResponse,
+    SteerMoveRequest, SteerMoveResponse, TakeConnectionsRequest, TakeConnectionsResponse, TakeGuestRequest,
+    TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
 use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
@@ -111,6 +113,21 @@ impl AgentService for Agent {
             MigrationControl { abort, force },
         );
         Ok(Response::new(progress.into()))
+    }
+
+    async fn take_connections(
+        &self,
+        request: Request<TakeConnectionsRequest>,
+    ) -> Result<Response<TakeConnectionsResponse>, Status> {
+        let TakeConnectionsRequest { guest, key, connections } = request.into_inner();
+        let guest = wire::guest(&guest).map_err(bad)?;
+        let spec = self.0.activation_command(guest, &key).and_then(|_| self.0.described(guest));
+        let spec = spec.ok_or_else(|| Status::from(rpc::Error::no("no incoming guest has this key")))?;
+        if connections.len() > CONNECTIONS_MAX {
+            return Err(rpc::Error::no(format!("at most {CONNECTIONS_MAX} connections migrate with a guest")).into());
+        }
+        self.0.config.driver.network.expect_connections(&spec.nics, all(connections).map_err(bad)?);
+        Ok(Response::new(TakeConnectionsResponse {}))
     }
 
     async fn take_guest(&self, request: Request<TakeGuestRequest>) -> Result<Response<TakeGuestResponse>, Status> {

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use driver::FirmwareState;
+use driver::connection::{Connection, Flow, PortConnection};
 use driver::stats::{GuestStats, NodeStats};
 use driver::{
     CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
@@ -174,7 +176,16 @@ impl Hypervisor for FakeDriver {
         if let Some(traits) = self.machine.traits(&self.node) {
             capacity.traits = traits;
         }
+        capacity.parts.extend(self.machine.devices.lock().parts(&self.node));
         capacity
+    }
+
+    fn offer_devices(&self, rules: Vec<driver::pci::DeviceRule>) {
+        self.machine.devices.lock().offer(&self.node, &rules);
+    }
+
+    fn device_problems(&self) -> Vec<String> {
+        Vec::new()
     }
 
     async fn find(&self) -> Result<Vec<FoundGuest>, DriverError> {
@@ -218,6 +229,7 @@ impl Hypervisor for FakeDriver {
             for volume in &guest.volumes {
                 self.content(volume, images).await?;
             }
+            self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
             // The other volumes belong to the source until the guest is activated.
             let is_transferred = |volume: &&Volume| {
                 guest.incoming_migration().is_none_or(|incoming| incoming.volumes.contains(&volume.id))
@@ -240,11 +252,14 @@ impl Hypervisor for FakeDriver {
                 Some(_) if let Err(error) = self.machine.check_hypervisor(&self.node) => return Err(error),
                 Some(_) if let Some(incoming) = guest.incoming_migration() => {
                     self.set(guest.id, Some(ObservedState::Paused(run)))?;
+                    self.machine.parts.lock().hold(&self.node, guest);
                     self.machine.receive(&self.node, guest.id, &incoming.key);
                 }
                 Some(_) => {
+                    self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
                     self.set(guest.id, Some(ObservedState::Running(run)))?;
                     self.machine.started(&self.node, guest.id, run);
+                    self.machine.parts.lock().hold(&self.node, guest);
                     self.machine.check_single_writer(&self.node, guest.id);
                 }
             }
@@ -273,17 +288,36 @@ impl Hypervisor for FakeDriver {
 
     async fn ensure_reconfigured(
         &self,
-        _guest: &GuestSpec,
+        guest: &GuestSpec,
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
         self.call("reconfigure", DriverCall::Reconfigure, async {
+            self.machine.parts.lock().release(&self.node, guest.id);
+            self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
             }
             Ok(())
         })
         .await
+    }
+
+    async fn ensure_firmware_state(
+        &self,
+        guest: &GuestSpec,
+        _key: &str,
+        stored: &FirmwareState,
+    ) -> Result<(), DriverError> {
+        self.call("firmware state", DriverCall::Prepare, async {
+            self.machine.ensure_firmware_state(&self.node, guest, stored);
+            Ok(())
+        })
+        .await
+    }
+
+    async fn firmware_state(&self, guest: GuestId, _key: &str) -> Result<FirmwareState, DriverError> {
+        Ok(self.machine.firmware_state(&self.node, guest))
     }
 
     async fn ensure_confirmed(&self, _guest: GuestId) -> Result<(), DriverError> {
@@ -295,11 +329,15 @@ impl Hypervisor for FakeDriver {
     }
 
     async fn migration_ports(&self, _guest: GuestId) -> Result<MigrationPorts, DriverError> {
-        Ok(MigrationPorts { disks: PORT, memory: PORT })
+        Ok(MigrationPorts { disks: PORT, memory: PORT, ..MigrationPorts::default() })
     }
 
     async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError> {
-        self.call("send", DriverCall::Send, async { self.machine.send(&self.node, guest.id, outgoing) }).await
+        self.call("send", DriverCall::Send, async {
+            self.machine.send_firmware_state(guest.id, &self.node, &outgoing.node);
+            self.machine.send(&self.node, guest.id, outgoing)
+        })
+        .await
     }
 
     fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress {
@@ -324,7 +362,10 @@ impl Hypervisor for FakeDriver {
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
         self.call("absent", DriverCall::Absent, async {
+            self.machine.devices.lock().reserve(&self.node, guest, &driver::Assignment::default())?;
             self.set(guest, None)?;
+            self.machine.parts.lock().release(&self.node, guest);
+            self.machine.remove_firmware_state(&self.node, guest);
             self.machine.attach_all(&self.node, guest, &[])
         })
         .await
@@ -501,5 +542,14 @@ impl Network for FakeDriver {
             Ok(())
         })
         .await
+    }
+
+    /// One for each NIC, so that simulated migrations send them.
+    async fn connections(&self, nics: &[Nic]) -> Result<Vec<PortConnection>, DriverError> {
+        let (source, destination) = (([192, 0, 2, 1], 40_000).into(), ([192, 0, 2, 2], 443).into());
+        let (original, reply) = (Flow { source, destination }, Flow { source: destination, destination: source });
+        let connection =
+            Connection { protocol: 6, original, reply, timeout: 60, tcp_state: 3, has_reply: true, is_assured: true };
+        Ok(nics.iter().map(|nic| PortConnection { port: nic.port, router: None, connection }).collect())
     }
 }

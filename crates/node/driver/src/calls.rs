@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use node_spec::connection::PortConnection;
 use node_spec::{
     DiskChange, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageId, Inventory, MigrationControl, MigrationPorts,
     NetworkId, NetworkState, Nic, OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId,
     VolumeLocation,
 };
 
+use crate::FirmwareState;
 use crate::stats::{GuestStats, NodeStats};
 use crate::{Capacity, ConsoleSession, ConsoleType, Diagnostics, DriverError, GuestStart, ImageSource, Watcher};
 
@@ -71,6 +73,13 @@ pub trait Hypervisor: Send + Sync {
     /// This node's capacity.
     fn capacity(&self) -> Capacity;
 
+    /// Offers the PCI devices that `rules` select, as parts in [`Hypervisor::capacity`], including those withdrawn after a
+    /// failure. Guests retain their devices.
+    fn offer_devices(&self, rules: Vec<crate::pci::DeviceRule>);
+
+    /// Why devices that the rules select are not offered.
+    fn device_problems(&self) -> Vec<String>;
+
     /// All guests of this driver on the node: running ones, and the remains of others.
     async fn find(&self) -> Result<Vec<FoundGuest>, DriverError>;
 
@@ -127,6 +136,19 @@ pub trait Hypervisor: Send + Sync {
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError>;
+
+    /// Sets the key of a guest's TPM state and UEFI variables, which is never written to disk, and creates the parts
+    /// that the node lacks from `stored`. Parts that exist are newer, and stay. It precedes [`Self::ensure_prepared`]
+    /// and [`Self::ensure_reconfigured`] if the guest [has such state](crate::Security::has_state).
+    async fn ensure_firmware_state(
+        &self,
+        guest: &GuestSpec,
+        key: &str,
+        stored: &FirmwareState,
+    ) -> Result<(), DriverError>;
+
+    /// Reads the parts of that state that the node has. May be called concurrently with any other method.
+    async fn firmware_state(&self, guest: GuestId, key: &str) -> Result<FirmwareState, DriverError>;
 
     /// Deletes a guest's retained pre-resize disk.
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError>;
@@ -253,6 +275,16 @@ pub trait Network: Send + Sync {
 
     /// Removes a network's devices, services and rules from this node. No guest uses it any more.
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError>;
+
+    /// The tracked connections of the NICs of a guest that is paused for its migration, at most
+    /// [`CONNECTIONS_MAX`](node_spec::connection::CONNECTIONS_MAX). Read-only.
+    async fn connections(&self, _nics: &[Nic]) -> Result<Vec<PortConnection>, DriverError> {
+        Ok(Vec::new())
+    }
+
+    /// Holds the connections of an incoming guest in memory, and restores them before its ports pass traffic. They
+    /// are from another node: those that do not belong to the ports of `nics` are ignored.
+    fn expect_connections(&self, _nics: &[Nic], _connections: Vec<PortConnection>) {}
 
     /// Replaces the key that encrypts traffic to other nodes, reports it through the [`Watcher`], and returns the public
     /// key; `None`: the node has no such key. Each call creates a new one.

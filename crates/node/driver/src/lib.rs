@@ -18,6 +18,11 @@ use tokio::sync::mpsc;
 
 pub use calls::{Driver, Hypervisor, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
+pub use node_spec::connection;
+pub use node_spec::health::IO_FALLBACKS;
+pub use node_spec::numa;
+pub use node_spec::pci;
+pub use node_spec::security::{self, FirmwareState, Security};
 pub use node_spec::{
     Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption,
     Exporter, FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat,
@@ -25,8 +30,8 @@ pub use node_spec::{
     MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic,
     ObservedState, OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol,
     Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet,
-    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port,
-    router, underlay,
+    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model,
+    hardware, network, port, router, underlay,
 };
 
 /// Why a run ended.
@@ -81,6 +86,8 @@ pub trait Watcher: Send + Sync {
     fn stalled(&self, guest: GuestId, run: Run, why: Option<String>);
     /// The result of [`Hypervisor::capacity`] has changed.
     fn changed(&self);
+    /// The [`FirmwareState`] of `guest` may have changed.
+    fn firmware_state_changed(&self, _guest: GuestId) {}
     /// `guest` has posted its administrator password. The response is sent once that is stored durably.
     fn posted(&self, _guest: GuestId, _password: String) -> PostFuture {
         Box::pin(std::future::ready(PostOutcome::Retry))

@@ -16,7 +16,8 @@
 //! changed, only the difference is sent to the kernel and no program is run (`node/remote.rs`).
 //!
 //! A network can span nodes: its bridge has a VXLAN device (`overlay.rs`), and the host accepts only the traffic that
-//! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`).
+//! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`). A port's tracked connections migrate
+//! with it (`node/connections.rs`).
 //!
 //! Out of scope: deciding which ports, addresses and rules should exist (the control plane does that), and changing
 //! devices that this agent did not create. Several agents of a cell may share a machine, each with its own part of
@@ -51,6 +52,7 @@ mod rtnetlink;
 mod rules;
 mod service;
 mod sys;
+mod tracked;
 mod tunnel;
 mod zone;
 

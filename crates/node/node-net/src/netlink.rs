@@ -3,6 +3,7 @@
 //! A message consists of a header, a type-specific fixed part, and attributes. Changes are applied by the time a call
 //! returns.
 
+pub(crate) mod conntrack;
 pub(crate) mod elements;
 
 use std::io::{self, Read, Write};

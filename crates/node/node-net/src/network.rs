@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use driver::connection::PortConnection;
 use driver::stats::NicStats;
 use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
 use parking_lot::Mutex;
@@ -89,15 +90,15 @@ impl NodeNetwork {
     }
 
     /// Opens the tap of a NIC whose network was ensured with its port.
-    pub async fn plug(&self, nic: &Nic) -> Result<OwnedFd, DriverError> {
+    pub async fn plug(&self, nic: &Nic, queues: u8) -> Result<Vec<OwnedFd>, DriverError> {
         let (network, port) = (nic.network, nic.port);
-        self.on("plug a port", move |node| node.plug(network, port)).await
+        self.on("plug a port", move |node| node.plug(network, port, queues)).await
     }
 
     /// The same for an incoming guest, whose port is bound when it is activated.
-    pub async fn stand_by(&self, nic: &Nic) -> Result<OwnedFd, DriverError> {
+    pub async fn stand_by(&self, nic: &Nic, queues: u8) -> Result<Vec<OwnedFd>, DriverError> {
         let (network, port) = (nic.network, nic.port);
-        self.on("create the tap of a port", move |node| node.stand_by(network, port)).await
+        self.on("create the tap of a port", move |node| node.stand_by(network, port, queues)).await
     }
 
     /// Removes a port's tap, if any.
@@ -128,6 +129,15 @@ impl Network for NodeNetwork {
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.paths.unregister(network);
         self.on("remove a network", move |node| node.remove(network)).await
+    }
+
+    async fn connections(&self, nics: &[Nic]) -> Result<Vec<PortConnection>, DriverError> {
+        let nics = nics.to_vec();
+        self.on("list connections", move |node| node.connections(&nics)).await
+    }
+
+    fn expect_connections(&self, nics: &[Nic], connections: Vec<PortConnection>) {
+        self.node.expect_connections(nics, connections);
     }
 
     async fn replace_tunnel_key(&self) -> Result<Option<String>, DriverError> {

@@ -1,5 +1,6 @@
 //! The I/O shell: applies a plan in an order that is safe to interrupt at any point.
 
+mod connections;
 mod remote;
 mod taps;
 mod traffic;
@@ -36,6 +37,7 @@ pub struct NodeNet {
     guard: Guard,
     tunnel: tunnel::Device,
     listener: Listener,
+    expected: connections::ExpectedConnections,
     networks: Locks<NetworkId, Network>,
 }
 
@@ -81,8 +83,8 @@ impl NodeNet {
         let tag = parse_tag(config)?;
         netns::prepare_bridge_filter()?;
         let services = Services::start(resolvers).map_err(NetError::io("start the network services thread"))?;
-        let (routers, guard, tunnel, listener, networks) = Default::default();
-        Ok(NodeNet { tag, services, routers, guard, tunnel, listener, networks })
+        let (routers, guard, tunnel, listener, expected, networks) = Default::default();
+        Ok(NodeNet { tag, services, routers, guard, tunnel, listener, expected, networks })
     }
 
     pub(crate) fn tag(&self) -> &Tag {
@@ -114,6 +116,7 @@ impl NodeNet {
         if network.state.as_ref().is_some_and(|known| known.version > state.version) {
             return Ok(());
         }
+        self.restore_connections(state);
         // The kernel state counts as unknown until the call has succeeded.
         let mut is_known = std::mem::take(&mut network.is_synced);
         if let Some(before) = network.state.take_if(|before| is_known && remote::differs_only_remotely(before, state)) {

@@ -9,12 +9,15 @@
 //! wins.
 
 mod across;
+mod announcer;
+mod blocks;
 mod claims;
-mod connections;
+pub(crate) mod connections;
 mod floating;
 mod interfaces;
 pub(crate) mod neighbours;
 mod outside;
+mod redirects;
 mod routes;
 mod shared;
 mod sync;
@@ -25,7 +28,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use driver::{NetworkId, RouterState, Underlay};
+use driver::connection::Connection;
+use driver::{NetworkId, NetworkState, RouterState, Underlay};
 
 use crate::devices;
 use crate::error::NetError;
@@ -36,6 +40,7 @@ use crate::plan::Plan;
 use crate::rtnetlink::{self, Link, Links};
 use crate::service::Services;
 
+use announcer::Announcer;
 use sync::AppliedState;
 use tables::Tables;
 
@@ -49,7 +54,7 @@ pub(crate) struct Routers {
 }
 
 /// The state that this process has applied for a router.
-#[derive(Default, PartialEq)]
+#[derive(Default)]
 struct RouterRecord {
     /// Revision of the last description.
     revision: u64,
@@ -57,6 +62,13 @@ struct RouterRecord {
     applied: Option<AppliedState>,
     /// The external addresses announced to neighbours, with the MAC address used.
     announced: BTreeSet<(IpAddr, Mac)>,
+    announcer: Announcer,
+}
+
+impl RouterRecord {
+    fn is_blank(&self) -> bool {
+        self.revision == 0 && self.applied.is_none() && self.announced.is_empty() && self.announcer.is_blank()
+    }
 }
 
 /// The parts of the agent that routers use.
@@ -79,6 +91,11 @@ struct Router<'a> {
 }
 
 impl Router<'_> {
+    /// Whether all its nodes have spare SNAT blocks and redirects. They come with format 3, as network peers do.
+    fn has_redirects(&self) -> bool {
+        self.state.has_network_peers
+    }
+
     /// The MTU between its nodes: the largest that can enter. A packet too large for an interface is rejected on that
     /// interface's node, which knows the connection and thus where to send the ICMP error.
     fn mtu(&self) -> u16 {
@@ -115,6 +132,7 @@ impl Routers {
                 for interface in plan.interfaces.iter().filter(|interface| interface.router == *id) {
                     interfaces::ensure(agent.tag, namespace, plan, interface, found)?;
                 }
+                known.announcer.set_ports(plan.id(), plan.described_ports);
                 let router = agent.tag.router(id);
                 let mut tables = Tables::read(&router)?;
                 let desired = plan.remote.routers.get(id);
@@ -141,6 +159,14 @@ impl Routers {
         Ok(true)
     }
 
+    /// Redirects the replies of connections that have migrated to this node with a port of `network`.
+    pub(crate) fn announce(&self, router: &String, network: &NetworkState, connections: Vec<Connection>) {
+        let shared = self.all.of(router);
+        let mut known = shared.lock();
+        known.announcer.set_ports(network.spec.id, &network.ports);
+        known.announcer.add(connections);
+    }
+
     /// Removes all router interfaces of a network that is about to be deleted.
     pub(crate) fn leave(&self, agent: &Agent<'_>, namespace: &str, network: NetworkId) -> Result<(), NetError> {
         let found = rtnetlink::links(Some(namespace))?;
@@ -162,7 +188,7 @@ impl Routers {
             known.applied = None;
             self.swept.store(false, Ordering::Relaxed);
         }
-        let is_blank = *known == RouterRecord::default();
+        let is_blank = known.is_blank();
         drop(known);
         if is_blank {
             self.all.forget(id, shared);

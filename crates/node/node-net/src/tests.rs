@@ -13,6 +13,7 @@ mod incremental;
 mod killed;
 mod lab;
 mod lifecycle;
+mod migration;
 mod outside;
 mod physical;
 mod reach;

@@ -108,7 +108,7 @@ impl Device {
             return Ok(());
         }
         let device = tag.tunnel();
-        let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.peers.is_complete());
+        let transport = |it: &Underlay| (it.own, it.tunnel_port, it.tunnel_mtu, it.peers.is_complete());
         // After a failure the device's state is unknown, so it is read again.
         if let Some(before) = applied.take().filter(|before| transport(before) == transport(underlay))
             && update_peers(&device, &before, underlay).unwrap_or_else(|error| {
@@ -128,7 +128,8 @@ impl Device {
         if !link.addresses.contains(&address) {
             changes.push(Change::Address(Verb::Add, &device, address));
         }
-        changes.push(Change::SetLink(&device, vec![Setting::Up]));
+        let mtu = underlay.tunnel_mtu.map(u32::from).filter(|mtu| *mtu != link.mtu).map(Setting::Mtu);
+        changes.push(Change::SetLink(&device, mtu.into_iter().chain([Setting::Up]).collect()));
         rtnetlink::apply(None, &changes)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;
         let interrupted = self::peers(&device, underlay, has_new_key)?;

@@ -4,13 +4,14 @@
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::io::Read as _;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::process::Command;
+use std::sync::Arc;
 
 use node_net::lab::hosts::{Hosts, PORT, parts, reaches};
 use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
 use node_net::lab::topology::Topology;
-use node_net::lab::{Guest, samples};
+use node_net::lab::{Guest, TIMEOUT, samples};
 
 /// The guest's source address as seen from the external network.
 fn seen_as(guest: &Guest, world: &Guest) -> IpAddr {
@@ -73,6 +74,7 @@ fn hosts_encrypt_with_kernel_wireguard() {
     let hosts = Hosts::new("ow", &["node-2"]);
     let mut whole = samples::network(120);
     samples::spec(&mut whole).segment = Some(7120);
+    samples::spec(&mut whole).mtu = 8850;
     let mut states = parts(&whole, &[0, 1], 2);
     for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
         state.remote.underlay = underlay;
@@ -87,4 +89,18 @@ fn hosts_encrypt_with_kernel_wireguard() {
     let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
     assert!(reaches(&a, b.v4()), "reachable although unencrypted VXLAN is blocked");
+
+    // As after `config set network.mtu 9000`.
+    for (host, state) in states.iter_mut().enumerate() {
+        run_on(&hosts, host, &["ip", "link", "set", "eth0", "mtu", "9000"]);
+        Guest::within(hosts.cable(), &[]).ip(&["link", "set", &format!("p{host}"), "mtu", "9000"]);
+        Arc::make_mut(&mut state.remote.underlay).tunnel_mtu = Some(8920);
+        hosts.ensure(host, state).unwrap();
+        assert!(run_on(&hosts, host, &["ip", "link", "show", "type", "wireguard"]).contains("mtu 8920"));
+    }
+    // Too small a path would answer with an ICMP error, and this datagram is sent only once.
+    let (receiver, payload) = (b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap(), [0; 8850 - 28]);
+    receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+    a.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&payload, (b.v4(), 9))).unwrap();
+    assert_eq!(receiver.recv(&mut [0; 9000]).unwrap(), payload.len());
 }

@@ -7,7 +7,8 @@
 //!
 //! - [`guest`]: a guest with its image and NICs; [`hardware`]: its virtual hardware; [`assignment`]: its
 //!   share of the node.
-//! - [`reconfigure`]: rebuild, resize and rescue; [`migration`]: migration to another node.
+//! - [`reconfigure`]: rebuild, resize and rescue; [`migration`]: migration to another node;
+//!   [`connection`]: the connections that migrate with a guest.
 //! - [`volume`]: a disk that outlives the guests it is attached to.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
 //!   server does not grow with the number of servers.
@@ -20,6 +21,9 @@
 
 pub mod assignment;
 pub mod commands;
+pub mod connection;
+pub mod cpu_layout;
+pub mod cpu_model;
 mod documents;
 pub mod group;
 pub mod guest;
@@ -31,12 +35,15 @@ pub mod location;
 pub mod message;
 pub mod migration;
 pub mod network;
+pub mod numa;
 pub mod packed;
+pub mod pci;
 pub mod port;
 pub mod reconfigure;
 pub mod router;
 pub mod router_nodes;
 pub mod rule;
+pub mod security;
 pub mod shared_vec;
 mod sorted_set;
 #[cfg(test)]

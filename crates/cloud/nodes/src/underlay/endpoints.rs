@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::Settings;
+use config::{Settings, keys};
 use node_spec::Underlay;
 use node_spec::underlay::{NodeAddress, Peers, SIMULATED_ADDRESS, write_peer};
 use placement::Node;
@@ -14,16 +14,23 @@ use store::{Batch, DecodeError, Reader, Record, Revision};
 
 use super::facts::{BRIDGES, KEY, is_encrypted};
 
+/// The overhead of WireGuard over IPv6.
+pub(super) const WIREGUARD_BYTES: u64 = 80;
+
 /// The settings that a node's underlay description depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnderlayMode {
     is_encrypted: bool,
     has_network_peers: bool,
+    tunnel_mtu: Option<u16>,
 }
 
 /// The current mode.
 pub(crate) fn mode(settings: &Settings) -> UnderlayMode {
-    UnderlayMode { is_encrypted: is_encrypted(settings), has_network_peers: settings.format() >= Format::new(3) }
+    let (is_encrypted, is_format_3) = (is_encrypted(settings), settings.format() >= Format::new(3));
+    let tunnel_mtu = u16::try_from(settings.get(&keys::UNDERLAY_MTU).saturating_sub(WIREGUARD_BYTES)).ok();
+    let tunnel_mtu = tunnel_mtu.filter(|_| is_encrypted && is_format_3);
+    UnderlayMode { is_encrypted, has_network_peers: is_format_3, tunnel_mtu }
 }
 
 /// The nodes that a commit has changed.
@@ -138,7 +145,7 @@ impl Endpoints {
     /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has
     /// turned encryption off.
     pub(crate) fn underlay_for(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
-        let UnderlayMode { is_encrypted, has_network_peers } = mode(settings);
+        let UnderlayMode { is_encrypted, has_network_peers, tunnel_mtu } = mode(settings);
         let address = |name: &str| self.nodes.get(name)?.address;
         let peer = |name: &str| address(name)?.peer(is_encrypted);
         let is_simulated = address(node).is_some_and(|address| address.is_simulated);
@@ -152,7 +159,7 @@ impl Endpoints {
             others.filter_map(|name| Some((name.clone(), peer(name)?))).collect()
         };
         let tunnel_port = own.as_ref().and_then(|own| Some(own.tunnel.as_ref()?.endpoint.port()));
-        Underlay { revision, own: own.map(|own| own.vxlan_endpoint), tunnel_port, peers }
+        Underlay { revision, own: own.map(|own| own.vxlan_endpoint), tunnel_port, tunnel_mtu, peers }
     }
 }
 
@@ -227,6 +234,7 @@ mod tests {
 
             let (own, listed) = (endpoints.underlay_for("a", &current, 1), endpoints.underlay_for("a", &previous, 1));
             assert_eq!((own.tunnel_port, own.peers.iter().count()), (Some(5011), 0));
+            assert_eq!((own.tunnel_mtu, listed.tunnel_mtu), (Some(1420), None));
             assert_eq!(listed.peers.iter().map(|(name, _)| name).collect::<BTreeSet<_>>(), ["b", "c"].into());
             let mut packed = Vec::new();
             ["b", "unknown"].iter().for_each(|name| endpoints.write_peer(name, &mut packed));

@@ -60,7 +60,8 @@ impl Hosts {
         let peer = |host: usize| (name(host), Peer { vxlan_endpoint: inside(host), tunnel: Some(tunnel(host)) });
         let underlay_of = |host: usize| {
             let peers = all.clone().filter(|other| *other != host).map(peer).collect();
-            Arc::new(Underlay { revision: 2, own: Some(inside(host)), tunnel_port: Some(PORT + 1), peers })
+            let (own, tunnel_port) = (Some(inside(host)), Some(PORT + 1));
+            Arc::new(Underlay { revision: 2, own, tunnel_port, tunnel_mtu: None, peers })
         };
         all.clone().map(underlay_of).collect()
     }
@@ -149,7 +150,7 @@ pub fn port_location(port: &PortState, host: usize) -> PortLocation {
 pub fn underlay(host: usize, hosts: usize) -> Arc<Underlay> {
     let peer = |other: usize| (name(other), Peer { vxlan_endpoint: at(other), tunnel: None });
     let peers = (0..hosts).filter(|other| *other != host).map(peer).collect();
-    Arc::new(Underlay { revision: 1, own: Some(at(host)), tunnel_port: None, peers })
+    Arc::new(Underlay { revision: 1, own: Some(at(host)), tunnel_port: None, tunnel_mtu: None, peers })
 }
 
 /// The network as each host sees it: port `n` is on host `at_hosts[n]`.

@@ -18,10 +18,11 @@ const TAP_PAUSE: Duration = Duration::from_millis(25);
 
 impl NodeNet {
     /// Opens a port's tap for the single process that runs its guest, creating it if needed. The network must have been
-    /// ensured with the port. Each frame on the tap has a virtio header (`vnet_hdr`).
-    pub fn plug(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
+    /// ensured with the port. Each frame on the tap has a virtio header (`vnet_hdr`). Returns one descriptor for
+    /// each queue.
+    pub fn plug(&self, id: NetworkId, port: PortId, queues: u8) -> Result<Vec<OwnedFd>, NetError> {
         self.on_port(id, port, |namespace, planned, mtu| {
-            let tap = open_tap(namespace, &planned.tap, port)?;
+            let tap = open_tap(namespace, &planned.tap, port, queues)?;
             self.enslave(namespace, planned, mtu)?;
             Ok(tap)
         })
@@ -29,11 +30,11 @@ impl NodeNet {
 
     /// Like `plug`, for a guest that is still on another node: the tap stays disconnected until the network is ensured
     /// with the port.
-    pub fn stand_by(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
+    pub fn stand_by(&self, id: NetworkId, port: PortId, queues: u8) -> Result<Vec<OwnedFd>, NetError> {
         let network = self.networks.of(&id);
         let _one_at_a_time = network.lock();
         let (namespace, name) = (self.tag.network(id), names::tap(port));
-        let tap = open_tap(&namespace, &name, port)?;
+        let tap = open_tap(&namespace, &name, port, queues)?;
         rtnetlink::apply(Some(&namespace), &[Change::SetLink(&name, vec![Setting::Alias(port.to_string())])])?;
         Ok(tap)
     }
@@ -75,6 +76,7 @@ impl NodeNet {
     pub fn unplug(&self, id: NetworkId, port: PortId) -> Result<(), NetError> {
         let network = self.networks.of(&id);
         let _one_at_a_time = network.lock();
+        self.expected.forget(port);
         let namespace = self.tag.network(id);
         let tap = names::tap(port);
         if !netns::path(&namespace).exists() || rtnetlink::link(Some(&namespace), &tap)?.is_none() {
@@ -85,22 +87,40 @@ impl NodeNet {
 }
 
 #[expect(clippy::disallowed_methods, reason = "waits for another process of this machine on a thread that may block")]
-fn open_tap(namespace: &str, tap: &str, port: PortId) -> Result<OwnedFd, NetError> {
+fn open_tap(namespace: &str, tap: &str, port: PortId, queues: u8) -> Result<Vec<OwnedFd>, NetError> {
+    for _ in 0..TAP_TRIES {
+        if let Some(opened) = try_open_tap(namespace, tap, port, queues)? {
+            return Ok(opened);
+        }
+        std::thread::sleep(TAP_PAUSE);
+    }
+    Err(NetError::Busy { port, tap: tap.to_owned() })
+}
+
+/// Opens all queues of a tap; `None` if a process has it open.
+fn try_open_tap(namespace: &str, tap: &str, port: PortId, queues: u8) -> Result<Option<Vec<OwnedFd>>, NetError> {
+    let is_multi_queue = queues > 1;
+    let is_open = || Ok::<_, NetError>(rtnetlink::link(Some(namespace), tap)?.is_some_and(|link| link.is_open_tap));
     let open = || {
-        let mut tries = 0;
-        loop {
-            match sys::open_tap(tap) {
-                Err(error) if error.kind() == io::ErrorKind::ResourceBusy && tries < TAP_TRIES => tries += 1,
-                result => return result,
-            }
-            std::thread::sleep(TAP_PAUSE);
-        }
+        let all = || (0..queues).map(|_| sys::open_tap(tap, is_multi_queue)).collect::<io::Result<Vec<_>>>();
+        sys::in_namespace(&netns::path(namespace), all)
     };
-    sys::in_namespace(&netns::path(namespace), open).map_err(|source| {
-        if source.kind() == io::ErrorKind::ResourceBusy {
-            NetError::Busy { port, tap: tap.to_owned() }
-        } else {
-            NetError::Io { what: format!("open the tap {tap} of port {port}"), source }
+    // The kernel would add these queues to those of the other process.
+    if is_multi_queue && is_open()? {
+        return Ok(None);
+    }
+    let mut opened = open();
+    // The tap is left from a run in the other mode, which is fixed at its creation.
+    if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+        if is_open()? {
+            return Ok(None);
         }
-    })
+        rtnetlink::apply(Some(namespace), &[Change::DeleteLink(tap)])?;
+        opened = open();
+    }
+    match opened {
+        Ok(opened) => Ok(Some(opened)),
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(None),
+        Err(source) => Err(NetError::Io { what: format!("open the tap {tap} of port {port}"), source }),
+    }
 }

@@ -20,12 +20,12 @@ fn key(address: Ipv4Addr) -> u16 {
 }
 
 /// The mark bits of a connection to `address` (DNAT).
-pub(super) fn mark_to(address: Ipv4Addr) -> u32 {
+pub(crate) fn mark_to(address: Ipv4Addr) -> u32 {
     u32::from(key(address)) << 16
 }
 
 /// The mark bits of a connection translated to come from `address` (SNAT).
-pub(super) fn mark_from(address: Ipv4Addr) -> u32 {
+pub(crate) fn mark_from(address: Ipv4Addr) -> u32 {
     u32::from(key(address))
 }
 

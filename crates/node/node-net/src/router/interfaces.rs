@@ -103,6 +103,7 @@ impl Routers {
 
 /// Removes a router's state for a network's ports.
 fn leave(agent: &Agent<'_>, known: &mut RouterRecord, router: &str, network: NetworkId) -> Result<(), NetError> {
+    known.announcer.remove_network(network);
     let namespace = agent.tag.router(router);
     if !netns::path(&namespace).exists() {
         return Ok(());

@@ -12,6 +12,7 @@ use driver::Gateway;
 use ipnet::IpNet;
 
 use super::across::Peer;
+use super::blocks::Blocks;
 use super::tables::Table;
 use super::{Agent, Router, RouterRecord};
 use crate::error::NetError;
@@ -32,6 +33,8 @@ pub(super) struct Uplink<'a> {
     pub(super) others: Vec<u16>,
     /// Whether this node has the physical network.
     pub(super) is_direct: bool,
+    pub(super) blocks: Blocks,
+    pub(super) has_redirects: bool,
 }
 
 impl Uplink<'_> {
@@ -60,7 +63,8 @@ pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>) -> Result<bool, Net
 pub(super) fn local_uplink<'a>(router: &Router<'a>, peers: &[Peer], is_direct: bool) -> Option<Uplink<'a>> {
     let others = peers.iter().map(|peer| peer.node_index).collect();
     let (gateway, node_index) = (router.state.gateway.as_ref()?, router.state.node_index);
-    Some(Uplink { gateway, node_index, others, is_direct })
+    let (blocks, has_redirects) = (Blocks::of(router), router.has_redirects());
+    Some(Uplink { gateway, node_index, others, is_direct, blocks, has_redirects })
 }
 
 /// Returns true if this node has the physical network and the device exists.

@@ -1,9 +1,9 @@
 //! Distributed SNAT: the external address that all nodes of a router share, for guests without a floating IP.
 //!
-//! Each node index has a block of source ports. A node SNATs its guests' connections to the router's address and a port
-//! of its block, tracks them, and sends them out itself. Replies arrive at one node, the **gateway node**. It has no
-//! state for other nodes' connections: it forwards each packet, untracked, to the node that owns the port. So
-//! connections survive the loss of the gateway node, and any node can take that role.
+//! Each node index has blocks of source ports (`router/blocks.rs`). A node SNATs its guests' connections to the router's
+//! address and a port of its blocks, tracks them, and sends them out itself. Replies arrive at one node, the **gateway
+//! node**. It forwards each packet, untracked, to the node that owns the port, unless the connection has a redirect
+//! (`router/redirects.rs`). So connections survive the loss of the gateway node, and any node can take that role.
 //!
 //! Protocols without ports (GRE, ESP, …) cannot be steered, and the highest node indices have no block. Such
 //! connections leave through the gateway node, which tracks them, and break if it fails.
@@ -11,29 +11,15 @@
 use std::net::Ipv4Addr;
 
 use super::across::{LINKS, link_address};
+use super::blocks::{TO_BUSY_DESTINATION, has_block, ports};
 use super::connections::mark_from;
 use super::outside::Uplink;
-use super::tables::Table;
-use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
+use super::tables::{RETAINING, Table};
+use crate::names::ROUTER_UPLINK;
 use crate::plan::v4;
 
-/// The number of ports in a block.
-const BLOCK: u16 = 1024;
-/// The highest node index that has a block.
-const MAX_NODE_INDEX: u16 = 63;
 /// Mark on packets that leave through the gateway node.
 pub(super) const BY_GATEWAY_NODE: u32 = 1;
-
-/// A node index's port range, in nft syntax. Indices without a block use the ports outside all blocks. Replies to those
-/// are not forwarded, which is correct for node-local connections and for the gateway node's.
-fn ports(node_index: Option<u16>) -> String {
-    let node_index = node_index.filter(|node_index| has_block(*node_index)).unwrap_or(0);
-    format!("{}-{}", (node_index * BLOCK).max(1), node_index * BLOCK + (BLOCK - 1))
-}
-
-fn has_block(node_index: u16) -> bool {
-    (1..=MAX_NODE_INDEX).contains(&node_index)
-}
 
 /// How to find the owner of an incoming packet: a match, and the location of the port. For ICMP errors it is the source
 /// port of the quoted packet.
@@ -54,7 +40,9 @@ pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
     if let Some(address) = outside.gateway.addresses.iter().find_map(|address| v4(address.addr())) {
         table.text += &steering_chains(outside, address);
         table.text += &snat_chain(outside, address);
-        table.translates.insert(address, format!("{}", outside.node_index.unwrap_or_default()));
+        // Without redirects, the replies to the ports of an earlier node index are lost.
+        let node_index = outside.node_index.unwrap_or_default().to_string();
+        table.translates.insert(address, if outside.has_redirects { RETAINING.to_owned() } else { node_index });
     }
     table
 }
@@ -88,11 +76,12 @@ fn steering_chains(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
     );
     if let Some(node_index) = outside.node_index {
         let own = link_address(node_index, false);
-        text += &format!("    iifname {ROUTER_OVERLAY} ip daddr {own} ip daddr set {address} accept\n");
+        text += &format!("    ip daddr {own} ip daddr set {address} accept\n");
     }
-    let others = outside.others.iter().filter(|node_index| has_block(**node_index));
-    let others =
-        others.map(|node_index| format!("{} : {}", ports(Some(*node_index)), link_address(*node_index, false)));
+    let others = outside.others.iter().flat_map(|node_index| {
+        let to = link_address(*node_index, false);
+        outside.blocks.of_node(*node_index).map(move |block| format!("{} : {to}", ports(block)))
+    });
     let others = others.collect::<Vec<_>>().join(", ");
     let steered = |condition: &str, then: &str| {
         let rule = |(selector, port): &(&str, &str)| {
@@ -131,16 +120,31 @@ fn steering_chains(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
 /// SNATs to the router's address: outbound connections, and connections between its guests that target a floating IP,
 /// whose replies would otherwise bypass the router.
 fn snat_chain(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
-    let (mark, ports) = (mark_from(address), ports(outside.node_index));
+    let mark = mark_from(address);
+    let snat = |block| format!("ct mark set ct mark | {mark:#x} snat ip to {address}:{}", ports(block));
+    let mut blocks = outside.blocks.of_node(outside.node_index.unwrap_or_default());
+    // Indices without a block use the ports outside all blocks. Replies to those are not forwarded, which is correct for
+    // node-local connections and for the gateway node's.
+    let own = snat(blocks.next().unwrap_or_default());
+    let spare: Vec<u16> = blocks.filter(|_| outside.gateway.snat).collect();
     let to_outside = format!("meta nfproto ipv4 oifname {ROUTER_UPLINK}");
     let within = format!("meta nfproto ipv4 iifname != {ROUTER_UPLINK} oifname != {ROUTER_UPLINK} ct status dnat");
-    let mut text = "  chain leaving {\n    type nat hook postrouting priority srcnat;\n".to_owned();
+    let chain =
+        |block: &u16| format!("  chain block_{block} {{\n    meta l4proto {{ tcp, udp }} {}\n  }}\n", snat(*block));
+    let mut text: String = spare.iter().map(chain).collect();
+    text += "  chain leaving {\n    type nat hook postrouting priority srcnat;\n";
+    if !spare.is_empty() {
+        let choices: Vec<String> =
+            spare.iter().enumerate().map(|(at, block)| format!("{at} : goto block_{block}")).collect();
+        let (count, choices) = (choices.len(), choices.join(", "));
+        // By the source, so that a socket has one external port towards all busy destinations.
+        let choice = format!("jhash ip saddr . th sport mod {count} seed 0x1 vmap {{ {choices} }}");
+        text += &format!("    {to_outside} meta mark {TO_BUSY_DESTINATION} {choice}\n");
+    }
     let conditions = [Some(to_outside).filter(|_| outside.gateway.snat), Some(within)];
     for condition in conditions.iter().flatten() {
         for protocol in ["tcp", "udp", "icmp"] {
-            text += &format!(
-                "    {condition} meta l4proto {protocol} ct mark set ct mark | {mark:#x} snat ip to {address}:{ports}\n"
-            );
+            text += &format!("    {condition} meta l4proto {protocol} {own}\n");
         }
         text += &format!("    {condition} ct mark set ct mark | {mark:#x} snat ip to {address}\n");
     }

@@ -10,8 +10,11 @@ use std::sync::Arc;
 use driver::{PortLocation, PortTable, RemoteRouter, Underlay};
 
 use super::across::{self, Peer};
+use super::announcer::Scope;
 use super::tables::Tables;
-use super::{Agent, Router, RouterRecord, SETTINGS, claims, floating, neighbours, outside, routes, shared};
+use super::{
+    Agent, Router, RouterRecord, SETTINGS, blocks, claims, floating, neighbours, outside, redirects, routes, shared,
+};
 use crate::error::NetError;
 use crate::locations::Counts;
 use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
@@ -20,7 +23,6 @@ use crate::overlay::same_transport;
 use crate::rtnetlink::{self, Links};
 
 /// All inputs of a router's devices, rules and routes, and the devices that already existed.
-#[derive(PartialEq)]
 pub(super) struct AppliedState {
     desired: RemoteRouter,
     underlay: Arc<Underlay>,
@@ -93,12 +95,19 @@ pub(super) fn ensure(
     across::ensure(agent, &router, &peers)?;
     // Rules before routes, so that no internal address leaks outside.
     tables.ensure(&outside::arp_table(outside))?;
+    tables.ensure(&redirects::table(outside))?;
+    let has_spare_blocks = outside.is_some_and(|it| it.has_redirects && it.is_direct && it.gateway.snat);
+    if let Err(error) = tables.ensure(&blocks::load_table(has_spare_blocks, true)) {
+        tracing::warn!(%error, "without the kernel module nft_connlimit, SNAT adds ports only for bursts of connections");
+        tables.ensure(&blocks::load_table(has_spare_blocks, false))?;
+    }
     tables.ensure(&shared::table(outside))?;
     tables.ensure(&floating::by_gateway_node(outside))?;
     if is_direct {
         outside::ensure_mac(&router)?;
     }
     routes::ensure(&namespace, &routes::all(&router, across::has_overlay(&router), outside))?;
+    known.announcer.set_scope(Scope::of(&router, outside));
     let (desired, underlay) = (desired.clone(), Arc::clone(underlay));
     known.applied = Some(AppliedState { desired, underlay, nodes, peers, is_direct, links, addresses });
     Ok(())

@@ -17,6 +17,8 @@ const TEXT: &str = "text_";
 const ANSWERS: &str = "answers_";
 const TRANSLATES: &str = "translates_";
 const ENDING: &str = "ending_";
+/// The token of a translation that retains the connections of any earlier translation to its address.
+pub(super) const RETAINING: &str = "any";
 
 /// A table's desired state.
 pub(super) struct Table {
@@ -106,7 +108,8 @@ impl<'a> Tables<'a> {
 /// The address whose conntrack entries must be deleted, if an existing chain indicates one.
 fn ended<'c>(chain: &'c str, wanted: &BTreeSet<String>) -> Option<&'c str> {
     let translated = || chain.strip_prefix(TRANSLATES).filter(|_| !wanted.contains(chain))?.split('_').next();
-    chain.strip_prefix(ENDING).or_else(translated)
+    let is_retained = |address: &&str| wanted.contains(&format!("{TRANSLATES}{address}_{RETAINING}"));
+    chain.strip_prefix(ENDING).or_else(|| translated().filter(|address| !is_retained(address)))
 }
 
 fn hex(address: IpAddr) -> String {

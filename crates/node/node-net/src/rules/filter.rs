@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, members};
 use crate::names::{BRIDGE, HOST_LINK, HOST_V4, HOST_V6, METADATA, METADATA_V6};
 use crate::plan::{INTERFACES, Index, PORTS, Plan, PlannedPort, REMOTE};
+use crate::tracked::MIGRATED_INBOUND;
 
 pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "table inet mainstay {{");
@@ -91,12 +92,15 @@ fn arriving(text: &mut String) {
 
 fn forward(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "forwarding", "filter hook forward priority filter; policy drop");
+    push_line!(text, "    ct direction reply ct state established ct mark != {MIGRATED_INBOUND} accept");
+    // Only another node vouches for these connections, so their replies to local ports need a rule.
+    let to_others = braces([INTERFACES, REMOTE]);
+    push_line!(text, "    ct mark {MIGRATED_INBOUND} ct direction reply meta mark & 0x0000ffff {to_others} accept");
     push_line!(
         text,
         "    icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, mld-listener-query, \
              mld-listener-report, mld-listener-done, mld2-listener-report }} accept"
     );
-    push_line!(text, "    ct direction reply ct state established accept");
     push_line!(text, "    ct state related accept");
     if plan.spec.host_access {
         push_line!(text, "    iifname {HOST_LINK} oifname {BRIDGE} goto from_host");

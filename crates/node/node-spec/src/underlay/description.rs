@@ -17,6 +17,8 @@ pub struct Underlay {
     pub own: Option<SocketAddr>,
     /// This node's WireGuard port. If set, VXLAN is accepted only through the tunnel; `None`: VXLAN is unencrypted.
     pub tunnel_port: Option<u16>,
+    /// The MTU of this node's WireGuard device; `None`: unchanged.
+    pub tunnel_mtu: Option<u16>,
     /// The other nodes.
     pub peers: Peers,
 }
@@ -37,6 +39,7 @@ impl From<&Underlay> for message::Underlay {
             revision: underlay.revision,
             own: text(underlay.own),
             tunnel_port: underlay.tunnel_port.unwrap_or_default().into(),
+            tunnel_mtu: underlay.tunnel_mtu.unwrap_or_default().into(),
             peers: listed.collect(),
             has_network_peers: peers.form != Form::Listed,
             is_simulated: peers.is_simulated,
@@ -60,6 +63,7 @@ impl TryFrom<message::Underlay> for Underlay {
             peers.insert(&name, Peer { vxlan_endpoint: parse(&endpoint)?, tunnel });
         }
         decode_peers(&underlay.network_peers)?.into_iter().for_each(|record| peers.put(record));
-        Ok(Underlay { revision: underlay.revision, own, tunnel_port, peers })
+        let tunnel_mtu = Some(to_u16(underlay.tunnel_mtu)?).filter(|mtu| *mtu > 0);
+        Ok(Underlay { revision: underlay.revision, own, tunnel_port, tunnel_mtu, peers })
     }
 }

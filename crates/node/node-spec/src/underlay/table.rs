@@ -72,8 +72,8 @@ impl PeerTable {
             }
         }
         let now = &self.underlay;
-        self.changes.transport |=
-            (now.own, now.tunnel_port) != (known.own, known.tunnel_port) || now.peers != known.peers;
+        let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.tunnel_mtu);
+        self.changes.transport |= transport(now) != transport(&known) || now.peers != known.peers;
         if !is_list && known.peers.form == Form::Listed {
             self.check_all();
         }

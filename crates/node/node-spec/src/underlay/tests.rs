@@ -21,7 +21,8 @@ fn record(name: &str, revision: u64, address: Option<NodeAddress>) -> PeerRecord
 fn own(revision: u64, is_encrypted: bool) -> Underlay {
     let own = address(0).peer(is_encrypted).unwrap();
     let tunnel_port = own.tunnel.as_ref().map(|tunnel| tunnel.endpoint.port());
-    Underlay { revision, own: Some(own.vxlan_endpoint), tunnel_port, peers: Peers::of_networks(Some(&own), false) }
+    let peers = Peers::of_networks(Some(&own), false);
+    Underlay { revision, own: Some(own.vxlan_endpoint), tunnel_port, tunnel_mtu: None, peers }
 }
 
 fn table_with(records: &[PeerRecord]) -> PeerTable {

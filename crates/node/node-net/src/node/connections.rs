@@ -1,0 +1,180 @@
+//! The tracked connections of migrating ports: read on the source, restored on the destination.
+//!
+//! They arrive before the ports do, and wait in memory. The first description that has a port restores them, before
+//! its tap is connected. SNAT entries wait further, until the router's address is known. If the agent restarts
+//! meanwhile, the guest arrives without them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use driver::connection::{CONNECTIONS_MAX, Connection, PortConnection};
+use driver::{NetworkState, Nic, PortId, PortState};
+use parking_lot::Mutex;
+
+use super::NodeNet;
+use crate::error::NetError;
+use crate::netlink::conntrack::Conntrack;
+use crate::router::connections::{mark_from, mark_to};
+use crate::tracked::{MIGRATED_INBOUND, NatUse, TIMEOUT_MAX, Translation, has_address, network_mark, snat_address};
+use crate::{netns, sys};
+
+/// The connections of incoming ports.
+#[derive(Default)]
+pub(super) struct ExpectedConnections(Mutex<BTreeMap<PortId, Vec<PortConnection>>>);
+
+impl ExpectedConnections {
+    pub(super) fn forget(&self, port: PortId) {
+        self.0.lock().remove(&port);
+    }
+}
+
+impl NodeNet {
+    /// The tracked connections of these NICs. Beyond [`CONNECTIONS_MAX`], those that expire first are omitted.
+    pub fn connections(&self, nics: &[Nic]) -> Result<Vec<PortConnection>, NetError> {
+        let mut found = Vec::new();
+        for network in nics.iter().map(|nic| nic.network).collect::<BTreeSet<_>>() {
+            let Some(state) = self.networks.of(&network).lock().state.clone() else { continue };
+            let ports: Vec<_> = state.ports.iter().filter(|port| nics.iter().any(|nic| nic.port == port.id)).collect();
+            for router in routers_of(&state).into_iter().map(Some).chain([None]) {
+                let namespace = router.map_or_else(|| self.tag.network(network), |router| self.tag.router(router));
+                let entries = sys::in_namespace(&netns::path(&namespace), || Conntrack::open()?.dump());
+                for connection in entries.map_err(NetError::io(format!("list the connections of {namespace}")))? {
+                    let owners = ports.iter().filter(|port| match router {
+                        Some(router) => NatUse::of(port, router, &connection).is_some(),
+                        None => network_mark(port, &connection).is_some(),
+                    });
+                    found.extend(owners.map(|port| PortConnection {
+                        port: port.id,
+                        router: router.cloned(),
+                        connection,
+                    }));
+                }
+            }
+        }
+        if found.len() > CONNECTIONS_MAX {
+            tracing::warn!(
+                tracked = found.len(),
+                sent = CONNECTIONS_MAX,
+                "a guest migrates with part of its connections"
+            );
+            found.sort_by_key(|found| Reverse(found.connection.timeout));
+            found.truncate(CONNECTIONS_MAX);
+        }
+        Ok(found)
+    }
+
+    /// Holds the connections of incoming NICs until their networks are ensured with their ports.
+    pub fn expect_connections(&self, nics: &[Nic], connections: Vec<PortConnection>) {
+        let mut by_port: BTreeMap<PortId, Vec<PortConnection>> =
+            nics.iter().map(|nic| (nic.port, Vec::new())).collect();
+        for sent in connections.into_iter().take(CONNECTIONS_MAX) {
+            if let Some(of_port) = by_port.get_mut(&sent.port) {
+                of_port.push(sent);
+            }
+        }
+        self.expected.0.lock().extend(by_port);
+    }
+
+    /// Restores the connections that wait for the ports of `state`. A failure only loses connections.
+    pub(super) fn restore_connections(&self, state: &NetworkState) {
+        if self.expected.0.lock().is_empty() {
+            return;
+        }
+        for port in state.ports.iter() {
+            let Some(sent) = self.expected.0.lock().remove(&port.id) else { continue };
+            let (entries, waiting) = accepted(state, port, sent);
+            if !waiting.is_empty() {
+                self.expected.0.lock().insert(port.id, waiting);
+            }
+            for (router, entries) in entries {
+                let namespace =
+                    router.map_or_else(|| self.tag.network(state.spec.id), |router| self.tag.router(router));
+                match sys::in_namespace(&netns::path(&namespace), || restore(port, &entries)) {
+                    Ok(restored) => {
+                        tracing::info!(port = %port.id, namespace, restored, "restored migrated connections")
+                    }
+                    Err(error) => {
+                        tracing::warn!(port = %port.id, namespace, %error, "cannot restore migrated connections")
+                    }
+                }
+                if let Some(router) = router {
+                    self.routers.announce(router, state, entries.iter().map(|(connection, _)| *connection).collect());
+                }
+            }
+        }
+    }
+}
+
+fn routers_of(state: &NetworkState) -> BTreeSet<&String> {
+    state.spec.routers.iter().map(|interface| &interface.router).collect()
+}
+
+/// Entries with their marks, by router; `None`: those of the network.
+type Entries<'a> = BTreeMap<Option<&'a String>, Vec<(Connection, u32)>>;
+
+/// The connections that the port may have, and those that wait for the description of their router.
+fn accepted<'a>(
+    state: &'a NetworkState,
+    port: &PortState,
+    sent: Vec<PortConnection>,
+) -> (Entries<'a>, Vec<PortConnection>) {
+    let (mut entries, mut waiting, routers) = (Entries::new(), Vec::new(), routers_of(state));
+    let local: BTreeSet<_> = state.ports.iter().flat_map(|port| &port.addresses).map(ipnet::IpNet::addr).collect();
+    for sent in sent {
+        let connection = Connection { timeout: sent.connection.timeout.min(TIMEOUT_MAX), ..sent.connection };
+        let Some(router) = &sent.router else {
+            // This node has seen the connections that its own ports have opened.
+            let is_known = |mark: u32| mark == MIGRATED_INBOUND && local.contains(&connection.original.source.ip());
+            if let Some(mark) = network_mark(port, &connection).filter(|mark| !is_known(*mark)) {
+                entries.entry(None).or_default().push((connection, mark));
+            }
+            continue;
+        };
+        let Some(router) = routers.get(router).copied() else { continue };
+        let described = state.remote.routers.get(router).map(|router| router.state.value.gateway.as_ref());
+        let mark = match (NatUse::of(port, router, &connection), described) {
+            (Some(NatUse::FromFloating(address)), _) => mark_from(address),
+            (Some(NatUse::ToFloating(address)), _) => mark_to(address),
+            (Some(NatUse::Snat(address)), Some(Some(gateway))) if snat_address(gateway) == Some(address) => {
+                mark_from(address)
+            }
+            (Some(NatUse::Snat(_)), None) => {
+                waiting.push(sent);
+                continue;
+            }
+            (Some(NatUse::Snat(_)) | None, _) => continue,
+        };
+        entries.entry(Some(router)).or_default().push((connection, mark));
+    }
+    (entries, waiting)
+}
+
+/// Creates the entries in this thread's namespace, and returns their number. They replace those from an earlier stay
+/// of the port, but never the SNAT entry of another port.
+fn restore(port: &PortState, entries: &[(Connection, u32)]) -> io::Result<usize> {
+    let table = Conntrack::open()?;
+    let is_foreign = |other: &Connection| {
+        other.reply.destination.ip() != other.original.source.ip() && !has_address(port, other.original.source.ip())
+    };
+    let mut restored = 0;
+    for (connection, mark) in entries {
+        let mut created = table.create(connection, *mark);
+        if created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
+            let is_snat = matches!(Translation::of(connection), Some(Translation::Source(..)));
+            if is_snat && table.get(connection.protocol, connection.reply)?.as_ref().is_some_and(is_foreign) {
+                continue;
+            }
+            table.delete(connection.protocol, connection.original)?;
+            table.delete(connection.protocol, connection.reply)?;
+            created = table.create(connection, *mark);
+        }
+        match created {
+            Ok(()) => restored += 1,
+            // The table is full.
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => return Err(error),
+            Err(error) => tracing::debug!(port = %port.id, %error, "the kernel rejects a migrated connection"),
+        }
+    }
+    Ok(restored)
+}

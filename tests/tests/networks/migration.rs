@@ -1,0 +1,40 @@
+//! Connections of a server while it migrates.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::time::Duration;
+
+use cell_tests::rig::Host;
+use cell_tests::rig::external::ExternalNetwork;
+use cell_tests::until;
+
+use crate::tenant::{Server, Tenant};
+
+const PORT: u16 = 7007;
+const WITHIN: Duration = Duration::from_secs(90);
+
+/// The server opens a connection through SNAT and stays silent. After each migration, its peer sends first.
+pub(crate) fn snat_connection_survives(outside: &ExternalNetwork, tenant: &Tenant, server: &Server, hosts: &[&Host]) {
+    let peer = outside.address(1);
+    let echo = format!("for try in $(seq 120); do nc {peer} {PORT} <> /tmp/echo >&0 && break; sleep 1; done");
+    tenant.ssh_output(server, &format!("mkfifo /tmp/echo; ({echo}) < /dev/null > /dev/null 2>&1 &"));
+    tenant.set_floating_ip(server, false);
+    until("the floating IP is removed", WITHIN, || {
+        tenant.ssh_once(server, "true").err().ok_or("it responds".to_owned())
+    });
+    let listener = TcpListener::bind((peer, PORT)).expect("this machine is on the external network");
+    listener.set_nonblocking(true).unwrap();
+    let (mut stream, from) = until("the server connects", WITHIN, || listener.accept().map_err(|it| it.to_string()));
+    assert_eq!(from.ip().to_string(), tenant.snat_address());
+    stream.set_read_timeout(Some(WITHIN)).unwrap();
+    for host in hosts {
+        tenant.migrate(server, &host.name());
+        let mut echoed = [0; 5];
+        stream.write_all(b"hello").unwrap();
+        stream.read_exact(&mut echoed).unwrap_or_else(|error| panic!("on {}: {error}", host.name()));
+        assert_eq!(&echoed, b"hello");
+    }
+    println!("a SNAT connection has survived {} live migrations", hosts.len());
+    tenant.set_floating_ip(server, true);
+    tenant.ssh_output(server, "true");
+}
