@@ -175,7 +175,7 @@ fn of_volume(
 }
 
 fn size(claim: &Claim, server: Option<&servers::Server>) -> Option<(FindingKind, String)> {
-    let claimed = claim.total();
+    let claimed = claim.ungrouped();
     let other = server.filter(|server| server.resources() != claimed)?;
     Some((FindingKind::NotHeld, format!("{claimed:?} are claimed for a server that needs {:?}", other.resources())))
 }

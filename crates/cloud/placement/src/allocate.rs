@@ -127,6 +127,7 @@ fn change(
         consumer: request.consumer,
         holder: Holder::Consumer,
         allocations: request.allocations.clone(),
+        groups: Vec::new(),
         project: request.project.clone(),
         user: request.user.clone(),
         consumer_type: kind(found),

@@ -15,6 +15,7 @@ use proto::placement::state::v1 as stored;
 use store::{About, DecodeError, Key, Op, Reader, Record, RecordLimit, Txn, WrittenBy};
 use world::Wall;
 
+use crate::groups::GroupAllocation;
 use crate::inventory::Inventory;
 use crate::node::Node;
 use crate::provider::{self, Provider, ProviderId, ResourceClass, generation_key, used_key};
@@ -54,6 +55,8 @@ pub struct Claim {
     pub holder: Holder,
     /// The amounts, by provider.
     pub allocations: Allocations,
+    /// The share of `allocations` that belongs to each request group.
+    pub groups: Vec<GroupAllocation>,
     /// The consumer's project.
     pub project: String,
     /// The requesting user.
@@ -80,6 +83,7 @@ impl Claim {
             consumer,
             holder,
             allocations: takes,
+            groups: Vec::new(),
             project,
             user,
             consumer_type: kind,
@@ -168,6 +172,7 @@ impl Record for Claim {
                 Holder::Consumer => Bytes::new(),
             },
             further: takes.collect(),
+            groups: self.groups.iter().map(GroupAllocation::to_stored).collect(),
             consumer_type: if self.consumer_type == INSTANCE { String::new() } else { self.consumer_type.clone() },
             changes: self.changes,
             outside_us: self.client_updated.map_or(0, Wall::as_micros),
@@ -190,6 +195,7 @@ impl Record for Claim {
                 false => Holder::Operation(HolderId::from_uuid(provider::uuid(&stored.operation)?)),
             },
             allocations: first.into_iter().chain(stored.further).map(take).collect::<Result<_, String>>()?,
+            groups: stored.groups.into_iter().map(GroupAllocation::from_stored).collect::<Result<_, _>>()?,
             project: stored.project,
             user: stored.user,
             consumer_type: if stored.consumer_type.is_empty() { INSTANCE.to_owned() } else { stored.consumer_type },
@@ -247,7 +253,7 @@ pub fn divide(
 
 /// Several claims that are committed atomically.
 pub struct Manifest<'a> {
-    reader: &'a Reader<'a>,
+    pub(crate) reader: &'a Reader<'a>,
     txn: Txn,
 }
 
@@ -352,7 +358,7 @@ impl<'a> Manifest<'a> {
     }
 
     /// The capacity of `provider` for `class`, if `wanted` can be claimed.
-    fn check_capacity(&self, provider: &Provider, class: &str, wanted: u64) -> Result<u64, ClaimError> {
+    pub(crate) fn check_capacity(&self, provider: &Provider, class: &str, wanted: u64) -> Result<u64, ClaimError> {
         self.check_counter(provider, class, &used_key(provider.id, class), wanted)
     }
 
@@ -469,12 +475,15 @@ pub fn transfer(
 ) -> Result<Option<Claim>, DecodeError> {
     let Some((claim, revision)) = reader.get::<Claim>(&from)? else { return Ok(None) };
     txn.remove(claim.key(), revision);
-    txn.create(to.key(), Claim { allocations: claim.allocations.clone(), ..to.clone() }.encode());
+    txn.create(
+        to.key(),
+        Claim { allocations: claim.allocations.clone(), groups: claim.groups.clone(), ..to.clone() }.encode(),
+    );
     Ok(Some(claim))
 }
 
 /// Adds to `txn` a swap of the allocations of `first` and `second`; no counter changes. With `needed`, both are on one
-/// node: `first` gets that much of their sum, and `second` the rest.
+/// node: `first` gets that much of their ungrouped sum, and `second` the rest. Request groups are always swapped.
 ///
 /// # Errors
 /// If a claim cannot be read.
@@ -489,6 +498,7 @@ pub fn exchange(
     else {
         return Ok(());
     };
+    let (first_groups, second_groups) = (first.take_groups(), second.take_groups());
     std::mem::swap(&mut first.allocations, &mut second.allocations);
     if let Some(needed) = needed {
         let mut lacking = needed.clone();
@@ -505,7 +515,7 @@ pub fn exchange(
             }
         }
     }
-    for (claim, revision) in [(first, one), (second, other)] {
+    for (claim, revision) in [(first.with_groups(second_groups), one), (second.with_groups(first_groups), other)] {
         txn.replace(claim.key(), revision, Claim { changes: claim.changes + 1, ..claim }.encode());
     }
     Ok(())

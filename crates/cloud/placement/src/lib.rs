@@ -6,6 +6,7 @@
 //!
 //! - [`provider`]: providers and their generations. [`mod@tree`]: their hierarchy. [`inventory`]: their capacity.
 //! - [`node`]: the machines behind them. - [`claim`]: claiming and releasing capacity. - [`quota`]: project limits.
+//! - [`groups`]: claims on single child providers, such as NUMA cells and devices.
 //! - [`fit`]: the number of equal claims that a node can take. [`batch`]: changes that exceed one transaction.
 //!
 //! Changes through the placement API: [`catalog`] (names of classes and traits), [`register`] (providers),
@@ -16,9 +17,11 @@ pub mod allocate;
 pub mod batch;
 pub mod catalog;
 pub mod claim;
+pub mod cpu_model;
 mod draft;
 pub mod find;
 pub mod fit;
+pub mod groups;
 pub mod inventory;
 pub mod inventory_update;
 pub mod managed;
@@ -36,6 +39,7 @@ pub mod tree;
 use store::{Index, Key, Record};
 
 pub use claim::{Allocations, Claim, ClaimError, ConsumerId, Holder, HolderId, Manifest};
+pub use groups::{GroupAllocation, RequestGroup};
 pub use inventory::{Inventory, Ratio};
 pub use node::Node;
 pub use provider::{Provider, ProviderId, ResourceClass};
@@ -51,6 +55,7 @@ pub fn is_change_counter(key: &Key) -> bool {
 pub fn indexes() -> Vec<Index> {
     vec![
         Index::of::<node::Node>(node::BY_ZONE, |node, terms| terms.add(&node.zone)),
+        Index::of::<node::Node>(cpu_model::BY_CPU, cpu_model::terms),
         Index::new(tree::BY_PARENT, Provider::TABLE, |_, bytes| tree::terms(bytes)),
         Index::new(provider::BY_TERM, Provider::TABLE, |_, bytes| provider::terms(bytes)),
         Index::of::<Claim>(claim::BY_PROVIDER_OR_PROJECT, claim::terms),

@@ -117,6 +117,12 @@ impl Node {
         NodeHealth::from_facts(&self.facts)
     }
 
+    /// The fast I/O paths that it lacks. `None` without KVM, where emulation is the bottleneck.
+    pub fn io_fallbacks(&self) -> Option<String> {
+        let has_kvm = self.facts.get("acceleration").is_some_and(|name| name == "kvm");
+        node_spec::health::io_fallbacks(&self.facts).filter(|_| has_kvm)
+    }
+
     /// Why new servers are not placed on it: its operator has disabled it, or its self-check fails. Tenants may read
     /// this text, so it lacks the host's error.
     pub fn exclusion(&self) -> Option<String> {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use columns::Mark;
 use ipnet::IpNet;
 
-use crate::hosts::{Amounts, HostNo, Hosts};
+use crate::groups::RequestGroup;
+use crate::hosts::{Amounts, HostNo, Hosts, Shortage};
 use crate::policy::{Filter, Policy};
 use crate::request::{GroupPolicy, Request};
 use crate::weigh::{Scorer, Scores};
@@ -101,7 +102,7 @@ pub fn explain(hosts: &Hosts, policy: &Policy, request: &Request) -> Refusals {
             let failed = remaining & !passing;
             remaining = passing;
             match condition {
-                Condition::Disabled | Condition::Absent => {
+                Condition::Disabled | Condition::Absent | Condition::Groups(_) => {
                     for host in hosts_in(hosts, block, failed) {
                         refusals.doubted += u32::from(condition.is_uncertain(hosts, host));
                         let reason = condition.reason(hosts, host).to_string();
@@ -119,7 +120,7 @@ pub fn explain(hosts: &Hosts, policy: &Policy, request: &Request) -> Refusals {
             Condition::Marks(reason, _) | Condition::Positions(reason, _) => reason.to_string(),
             Condition::Near(range) => Reason::OutOfRange(range).to_string(),
             Condition::Capacity(class, _) => Reason::Insufficient(class).to_string(),
-            Condition::Disabled | Condition::Absent => continue,
+            Condition::Disabled | Condition::Absent | Condition::Groups(_) => continue,
         };
         // Two conditions may have the same reason.
         let refused = refusals.by_reason.entry(reason).or_default();
@@ -189,6 +190,8 @@ enum Condition<'a> {
     Near(IpNet),
     /// It must have enough of a class; `None`: no host ever had any.
     Capacity(&'a str, Option<Amounts>),
+    /// It must have a different child provider for each of these.
+    Groups(&'a [RequestGroup]),
 }
 
 enum Marks {
@@ -226,15 +229,21 @@ impl Condition<'_> {
             Condition::Disabled => only(&|host| hosts.host(host).disabled.is_none()),
             Condition::Absent => only(&|host| hosts.host(host).absence.is_none()),
             Condition::Near(range) => only(&|host| hosts.is_near(host, range)),
+            Condition::Groups(groups) => only(&|host| hosts.match_groups(host, groups).is_ok()),
             Condition::Capacity(_, None) => 0,
             Condition::Capacity(_, Some(amounts)) => passing_capacity(hosts, amounts, block, remaining),
         }
     }
 
     /// Why a host fails the condition.
-    fn reason<'b>(&'b self, hosts: &'b Hosts, host: u32) -> Reason<'b> {
-        let host = hosts.host(host);
+    fn reason<'b>(&'b self, hosts: &'b Hosts, number: u32) -> Reason<'b> {
+        let host = hosts.host(number);
         match self {
+            Condition::Groups(groups) => match hosts.match_groups(number, groups) {
+                Err(Shortage::Trait(name)) => Reason::MissingTrait(name),
+                Err(Shortage::Class(class)) => Reason::Insufficient(class),
+                Ok(_) => Reason::Insufficient("capacity"),
+            },
             Condition::Marks(reason, _) | Condition::Positions(reason, _) => reason.clone(),
             Condition::Disabled => Reason::Disabled(host.disabled.as_deref().unwrap_or_default()),
             Condition::Absent => Reason::Absent(host.absence.as_ref().map_or("", |absence| &absence.reason)),
@@ -345,5 +354,8 @@ fn conditions<'a>(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Ve
         let alone = BTreeMap::from([(class.clone(), *amount)]);
         Condition::Capacity(class, hosts.amounts(&alone).ok())
     }));
+    if !request.groups.is_empty() {
+        conditions.push(Condition::Groups(&request.groups));
+    }
     conditions
 }

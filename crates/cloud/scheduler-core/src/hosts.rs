@@ -6,6 +6,7 @@
 
 mod aggregates;
 mod facts;
+mod groups;
 mod guests;
 mod names;
 mod parts;
@@ -29,6 +30,7 @@ use parts::ProviderTable;
 use positions::{Positions, Relocations};
 use shapes::Shapes;
 
+pub(crate) use groups::Shortage;
 pub(crate) use guests::image_id;
 
 /// Classes that nearly every host has and every server uses, stored in columns. Their numbers come first.

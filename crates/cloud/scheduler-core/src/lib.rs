@@ -7,6 +7,7 @@
 //!
 //! - [`input`]: facts about nodes, providers, aggregates and servers. [`hosts`]: the table built from them.
 //! - [`request`]: the requirements. [`policy`]: which criteria count, and how much. Both are data.
+//! - [`groups`]: requirements on single child providers.
 //! - [`mod@decide`]: the decision. [`weigh`]: the scores of the weighers. [`search`]: how hosts that fit are found.
 //! - [`mod@offer`]: the same hosts, for a policy program that chooses among them.
 //! - [`mod@explain`]: why hosts are rejected. Runs when nothing fits, or on request.
@@ -19,6 +20,7 @@
 
 pub mod decide;
 pub mod explain;
+pub mod groups;
 pub mod hosts;
 pub mod input;
 pub mod offer;
@@ -34,6 +36,7 @@ mod tests;
 
 pub use decide::{Choice, Decision, decide};
 pub use explain::{Judgement, Reason, Refusals, explain, judge};
+pub use groups::RequestGroup;
 pub use hosts::{Amounts, HostAllocation, HostNo, Hosts};
 pub use input::{Absence, Aggregate, ClassInventory, Id, Node, Provider, Server};
 pub use offer::{Offer, OfferedHost, offer};

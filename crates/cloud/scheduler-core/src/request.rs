@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
+use crate::groups::RequestGroup;
 use crate::input::Id;
 
 /// The requirements on a host.
@@ -11,6 +12,8 @@ use crate::input::Id;
 pub struct Request {
     /// Amounts by resource class.
     pub resources: BTreeMap<String, u64>,
+    /// Requirements that different child providers must meet.
+    pub groups: Vec<RequestGroup>,
     /// Only this availability zone.
     pub zone: Option<String>,
     /// Only this host.

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use columns::{Mark, Row, RowFilter};
 use ipnet::IpNet;
 
+use crate::groups::RequestGroup;
 use crate::hosts::{Amounts, HostNo, Hosts, MAIN, image_id};
 use crate::mix;
 use crate::policy::{Filter, Policy, Weigher};
@@ -21,6 +22,7 @@ pub(crate) struct Search<'a> {
     /// The amounts to check per host if marks are insufficient: all of them for hosts with unit constraints, and those
     /// without columns for other hosts.
     amounts: Option<(Amounts, Amounts)>,
+    groups: &'a [RequestGroup],
     /// Hosts that must not be chosen, sorted.
     refused: Vec<u32>,
     /// If given, only these hosts are eligible.
@@ -33,7 +35,7 @@ pub(crate) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `None`: no host can satisfy the request.
-    pub(crate) fn new(hosts: &'a Hosts, policy: &Policy, request: &Request) -> Option<Search<'a>> {
+    pub(crate) fn new(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Option<Search<'a>> {
         let facts = &hosts.facts;
         let amounts = hosts.amounts(&request.resources).ok()?;
         let mut wanted = RowFilter { all: vec![facts.open], ..RowFilter::default() };
@@ -75,6 +77,12 @@ impl<'a> Search<'a> {
                 Some((amounts, further))
             }
         };
+        for class in request.groups.iter().flat_map(|group| group.resources.keys()) {
+            let class = hosts.class(class)?;
+            if class as usize >= MAIN.len() {
+                wanted.all.push(facts.classes.find(&class)?);
+            }
+        }
         let numbers = |names: &[String]| names.iter().filter_map(|name| hosts.number(name)).collect::<Vec<_>>();
         let mut refused = [numbers(&request.excluded), numbers(&request.different_host)].concat();
         let mut only: Option<Vec<u32>> = None;
@@ -99,7 +107,7 @@ impl<'a> Search<'a> {
         }
         refused.sort_unstable();
         let from = hosts.positions.home(mix(request.subject));
-        Some(Search { hosts, wanted, amounts, refused, only, near: request.near, from })
+        Some(Search { hosts, wanted, amounts, groups: &request.groups, refused, only, near: request.near, from })
     }
 
     /// Distinct eligible hosts with their rows, up to the sample size of `policy`.
@@ -166,6 +174,8 @@ impl<'a> Search<'a> {
             let is_constrained = self.hosts.columns.has(row, self.hosts.facts.constrained);
             self.hosts.fits(HostNo(host), if is_constrained { all } else { further })
         });
-        has_capacity && self.near.is_none_or(|range| self.hosts.is_near(host, &range))
+        has_capacity
+            && (self.groups.is_empty() || self.hosts.match_groups(host, self.groups).is_ok())
+            && self.near.is_none_or(|range| self.hosts.is_near(host, &range))
     }
 }

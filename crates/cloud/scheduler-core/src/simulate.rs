@@ -68,6 +68,11 @@ impl Simulation {
             if self.hosts.allocate(choice.number, &amounts).is_none() {
                 return false;
             }
+            if !self.request.groups.is_empty()
+                && self.hosts.allocate_groups(choice.number, &self.request.groups).is_none()
+            {
+                return false;
+            }
             if let Some(group) = &mut self.request.group {
                 group.hosts.push(choice.host.to_string());
             }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::scheduler::v1 as wire;
-use scheduler_core::{Choice, Group, GroupPolicy, Id, Policy, Refusals, Request, Scores, Weigher};
+use scheduler_core::{Choice, Group, GroupPolicy, Id, Policy, Refusals, Request, RequestGroup, Scores, Weigher};
 
 use crate::program::ProgramStats;
 use crate::recent::DecisionRecord;
@@ -15,8 +15,15 @@ pub(crate) fn request(message: wire::SelectRequest) -> Request {
     let given = |text: String| (!text.is_empty()).then_some(text);
     let aggregate = |id: &Bytes| Id::try_from(id.as_ref()).ok();
     let any = |list: &wire::AnyAggregate| list.aggregates.iter().filter_map(aggregate).collect();
+    let group = |group: wire::RequestGroup| RequestGroup {
+        name: group.name,
+        resources: group.resources,
+        one_of: group.one_of.into_iter().collect(),
+        required: group.required_traits,
+    };
     Request {
         resources: message.resources,
+        groups: message.groups.into_iter().map(group).collect(),
         zone: given(message.availability_zone),
         host: given(message.host),
         excluded: message.excluded,

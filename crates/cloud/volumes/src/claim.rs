@@ -43,6 +43,7 @@ pub fn claim(manifest: &Manifest<'_>, volume: &VolumeRecord, node: &Node) -> Res
         user: volume.user.to_string(),
         consumer_type: CONSUMER.to_owned(),
         changes: 0,
+        groups: Vec::new(),
         client_updated: None,
     })
 }
