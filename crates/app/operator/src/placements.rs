@@ -240,13 +240,17 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
         return Err(Status::invalid_argument(text));
     }
     let traits = image.as_ref().map(|image| needs::traits_by(&image.properties)).unwrap_or_default();
+    let properties = image.as_ref().map(|image| image.properties.clone()).unwrap_or_default();
+    servers::numa::check(&flavor, &properties).map_err(Status::invalid_argument)?;
+    let mut needs = Needs::with_image(&flavor, &traits, &properties);
+    needs.groups.extend(servers::request_groups::of_flavor(reader, &flavor));
     let content = image.as_ref().and_then(Image::content).map(|content| content.sha256.to_string());
     Ok(scheduler::SelectRequest {
         availability_zone: asked.availability_zone.clone(),
         group_policy: asked.group_policy.clone(),
         project,
         image_sha256: content.unwrap_or_default(),
-        ..Needs::of(&flavor, &traits).request()
+        ..needs.request()
     })
 }
 

@@ -88,6 +88,7 @@ impl ReservationsService for Service {
             flavor,
             count: params.count,
             traits: Vec::new(),
+            hardware: std::collections::BTreeMap::new(),
             zone: non_empty(&params.availability_zone),
             host: non_empty(&params.host),
             group: None,

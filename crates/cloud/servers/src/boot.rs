@@ -281,7 +281,13 @@ impl Claim {
                 let claim = |takes| {
                     CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user)
                 };
-                capacity.take_under(node.provider, server.resources(), claim).map_err(short)?;
+                let groups = capacity.select(node.provider, &server.request_groups(reader)).map_err(short)?;
+                if groups.is_empty() {
+                    capacity.take_under(node.provider, server.resources(), claim).map_err(short)?;
+                } else {
+                    let takes = capacity.divide(node.provider, &server.resources()).map_err(short)?;
+                    capacity.take(&claim(takes).with_groups(groups)).map_err(short)?;
+                }
             }
         }
         let keys = KeySource { world: cx.cx.world(), vault: &self.context.vault };

@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use node_spec::hardware::Properties;
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU};
-use placement::{Node, Provider};
+use placement::{Node, Provider, RequestGroup};
 use proto::scheduler::v1::SelectRequest;
 use store::{DecodeError, Reader, Record};
 use volumes::attachment::BY_SERVER;
@@ -17,6 +18,8 @@ use volumes::{Attachment, VolumeRecord};
 use crate::flavor::Flavor;
 use crate::hardware;
 use crate::location::GroupPlacement;
+use crate::numa::NumaLayout;
+use crate::request_groups;
 use crate::server::Server;
 
 const RESOURCES: &str = "resources:";
@@ -28,6 +31,8 @@ const AGGREGATES: &str = "aggregate_instance_extra_specs:";
 pub struct Needs {
     /// Amounts by resource class, none of them 0.
     pub resources: BTreeMap<String, u64>,
+    /// The request groups of its NUMA nodes; see [`Server::request_groups`] for all groups.
+    pub groups: Vec<RequestGroup>,
     /// Traits that the host must have.
     pub required: BTreeSet<String>,
     /// Traits that it must not have.
@@ -39,8 +44,19 @@ pub struct Needs {
 impl Needs {
     /// The requirements of a server with this flavor and an image that requires these traits.
     pub fn of(flavor: &Flavor, image: &[String]) -> Needs {
+        Needs::with_image(flavor, image, &Properties::new())
+    }
+
+    /// The same if the image has these hardware properties.
+    pub fn with_image(flavor: &Flavor, image: &[String], hardware: &Properties) -> Needs {
         let mut needs = Needs::default();
         needs.resources.extend(amounts(flavor).map(|(class, amount)| (class.to_owned(), amount)));
+        if let Ok(Some(layout)) = NumaLayout::of(flavor, hardware) {
+            let is_replaced =
+                |class: &str| (class == VCPU && layout.is_dedicated) || (class == MEMORY_MB && layout.has_huge_pages());
+            needs.resources.retain(|class, _| !is_replaced(class));
+            needs.groups = layout.groups();
+        }
         needs.required.extend(image.iter().cloned());
         for (key, value) in &flavor.extra_specs {
             if let Some(name) = key.strip_prefix(TRAIT) {
@@ -57,6 +73,7 @@ impl Needs {
     pub fn request(self) -> SelectRequest {
         SelectRequest {
             resources: self.resources,
+            groups: request_groups::to_wire(self.groups),
             required_traits: self.required.into_iter().collect(),
             forbidden_traits: self.forbidden.into_iter().collect(),
             aggregate_specs: self.aggregate_specs,
@@ -112,10 +129,10 @@ impl Server {
     /// Its host requirements.
     pub fn needs(&self) -> Needs {
         if !self.boots_from_volume() {
-            return Needs::of(&self.flavor, &self.content.traits);
+            return Needs::with_image(&self.flavor, &self.content.traits, &self.content.hardware);
         }
         // Volumes have their own disk claims.
-        Needs::of(&Flavor { disk_gib: 0, ..self.flavor.clone() }, &self.content.traits)
+        Needs::with_image(&Flavor { disk_gib: 0, ..self.flavor.clone() }, &self.content.traits, &self.content.hardware)
     }
 
     /// Whether it requires or forbids any trait.
@@ -123,7 +140,7 @@ impl Server {
         !self.content.traits.is_empty() || self.flavor.extra_specs.keys().any(|key| key.starts_with(TRAIT))
     }
 
-    /// The resources that it claims on its node.
+    /// The resources that it claims on its node, outside request groups.
     pub fn resources(&self) -> BTreeMap<String, u64> {
         self.needs().resources
     }
@@ -133,7 +150,7 @@ impl Server {
         let neighbours = GroupPlacement::of_server(reader, self);
         // An unreadable record is reported by the claim step.
         let bounds = self.hints.bounds(reader).unwrap_or_default();
-        let mut needs = self.needs();
+        let mut needs = Needs { groups: self.request_groups(reader), ..self.needs() };
         let gib = volumes_to_place(reader, self);
         if gib > 0 {
             *needs.resources.entry(DISK_GB.to_owned()).or_default() += gib;

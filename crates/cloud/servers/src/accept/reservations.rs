@@ -69,6 +69,8 @@ pub struct NewReservation {
     pub count: u32,
     /// The host traits that the servers' image requires.
     pub traits: Vec<String>,
+    /// The hardware properties of the servers' image.
+    pub hardware: node_spec::hardware::Properties,
     /// Only in this availability zone.
     pub zone: Option<String>,
     /// Only on this host.
@@ -114,9 +116,15 @@ impl Servers {
             )));
         }
         let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
-        let needs = Needs::of(&flavor, &new.traits);
-        let resources = needs.resources.clone();
-        if resources.is_empty() {
+        crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
+        let needs = self.view().read(|reader| {
+            let mut needs = Needs::with_image(&flavor, &new.traits, &new.hardware);
+            needs.groups.extend(crate::request_groups::of_flavor(reader, &flavor));
+            crate::request_groups::check(reader, &needs.groups).map(|()| needs)
+        });
+        let needs = needs.await?.map_err(AcceptError::Invalid)?;
+        let each = needs.clone();
+        if each.resources.is_empty() && each.groups.is_empty() {
             let text = format!(
                 "the flavor {} takes nothing of a host's resources, so no capacity can be reserved for it",
                 flavor.name
@@ -145,7 +153,7 @@ impl Servers {
             project: new.project.to_string(),
             ..needs.request()
         });
-        let mut candidates = Candidates::new(&group, &resources, new.count);
+        let mut candidates = Candidates::new(&group, &each, new.count);
         let Err(error) = Box::pin(self.claim_slots(cx, &reservation, &request, &mut candidates)).await else {
             return Ok(reservation);
         };
@@ -164,7 +172,7 @@ impl Servers {
         request: &SelectRequest,
         candidates: &mut Candidates<'_>,
     ) -> Result<(), AcceptError> {
-        let (resources, mut order) = (candidates.resources(), FillOrder::RoundRobin);
+        let (needs, mut order) = (candidates.needs(), FillOrder::RoundRobin);
         let mut unclaimed = reservation.slots.clone();
         while !unclaimed.is_empty() {
             let refusals = self.find_hosts(cx, request, candidates, unclaimed.len()).await?;
@@ -179,7 +187,7 @@ impl Servers {
             let mut pending = assigned.as_slice();
             while !pending.is_empty() {
                 let outcome = self.decide(cx, move |reader, txn| {
-                    Ok(batches::claim(reader, reservation, resources, pending, cx.world().wall(), txn)?)
+                    Ok(batches::claim(reader, reservation, needs, pending, cx.world().wall(), txn)?)
                 });
                 match outcome.await? {
                     ClaimOutcome::Claimed(count) => {
@@ -352,7 +360,9 @@ pub(crate) fn consume_slot(
     let (project, user) = (server.project.to_string(), server.user.to_string());
     let own = Claim::of_operation(server.id.consumer(), operation, Allocations::new(), project, user);
     let taken = placement::claim::transfer(reader, slot, &own, txn)?;
-    if taken.is_none_or(|claim| claim.total() != server.resources()) {
+    if taken.is_none_or(|claim| {
+        claim.ungrouped() != server.resources() || !claim.has_groups(&server.request_groups(reader))
+    }) {
         let text =
             format!("The reservation {id} is for servers of the size that the flavor {} had.", reservation.flavor);
         return Err(AcceptError::Invalid(text));

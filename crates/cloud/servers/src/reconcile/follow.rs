@@ -169,8 +169,10 @@ fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut 
 fn relocate_claim(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
     let (claim, _) =
         reader.get::<Claim>(&server.id.consumer())?.ok_or_else(|| DeferReason("the server has no claim".into()))?;
-    let takes = placement::claim::divide(reader, node.provider, &claim.total())?;
-    Ok(placement::claim::relocate(reader, &Claim { allocations: takes, ..claim }, txn)?)
+    let takes = placement::claim::divide(reader, node.provider, &claim.ungrouped())?;
+    let groups = placement::Manifest::new(reader).select(node.provider, &server.request_groups(reader))?;
+    let claim = Claim { allocations: takes, groups: Vec::new(), ..claim }.with_groups(groups);
+    Ok(placement::claim::relocate(reader, &claim, txn)?)
 }
 
 /// The server with the power state of its guest. Run numbers are per node.

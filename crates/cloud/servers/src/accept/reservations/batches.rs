@@ -4,7 +4,7 @@
 //! the accounts balance at every commit, and any process can release the rest. Between batches its state keeps servers
 //! from using it, and its expiry is the timeout after which coordinators release it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use placement::batch::BatchBuilder;
@@ -14,6 +14,7 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
 use super::slots::Slot;
+use crate::needs::Needs;
 use crate::reservation::{CONSUMER, Reservation, ReservationState};
 
 /// How long coordinators wait for the next batch of another process before they release the reservation.
@@ -39,7 +40,7 @@ pub(super) enum ClaimOutcome {
 pub(super) fn claim(
     reader: &Reader<'_>,
     complete: &Reservation,
-    resources: &BTreeMap<String, u64>,
+    needs: &Needs,
     pending: &[Slot],
     now: Wall,
     txn: &mut Txn,
@@ -55,11 +56,12 @@ pub(super) fn claim(
     let (mut manifest, mut batch) = (Manifest::new(reader), BatchBuilder::new(RECORD_OPERATIONS));
     let mut count = 0;
     for slot in pending {
-        let change = match claim_slot(reader, &mut manifest, complete, resources, slot) {
+        let change = match claim_slot(reader, &mut manifest, complete, needs, slot) {
             Ok(change) => change,
             Err(ClaimError::Damaged(error)) => return Err(error),
             Err(error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_))) => {
-                let free = placement::fit::count(reader, slot.provider, resources, u32::MAX)?.count;
+                let free = placement::fit::count(reader, slot.provider, &needs.resources, u32::MAX)?.count;
+                let (free, _) = placement::groups::count(reader, slot.provider, &needs.groups, free)?;
                 return Ok(ClaimOutcome::Shortage { host: slot.host, free, reason: error.to_string() });
             }
         };
@@ -90,19 +92,21 @@ fn claim_slot(
     reader: &Reader<'_>,
     manifest: &mut Manifest<'_>,
     reservation: &Reservation,
-    resources: &BTreeMap<String, u64>,
+    needs: &Needs,
     slot: &Slot,
 ) -> Result<Txn, ClaimError> {
     let claim = Claim {
         consumer: slot.id,
         holder: Holder::Consumer,
-        allocations: manifest.divide(slot.provider, resources)?,
+        allocations: manifest.divide(slot.provider, &needs.resources)?,
+        groups: Vec::new(),
         project: reservation.project.to_string(),
         user: String::new(),
         consumer_type: CONSUMER.into(),
         changes: 0,
         client_updated: None,
     };
+    let claim = claim.with_groups(manifest.select(slot.provider, &needs.groups)?);
     manifest.take_new(&claim)?;
     let mut alone = Manifest::new(reader);
     alone.take_new(&claim)?;

@@ -1,11 +1,10 @@
 //! Chooses the hosts of a reservation's slots: a pure function of the records and the proposed hosts.
 
-use std::collections::BTreeMap;
-
 use placement::{ConsumerId, Node, ProviderId};
 use store::{DecodeError, Reader};
 
 use crate::location::GroupPlacement;
+use crate::needs::Needs;
 
 /// Candidate hosts per scheduler call.
 pub(super) const CANDIDATES: u32 = 16;
@@ -47,7 +46,7 @@ pub(super) struct Host {
 /// The hosts that the scheduler has proposed for one reservation, best first.
 pub(super) struct Candidates<'a> {
     group: &'a GroupPlacement,
-    resources: &'a BTreeMap<String, u64>,
+    needs: &'a Needs,
     /// The number of slots of the complete reservation.
     count: u32,
     hosts: Vec<Host>,
@@ -58,14 +57,14 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    /// No hosts yet, for `count` slots of `resources` each.
-    pub(super) fn new(group: &'a GroupPlacement, resources: &'a BTreeMap<String, u64>, count: u32) -> Candidates<'a> {
-        Candidates { group, resources, count, hosts: Vec::new(), proposed: Vec::new(), is_last_page: false }
+    /// No hosts yet, for `count` slots with these `needs`.
+    pub(super) fn new(group: &'a GroupPlacement, needs: &'a Needs, count: u32) -> Candidates<'a> {
+        Candidates { group, needs, count, hosts: Vec::new(), proposed: Vec::new(), is_last_page: false }
     }
 
-    /// The amounts of one slot.
-    pub(super) fn resources(&self) -> &'a BTreeMap<String, u64> {
-        self.resources
+    /// The requirements of one slot.
+    pub(super) fn needs(&self) -> &'a Needs {
+        self.needs
     }
 
     /// The names of all hosts that were proposed.
@@ -79,9 +78,10 @@ impl<'a> Candidates<'a> {
         for name in names {
             let Some((node, _)) = reader.get::<Node>(name)? else { continue };
             let most = self.group.free_slots(name).min(self.count);
-            let fit = placement::fit::count(reader, node.provider, self.resources, most)?;
-            let shortage = fit.shortage.map(|error| error.to_string());
-            hosts.push(Host { provider: node.provider, free: fit.count, claimed: 0, shortage });
+            let fit = placement::fit::count(reader, node.provider, &self.needs.resources, most)?;
+            let (free, shortage) = placement::groups::count(reader, node.provider, &self.needs.groups, fit.count)?;
+            let shortage = shortage.or(fit.shortage).map(|error| error.to_string());
+            hosts.push(Host { provider: node.provider, free, claimed: 0, shortage });
         }
         Ok(hosts)
     }

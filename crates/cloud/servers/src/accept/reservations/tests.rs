@@ -64,6 +64,7 @@ fn new_reservation(count: u32, span: Duration) -> NewReservation {
         flavor,
         count,
         traits: Vec::new(),
+        hardware: std::collections::BTreeMap::new(),
         zone: None,
         host: None,
         group: None,
