@@ -9,9 +9,12 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use driver::Part;
+use driver::numa::CpuSet;
 use qemu::host;
 use qemu::host::free_bytes;
 
+use crate::dedicated::cells::{self, SYSTEM};
 use crate::layout::Layout;
 
 /// The minimum number of CPUs per share, if the host has that many: no server may have more vCPUs than its node.
@@ -33,22 +36,51 @@ pub struct Share {
     pub memory_mib: Option<u64>,
     /// Overrides its share of disk.
     pub disk_gib: Option<u64>,
+    /// The host's CPUs for guests with dedicated CPUs; the same for all its drivers.
+    pub dedicated_cpus: CpuSet,
+    /// Overrides the memory that the host reserves for itself.
+    pub reserved_memory_mib: Option<u64>,
 }
 
 impl Default for Share {
     fn default() -> Share {
-        Share { name: None, among: None, parts: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None }
+        Share {
+            name: None,
+            among: None,
+            parts: NonZeroU32::MIN,
+            vcpus: None,
+            memory_mib: None,
+            disk_gib: None,
+            dedicated_cpus: CpuSet::default(),
+            reserved_memory_mib: None,
+        }
     }
 }
 
 impl Share {
+    /// Rejects settings that this host cannot meet.
+    pub(crate) fn check(&self) -> qemu::Result<()> {
+        cells::check(&self.dedicated_cpus, &cells::online(Path::new(SYSTEM))).map_err(|why| qemu::refused!("{why}"))
+    }
+
+    /// The host's CPUs that are not dedicated.
+    pub(crate) fn shared_cpus(&self) -> CpuSet {
+        cells::online(Path::new(SYSTEM)).difference(&self.dedicated_cpus)
+    }
+
+    /// Its share of each NUMA cell.
+    pub(crate) fn cells(&self) -> Vec<Part> {
+        cells::parts(&cells::read(Path::new(SYSTEM)), self, self.memory_mib())
+    }
+
     pub(crate) fn vcpus(&self) -> u32 {
-        let cpus = host::cpus();
+        let shared = || u32::try_from(self.shared_cpus().len()).unwrap_or(u32::MAX);
+        let cpus = if self.dedicated_cpus.is_empty() { host::cpus() } else { shared() };
         self.vcpus.unwrap_or((cpus / self.parts).max(cpus.min(VCPUS_MIN)))
     }
 
     pub(crate) fn memory_mib(&self) -> u64 {
-        self.memory_mib.unwrap_or(host::guest_memory_mib() / u64::from(self.parts.get()))
+        self.memory_mib.unwrap_or(host::guest_memory_mib(self.reserved_memory_mib) / u64::from(self.parts.get()))
     }
 
     /// A share of the free space plus the space already used by all guests and volumes on the host.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Memory reserved for the host, in MiB: this much or a tenth, whichever is larger.
+/// Memory reserved by default for the host and the overhead of QEMU, in MiB: this much or a tenth, whichever is larger.
 const RESERVED_MIB_MIN: u64 = 512;
 
 /// The host's CPUs. The cell sets the overcommit ratio (`compute.vcpu_ratio`).
@@ -12,16 +12,19 @@ pub fn cpus() -> u32 {
     std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX))
 }
 
-/// Memory for guests, in MiB.
-pub fn guest_memory_mib() -> u64 {
+/// Ordinary memory for guests, in MiB: without huge pages and the reserve, which `reserved_mib` overrides.
+pub fn guest_memory_mib(reserved_mib: Option<u64>) -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    guest_memory_of(&text)
+    guest_memory_of(&text, reserved_mib)
 }
 
-fn guest_memory_of(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")).unwrap_or_default();
-    let total = line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) / 1024;
-    total.saturating_sub((total / 10).max(RESERVED_MIB_MIN))
+fn guest_memory_of(meminfo: &str, reserved_mib: Option<u64>) -> u64 {
+    let mib = |name: &str| {
+        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+        line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) / 1024
+    };
+    let total = mib("MemTotal:");
+    total.saturating_sub(mib("Hugetlb:")).saturating_sub(reserved_mib.unwrap_or((total / 10).max(RESERVED_MIB_MIN)))
 }
 
 /// Bytes that are free at `path`.
@@ -58,10 +61,11 @@ mod tests {
 
     #[test]
     fn the_node_keeps_memory_for_itself() {
-        assert_eq!(guest_memory_of("MemTotal:       24684200 kB\nMemFree: 1 kB"), 24105 - 2410);
-        assert_eq!(guest_memory_of("MemTotal:       1048576 kB"), 512);
-        assert_eq!(guest_memory_of("MemTotal:        262144 kB"), 0);
-        assert_eq!(guest_memory_of(""), 0);
+        assert_eq!(guest_memory_of("MemTotal:       24684200 kB\nMemFree: 1 kB", None), 24105 - 2410);
+        assert_eq!(guest_memory_of("MemTotal:       1048576 kB", None), 512);
+        assert_eq!(guest_memory_of("MemTotal:        262144 kB", None), 0);
+        assert_eq!(guest_memory_of("", None), 0);
+        assert_eq!(guest_memory_of("MemTotal: 4194304 kB\nHugetlb: 1048576 kB", Some(72)), 3000);
     }
 
     #[test]
