@@ -72,3 +72,10 @@ fn recovery_does_not_grow_with_the_cell() {
     println!("effects of all recoveries of one boot: {few} in an empty cell, {many} beside six servers");
     assert!(many * 4 <= few * 5, "{many} effects beside six servers, {few} without");
 }
+
+#[test]
+fn server_with_250_volumes_migrates_and_is_deleted() {
+    use sim::sweep::script::{ManyVolumes, Script};
+    let trial = sim::sweep::trial::run(Script::ManyVolumes(ManyVolumes::Lifetime), 1, &[]);
+    assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()));
+}

@@ -5,7 +5,10 @@ mod changes;
 mod contents;
 mod create;
 mod data;
+mod dedicated;
 mod disks;
+mod firmware;
+mod many_volumes;
 mod nics;
 mod wide;
 
@@ -16,8 +19,10 @@ pub use changes::Change;
 use contents::{has_own_image, import, snapshot};
 use create::{ServerVariant, create, create_anti_affine, create_together, create_wide, create_with};
 pub use data::Data;
+pub use dedicated::DedicatedCase;
 use disks::VolumeAction;
 use driver::PostOutcome;
+pub use many_volumes::ManyVolumes;
 use parking_lot::Mutex;
 use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
@@ -59,6 +64,8 @@ impl Script {
             | Script::ImportStaged => {}
             Script::Change(change) => change.prepare(cell, oracle).await,
             Script::Data(data) => data.prepare(cell, oracle).await,
+            Script::ManyVolumes(many) => many.prepare(cell, oracle).await,
+            Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Wide(wide) => wide.prepare(cell),
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
@@ -215,6 +222,8 @@ impl Script {
         match self {
             Script::Change(change) => change.missed(cell),
             Script::Data(data) => data.missed(cell),
+            Script::ManyVolumes(many) => many.missed(cell),
+            Script::Dedicated(case) => case.missed(cell),
             Script::Wide(wide) => wide.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
@@ -345,6 +354,8 @@ impl Script {
             Script::Boot | Script::BootWithoutCapacity => create(cell, oracle, "it").await,
             Script::Change(change) => change.execute(cell, oracle).await,
             Script::Data(data) => data.execute(cell, oracle).await,
+            Script::ManyVolumes(many) => many.execute(cell, oracle).await,
+            Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Wide(wide) => wide.execute(cell).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,

@@ -108,6 +108,7 @@ impl Step<ServerOperationState> for Change {
                     let Some(root) = new_root(reader, &server, &input)? else { return Ok(None) };
                     let by = (true, volumes::attachment::epoch(reader, root.id));
                     let mut disk = volumes::node::disk(&root, qos::limits_of(reader, &root)?, true, by);
+                    disk.bus = reader.get::<volumes::Attachment>(&root.id)?.map(|(it, _)| it.bus).unwrap_or_default();
                     disk.encryption.iter_mut().for_each(|options| options.encrypts_source = true);
                     Ok::<_, StepError>(Some((&disk).into()))
                 });
@@ -172,6 +173,12 @@ impl Step<ServerOperationState> for RecordState {
         let (kind, is_done) = (ChangeKind::of(&input)?, state.last_error.is_empty());
         let guest_state = state.guest_state.cast_signed();
         let recorded = cx.view.read(|reader| {
+            let resize = Migration::open(reader, id)?.filter(|_| kind == ChangeKind::Confirm);
+            if let Some((resize, revision)) = resize.as_ref().filter(|(it, _)| it.stale_copy.is_none())
+                && let Some(txn) = resize.release_batch(reader, *revision)?
+            {
+                return Ok(Advance::Again(txn));
+            }
             let mut txn = Txn::new();
             let (mut server, revision) =
                 reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
@@ -191,8 +198,7 @@ impl Step<ServerOperationState> for RecordState {
             } else if kind == ChangeKind::Suspend {
                 server.state = VmState::Suspended;
             }
-            if let Some((resize, seen_revision)) = Migration::open(reader, id)?.filter(|_| kind == ChangeKind::Confirm)
-            {
+            if let Some((resize, seen_revision)) = resize {
                 let confirmed = Migration { stage: MigrationStage::Confirmed, ..resize };
                 confirmed.write(reader, (seen_revision, now), &mut txn)?;
             }

@@ -6,6 +6,7 @@
 //! (store): releases all of the server's resources, in as many transactions as needed.
 
 mod accept;
+mod retain;
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, STEP_OPS_MAX, Step, StepCx, StepError, Workflow};
@@ -48,7 +49,15 @@ impl Step<ServerOperationState> for Destroy {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        let node = cx.view.read(|reader| claimed_node(reader, id)).await??;
+        let found = cx.view.read(|reader| {
+            let mut retained = Txn::new();
+            retain::volumes_with_snapshots(reader, id, &mut retained).map_err(StepError::fatal)?;
+            Ok::<_, StepError>((retained, claimed_node(reader, id)?))
+        });
+        let (retained, node) = found.await??;
+        if retained.operations() > 0 {
+            return Ok(Advance::Again(retained));
+        }
         // Without a claim no guest exists: a failed boot releases its claim last.
         let Some(node) = node else { return Ok(Advance::Done(Txn::new())) };
         let outcome = step::send_command(&self.0, cx, &node, Action::Destroy(step::destroy(cx).await?)).await;
@@ -82,10 +91,14 @@ fn claimed_node(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, Ste
     Ok(claim.node(reader)?.map(|node| node.name))
 }
 
-/// Releases the server's volumes that are not on its node, except those deleted with it; `None` if there are none.
+/// Releases a batch of the server's volumes that are not on its node, except those deleted with it; `None` if none is
+/// left.
 fn release_remote_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
     for (attachment, revision) in step::attached(reader, id)? {
+        if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
+            break;
+        }
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.map(|(volume, _)| volume);
         let stays = attachment.phase != Phase::Attaching && !attachment.delete_on_termination;
         if stays && (attachment.export.is_some() || volume.is_some_and(|volume| volume.pool.is_some())) {
@@ -162,6 +175,11 @@ fn release_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Opt
 fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
     if let Some((open, revision)) = Migration::open(reader, id)? {
+        if open.stale_copy.is_none()
+            && let Some(batch) = open.release_batch(reader, revision)?
+        {
+            return Ok(Some(batch));
+        }
         Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (revision, now), &mut txn)?;
         return Ok(Some(txn));
     }
@@ -180,6 +198,10 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
     let found = reader.get::<Server>(&id)?;
     let mut rest = Txn::new();
     rest.delete(UserData::key_of(&id));
+    let firmware_state = crate::firmware_state::FirmwareStateRecord::key_of(&id);
+    if reader.entry(&firmware_state).is_some() {
+        rest.delete(firmware_state);
+    }
     // These are deleted when their nodes have answered, if the server is deleted by then.
     for (waiting, revision) in Migration::of(reader, id)? {
         if waiting.stale_copy.is_none() {

@@ -7,6 +7,7 @@ use networks::Port;
 use networks::node::Describer;
 use node_spec::{Documents, GuestSpec, ImageRef, MigrationState, Nic};
 use nodes::description;
+use placement::ConsumerId;
 use proto::agent::v1 as wire;
 use proto::release::Format;
 use store::{Reader, Record};
@@ -37,15 +38,30 @@ pub enum GuestError {
 /// the guest for the guest's lifetime.
 pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<wire::Build, GuestError> {
     let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
-    describe(reader, &server, admin_password)
+    describe(reader, &server, id.consumer(), admin_password)
 }
 
 /// The same for a server record that is not committed yet.
 pub fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
-    describe(reader, &server, admin_password)
+    describe(reader, &server, server.id.consumer(), admin_password)
 }
 
-fn describe(reader: &Reader<'_>, server: &Server, admin_password: &str) -> Result<wire::Build, GuestError> {
+/// The same on the parts that `consumer` has claimed: a migration holds the claim on its destination.
+pub fn build_on(
+    reader: &Reader<'_>,
+    server: &Server,
+    consumer: ConsumerId,
+    admin_password: &str,
+) -> Result<wire::Build, GuestError> {
+    describe(reader, server, consumer, admin_password)
+}
+
+fn describe(
+    reader: &Reader<'_>,
+    server: &Server,
+    consumer: ConsumerId,
+    admin_password: &str,
+) -> Result<wire::Build, GuestError> {
     let cached = networks::cached_ports_of(reader, server.id.guest())?;
     let ports: Cow<'_, [Port]> = match &cached[..] {
         [(only, _)] => Cow::Borrowed(std::slice::from_ref(&**only)),
@@ -63,9 +79,14 @@ fn describe(reader: &Reader<'_>, server: &Server, admin_password: &str) -> Resul
     // Guests install injected files only from the config drive.
     let config_drive = server.config_drive || server.has_files || !surroundings.reaches_metadata_service(&ports);
     let data = GuestMetadata { meta_data: metadata::drive_data(data.meta_data, admin_password), ..data };
-    let nics = ports.iter().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
-    let spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
-    let networks = surroundings.networks.keys().map(|network| description::network(reader, &mut describer, *network));
+    let with_taps = || ports.iter().filter(|port| !port.is_direct);
+    let nics = with_taps().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
+    let mut spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
+    crate::cpu::describe(reader, server, &mut spec);
+    spec.assignment.direct_nics = crate::pci::direct_nics(reader, &ports)?;
+    crate::request_groups::assign(reader, server, consumer, &mut spec.assignment)?;
+    let networks = surroundings.networks.keys().filter(|network| with_taps().any(|port| port.network == **network));
+    let networks = networks.map(|network| description::network(reader, &mut describer, *network));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
     for (port, (documents, packed_metadata)) in ports.iter().zip(std::iter::repeat_n((documents, packed), ports.len()))
@@ -130,7 +151,7 @@ fn spec(
         user_data: user_data.content.into(),
         contents: user_data.files.into_iter().map(|file| file.content.into()).collect(),
         config_drive: server.config_drive,
-        hardware: server.content.hardware.clone(),
+        hardware: hardware(reader, server),
         volumes: disks(reader, server)?,
         placement_epoch: 0,
         migration_state: MigrationState::Resident,
@@ -138,6 +159,15 @@ fn spec(
         is_flat: server.content.is_flat,
         assignment: node_spec::Assignment::default(),
     })
+}
+
+/// The hardware properties that the server's node receives.
+fn hardware(reader: &Reader<'_>, server: &Server) -> node_spec::hardware::Properties {
+    let mut properties = server.content.hardware.clone();
+    if !properties.is_empty() && store_format::mark::level(reader).0 <= Format::PREVIOUS {
+        node_spec::hardware::IoRequest::omit_format_2_defaults(&mut properties);
+    }
+    properties
 }
 
 /// The reference to a disk's base image, as sent to nodes.
@@ -174,19 +204,16 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
     let id = server.id.to_string();
     let attached = reader.by::<Attachment>(BY_SERVER, &id);
     let mut attached = attached.map(|found| Ok(found?.0)).collect::<Result<Vec<_>, GuestError>>()?;
-    attached.sort_by_key(|attachment| (!attachment.is_root, attachment.device.clone()));
+    attached.sort_by_key(|attachment| (!attachment.is_root, attachment.device.len(), attachment.device.clone()));
     let mut disks = Vec::with_capacity(attached.len());
     for attachment in attached {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         if let Some((volume, _)) = found {
             let limits = qos::limits_of(reader, &volume)?;
             let attachment_epoch = volumes::attachment::epoch(reader, volume.id);
-            disks.push(volumes::node::disk(
-                &volume,
-                limits,
-                attachment.is_fresh,
-                (attachment.is_root, attachment_epoch),
-            ));
+            let disk =
+                volumes::node::disk(&volume, limits, attachment.is_fresh, (attachment.is_root, attachment_epoch));
+            disks.push(node_spec::Volume { bus: attachment.bus, ..disk });
         }
     }
     Ok(disks)

@@ -15,7 +15,7 @@
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
 //!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
-//!    on which builds fail.
+//!    on which builds fail. [`firmware_state`] stores the TPM state and UEFI variables that nodes send.
 //!
 //! Out of scope: HTTP and its error formats; migrating servers (`migration`); node membership (`nodes`);
 //! running guests.
@@ -27,12 +27,14 @@ mod boot;
 pub mod bounds;
 mod change;
 pub mod console;
+pub mod cpu;
 mod delete;
 pub mod deleted;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;
 pub mod fields;
+pub mod firmware_state;
 pub mod flavor;
 pub mod group;
 pub mod guest;
@@ -45,14 +47,17 @@ pub mod metadata;
 pub mod migration;
 pub mod name_filter;
 pub mod needs;
+pub mod numa;
 pub mod operation;
 pub mod password;
+pub mod pci;
 pub mod placement_summary;
 mod port;
 mod power;
 pub mod reconcile;
 mod refusal;
 pub mod reports;
+pub mod request_groups;
 pub mod reservation;
 pub mod server;
 pub mod step;
@@ -87,6 +92,7 @@ pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Ta
 pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
 pub use volume::accept::{NewAttachment, attached_to};
+pub use volume::bus::root_device;
 
 use bytes::Bytes;
 use store::{Index, Key, Record};
@@ -112,6 +118,7 @@ pub fn indexes() -> Vec<Index> {
         Index::of(location::INACTIVE_BY_NODE, location::inactive_terms),
         Index::of(location::BUSY_BY_NODE, location::busy_terms),
         nodes::BY_ID,
+        firmware_state::index(),
         Index::of::<Server>(BY_GROUP, |server, terms| terms.extend(&server.group)),
         Index::new(group::BY_PROJECT, ServerGroup::TABLE, project),
         Index::new(BY_REQUEST, Action::TABLE, request),
@@ -123,5 +130,6 @@ store::tables! {
     /// All tables of this crate.
     pub TABLES:
         action::Action, reservation::Reservation, flavor::Flavor, group::ServerGroup, user_data::UserData,
-        server::Server, deleted::DeletedServer, ticket::ConsoleTicket, migration::Migration, fence::Fence
+        server::Server, deleted::DeletedServer, ticket::ConsoleTicket, migration::Migration, fence::Fence,
+        firmware_state::FirmwareStateRecord
 }

@@ -269,6 +269,22 @@ impl Migration {
         [("cores", self.extra.0), ("ram", self.extra.1)].into_iter().filter(|(_, amount)| *amount > 0)
     }
 
+    /// The transaction that releases a batch of its claims; `None` if the rest fits beside other changes. A step repeats
+    /// this before the commit that releases or settles the migration, because each local volume has a claim.
+    pub fn release_batch(&self, reader: &Reader<'_>, revision: Revision) -> Result<Option<Txn>, DecodeError> {
+        /// The number of claims that one transaction releases.
+        const BATCH: usize = 32;
+        if self.claims.len() <= BATCH {
+            return Ok(None);
+        }
+        let (mut rest, mut txn) = (self.clone(), Txn::new());
+        for claim in rest.claims.split_off(self.claims.len() - BATCH) {
+            placement::claim::release_guarded(reader, claim, &mut txn)?;
+        }
+        txn.replace(rest.key(), revision, rest.encode());
+        Ok(Some(txn))
+    }
+
     /// Adds the release of its claims to `txn`.
     pub fn release(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         self.claims.drain(..).try_for_each(|claim| placement::claim::release_guarded(reader, claim, txn))

@@ -4,6 +4,7 @@
 
 pub(crate) mod accept;
 mod attach;
+pub(crate) mod bus;
 mod detach;
 
 use coordinator::{StepCx, StepError, Workflow};

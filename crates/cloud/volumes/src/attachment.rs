@@ -1,6 +1,7 @@
 //! Attachments of volumes to servers.
 
 use ::bytes::Bytes;
+use node_spec::hardware::Bus;
 use node_spec::{GuestId, VolumeId};
 use planted::Bug;
 use proto::volume::state::v1 as stored;
@@ -45,6 +46,8 @@ pub struct Attachment {
     pub tag: Option<String>,
     /// The device name that the API shows, such as `/dev/vdb`.
     pub device: String,
+    /// The bus of the guest's disk, fixed until the volume is detached.
+    pub bus: Bus,
     /// Whether the server boots from it.
     pub is_root: bool,
     /// When it was created.
@@ -87,6 +90,7 @@ impl Record for Attachment {
             delete_on_termination: self.delete_on_termination,
             tag: self.tag.clone().unwrap_or_default(),
             device: self.device.clone(),
+            bus: self.bus.encode(),
             is_root: self.is_root,
             since_us: self.since.as_micros(),
             is_new: self.is_new,
@@ -119,6 +123,7 @@ impl Record for Attachment {
             delete_on_termination: stored.delete_on_termination,
             tag: non_empty(stored.tag),
             device: stored.device,
+            bus: Bus::decode(&stored.bus)?,
             is_root: stored.is_root,
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,

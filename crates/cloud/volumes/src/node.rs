@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use images::DiskFormat;
+use node_spec::hardware::Bus;
 use node_spec::{ImageFormat, ImageRef};
 use proto::agent::v1 as wire;
 
@@ -26,7 +27,8 @@ pub fn format_on_node(of: DiskFormat) -> wire::ImageFormat {
     image_format(of).into()
 }
 
-/// A volume as sent to its node, with its type's I/O limits. `fresh` means that it has no data yet.
+/// A volume as sent to its node, with its type's I/O limits. `fresh` means that it has no data yet. The caller
+/// sets the exporter and the bus of an attachment.
 pub fn disk(
     volume: &VolumeRecord,
     limits: BTreeMap<String, u64>,
@@ -58,6 +60,7 @@ pub fn disk(
         exporter: None,
         encryption,
         is_read_only: volume.is_read_only(),
+        bus: Bus::Virtio,
     }
 }
 

@@ -68,19 +68,25 @@ pub(crate) fn rerun_in_namespaces(name: &str, more: &str, prepare: &str) -> bool
 pub(crate) fn hardware_record() -> HardwareRecord {
     HardwareRecord {
         version: 1,
+        io: None,
         machine: "pc-i440fx-7.2".into(),
         processor: DEFAULT_CPU_MODEL.into(),
         cpu_flags: <_>::default(),
+        cpu_layout: <_>::default(),
         slots: BTreeMap::new(),
+        units: BTreeMap::new(),
     }
 }
 
 /// A start of `spec` under TCG, with a config drive and one tap.
 pub(crate) fn plan(spec: &GuestSpec) -> Plan<'_> {
-    let netdevs = vec![Netdev::Tap(fd::TAPS)];
+    let netdevs = vec![Netdev::Tap { queues: vec![fd::TAPS], vhost: Vec::new() }];
     Plan {
+        firmware: <_>::default(),
         rescue: None,
         awaits_memory: false,
+        passthrough: Vec::new(),
+        file_io: BTreeMap::new(),
         spec,
         wanted: Hardware::default(),
         run: Run(7),

@@ -3,7 +3,15 @@
 //! It is sent and stored as Nova image properties. Only non-default values are included, and a node rejects unknown
 //! properties, so a guest never runs without a requested feature.
 
+mod io;
+
 use std::collections::BTreeMap;
+
+pub use io::{IoRequest, Pointer};
+
+use crate::security::{self, Security};
+
+use crate::cpu_layout::CpuRequest;
 
 /// Hardware properties: name and value.
 pub type Properties = BTreeMap<String, String>;
@@ -47,7 +55,7 @@ choice! {
     Firmware {
         /// PC BIOS.
         Bios = "bios",
-        /// UEFI, without Secure Boot.
+        /// UEFI.
         Uefi = "uefi",
     }
 }
@@ -65,6 +73,29 @@ choice! {
         Sata = "sata",
         /// A USB 3 controller.
         Usb = "usb",
+    }
+}
+
+impl Bus {
+    /// Parses the value of the field `key`, ignoring case and surrounding whitespace.
+    ///
+    /// # Errors
+    /// A message that names the field and its allowed values.
+    pub fn parse(key: &str, value: &str) -> Result<Bus, String> {
+        parse_choice(key, &value.trim().to_ascii_lowercase())
+    }
+
+    /// Its value in messages, which is empty for virtio.
+    pub fn encode(self) -> String {
+        if self == Bus::Virtio { String::new() } else { self.word().to_owned() }
+    }
+
+    /// Reverses [`Bus::encode`].
+    ///
+    /// # Errors
+    /// If the bus is unknown.
+    pub fn decode(value: &str) -> Result<Bus, String> {
+        if value.is_empty() { Ok(Bus::Virtio) } else { parse_choice("the bus of a volume", value) }
     }
 }
 
@@ -145,6 +176,12 @@ pub struct Hardware {
     pub config_drive: bool,
     /// Whether it has an HPET; `None`: yes, except on Windows, whose clock drifts with one.
     pub hpet: Option<bool>,
+    /// Its CPU topology and address width.
+    pub cpu: CpuRequest,
+    /// Its TPM and Secure Boot.
+    pub security: Security,
+    /// Its NIC queues and pointing device.
+    pub io: IoRequest,
 }
 
 const FIRMWARE: &str = "hw_firmware_type";
@@ -162,8 +199,23 @@ const HPET: &str = "hw_time_hpet";
 
 impl Hardware {
     /// The supported properties.
-    pub const PROPERTIES: [&str; 12] =
-        [FIRMWARE, MACHINE, DISK_BUS, CD_BUS, SCSI, NIC, SCREEN, AGENT, OS, HIDDEN, CONFIG_DRIVE, HPET];
+    pub const PROPERTIES: [&str; 15] = [
+        FIRMWARE,
+        MACHINE,
+        DISK_BUS,
+        CD_BUS,
+        SCSI,
+        NIC,
+        SCREEN,
+        AGENT,
+        OS,
+        HIDDEN,
+        CONFIG_DRIVE,
+        HPET,
+        io::MULTIQUEUE,
+        io::POINTER_MODEL,
+        io::INPUT_BUS,
+    ];
 
     /// The allowed values of a property, the default first. Empty if they cannot be enumerated.
     pub fn choices(property: &str) -> Vec<&'static str> {
@@ -178,6 +230,7 @@ impl Hardware {
             SCREEN => of::<Screen>(),
             AGENT | HIDDEN | HPET => vec!["false", "true"],
             OS => vec!["linux", "windows"],
+            io::MULTIQUEUE | io::POINTER_MODEL | io::INPUT_BUS => IoRequest::choices(property),
             CONFIG_DRIVE => vec!["optional", "mandatory"],
             _ => Vec::new(),
         }
@@ -206,8 +259,17 @@ impl Hardware {
                 CONFIG_DRIVE if value == "optional" => found.config_drive = false,
                 CONFIG_DRIVE => return Err(format!("{key} cannot be '{value}': it is mandatory or optional")),
                 HPET => found.hpet = Some(is_true(value)),
+                security::TPM_VERSION | security::TPM_MODEL | security::SECURE_BOOT => {
+                    found.security.set(key, value)?
+                }
+                io::MULTIQUEUE | io::POINTER_MODEL | io::INPUT_BUS => found.io.set(key, value)?,
+                name if CpuRequest::has_property(name) => found.cpu.set(name, value)?,
+                _ if crate::numa::is_image_property(key) => {}
                 _ => return Err(format!("{key} is not supported")),
             }
+        }
+        if found.io.multiqueue == Some(true) && found.nic != NicModel::Virtio {
+            return Err(format!("{} needs {NIC} virtio, not {}", io::MULTIQUEUE, found.nic.word()));
         }
         let buses = [(DISK_BUS, Some(found.disk_bus)), (CD_BUS, found.cd_bus)];
         let ide = buses.into_iter().find(|(_, bus)| *bus == Some(Bus::Ide));
@@ -238,7 +300,12 @@ impl Hardware {
             mark(CONFIG_DRIVE, self.config_drive, "mandatory"),
             self.hpet.map(|hpet| (HPET.to_owned(), hpet.to_string())),
         ];
-        all.into_iter().flatten().collect()
+        all.into_iter()
+            .flatten()
+            .chain(self.cpu.properties())
+            .chain(self.security.properties())
+            .chain(self.io.properties())
+            .collect()
     }
 
     /// The os-traits of a node that supports all of this hardware.
@@ -247,7 +314,8 @@ impl Hardware {
             T::all().map(move |(_, word)| format!("COMPUTE_{group}_{}", word.to_ascii_uppercase()))
         }
         let firmware = of::<Firmware>("FIRMWARE").chain(of::<Screen>("GRAPHICS_MODEL"));
-        firmware.chain(of::<Bus>("STORAGE_BUS")).chain(of::<NicModel>("NET_VIF_MODEL"))
+        let security = security::TPM_TRAITS.into_iter().chain([security::SECURE_BOOT_TRAIT]).map(str::to_owned);
+        firmware.chain(security).chain(of::<Bus>("STORAGE_BUS")).chain(of::<NicModel>("NET_VIF_MODEL"))
     }
 
     /// Whether its machine type is q35 (PCI Express).

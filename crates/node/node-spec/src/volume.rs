@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proto::agent::v1 as message;
 
 use crate::guest::ImageRef;
+use crate::hardware::Bus;
 use crate::ids::VolumeId;
 use crate::message::{DecodeError, Result, bytes, id};
 
@@ -39,6 +40,8 @@ pub struct Volume {
     pub encryption: Option<Encryption>,
     /// Whether it is read-only for the guest.
     pub is_read_only: bool,
+    /// The bus of its disk. Only a boot volume can be on another bus than virtio or SCSI.
+    pub bus: Bus,
 }
 
 /// A volume's encryption parameters. The key is sent with each command and never logged.
@@ -141,6 +144,7 @@ impl From<&Volume> for message::Volume {
                 encrypts_source: encryption.encrypts_source,
             }),
             is_read_only: volume.is_read_only,
+            bus: volume.bus.encode(),
         }
     }
 }
@@ -199,6 +203,7 @@ impl TryFrom<message::Volume> for Volume {
                 .encryption
                 .map(|encryption| Encryption { bits: encryption.bits, encrypts_source: encryption.encrypts_source }),
             is_read_only: volume.is_read_only,
+            bus: Bus::decode(&volume.bus).map_err(DecodeError)?,
         })
     }
 }

@@ -23,6 +23,7 @@ use crate::commands::{
 };
 use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
 use crate::error::{Context, Result, qmp_error};
+use crate::file_io::{DiskIo, FileIo};
 use crate::monitor::CommandError;
 use crate::qmp::Event;
 use crate::running::Running;
@@ -63,6 +64,8 @@ pub struct AttachOptions {
     pub limits: Option<Value>,
     /// Whether the guest may only read it.
     pub is_read_only: bool,
+    /// The access to its file, if it is local; `None`: QEMU's defaults.
+    pub disk_io: Option<DiskIo>,
 }
 
 impl Running {
@@ -76,6 +79,21 @@ impl Running {
             return Ok(AttachState::ForceDetached);
         }
         Ok(AttachState::Attached(disk.image.virtual_size))
+    }
+
+    /// The names of the block nodes that the guest's disks refer to.
+    pub async fn attached_nodes(&self) -> Result<BTreeSet<String>> {
+        let disks =
+            self.execute(QueryBlock).await.map_err(|error| qmp_error("cannot query the guest's disks", error))?;
+        Ok(disks.into_iter().filter_map(|disk| Some(disk.inserted?.node_name)).collect())
+    }
+
+    /// Plugs in the disk controller with this `-device` value, unless the guest has it.
+    pub async fn ensure_controller(&self, device: &str) -> Result<()> {
+        match self.execute(DeviceAdd(qmp::device(device))).await {
+            Err(CommandError::Refused(text)) if text.contains("Duplicate device ID") => Ok(()),
+            added => added.map(drop).context("cannot plug in the SCSI controller"),
+        }
     }
 
     /// The PCI slots that are in use.
@@ -94,7 +112,11 @@ impl Running {
 
     /// Opens the data of an unattached volume in QEMU. The guest does not see it yet.
     pub async fn open(&self, drive: Drive, data: VolumeData, options: AttachOptions) -> Result<()> {
-        let AttachOptions { secret, ceph_key, limits, is_read_only } = options;
+        let AttachOptions { secret, ceph_key, limits, is_read_only, disk_io } = options;
+        let file_io = match &data {
+            VolumeData::File(file) => disk_io.map(|mode| FileIo::prepare(file, mode)),
+            VolumeData::Pool(_) | VolumeData::Nbd(..) => None,
+        };
         let filters = Filters { is_encrypted: secret.is_some(), is_limited: limits.is_some(), is_read_only };
         let opened = async {
             if let Some(key) = ceph_key {
@@ -122,7 +144,10 @@ impl Running {
             if let Some(limits) = limits {
                 self.execute(ObjectAdd(limits)).await?;
             }
-            for layer in drive.layers(&source, filters) {
+            for mut layer in drive.layers(&source, filters) {
+                if let Some(file_io) = file_io {
+                    file_io.apply(&mut layer);
+                }
                 self.execute(BlockdevAdd(layer)).await?;
             }
             Ok::<_, CommandError>(())
@@ -130,9 +155,9 @@ impl Running {
         opened.await.context("cannot open the volume")
     }
 
-    /// Plugs in a volume that QEMU has opened.
-    pub async fn insert(&self, drive: Drive, address: &str) -> Result<()> {
-        self.execute(DeviceAdd(qmp::device(&drive.disk(address)))).await.map(drop).context("cannot plug in the volume")
+    /// Plugs in the disk with this `-device` value, for a volume that QEMU has opened.
+    pub async fn insert(&self, disk: &str) -> Result<()> {
+        self.execute(DeviceAdd(qmp::device(disk))).await.map(drop).context("cannot plug in the volume")
     }
 
     /// The name and size of the top block node of an open volume.

@@ -4,9 +4,6 @@
 //! the volume is encrypted, and a throttle node if it has limits. The guest's disk refers only to the top node, so the
 //! nodes below can be replaced while the guest runs. That is how a volume is force-detached from a guest OS that does
 //! not release it: the top is redirected to a node that fails all I/O.
-//!
-//! The disk is always virtio, regardless of the root disk's bus: no other bus supports hot-plug on every machine type,
-//! and clients look for volumes under the names that guests assign to virtio disks.
 
 use std::collections::BTreeMap;
 
@@ -158,7 +155,7 @@ impl Drive {
 
     /// Its block nodes, in the order in which they are added.
     pub fn layers(self, source: &Source, filters: Filters) -> Vec<Value> {
-        let [slow, clear, data, file] = self.data();
+        let [_, _, data, file] = self.data();
         let mut layers = match source {
             Source::Set(set) => vec![
                 json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "discard": "unmap"}),
@@ -181,11 +178,31 @@ impl Drive {
                 json!({"driver": "raw", "node-name": data, "file": file, "discard": "unmap"}),
             ],
         };
-        let mut last = data;
+        layers.extend(self.filters(filters));
+        layers
+    }
+
+    /// Its LUKS node, on the child with this name.
+    pub fn clear_over(self, node: &str) -> Value {
+        json!({"driver": "luks", "node-name": self.clear(), "key-secret": self.secret(), "file": node, "discard": "unmap"})
+    }
+
+    /// The block node from which a live migration reads its ciphertext.
+    pub fn branch(self) -> String {
+        self.node("branch")
+    }
+
+    /// Whether a block node is the [branch](Self::branch) of a volume.
+    pub fn is_branch(node: &str) -> bool {
+        node.ends_with("-branch")
+    }
+
+    /// Its block nodes above the data, in the order in which they are added. The last is the top.
+    pub fn filters(self, filters: Filters) -> Vec<Value> {
+        let [slow, clear, mut last, _] = self.data();
+        let mut layers = Vec::new();
         if filters.is_encrypted {
-            layers.push(json!({
-                "driver": "luks", "node-name": clear, "key-secret": self.secret(), "file": last, "discard": "unmap",
-            }));
+            layers.push(self.clear_over(&last));
             last = clear;
         }
         if filters.is_limited {
@@ -218,7 +235,17 @@ impl Drive {
         json!({"driver": "raw", "node-name": self.top(), "file": node, "discard": "unmap"})
     }
 
-    /// The `-device` value of the disk at `address`.
+    /// The `-device` options of the disk on an IDE, SATA or USB bus, whose serial numbers are short.
+    pub fn short_serial_options(self) -> String {
+        format!("drive={},id={},serial={}", self.top(), self.device(), &self.0.to_string()[..SERIAL_CHARS])
+    }
+
+    /// The same for a SCSI disk. udev names it after `device_id`, whose default has only 20 characters.
+    pub fn scsi_options(self) -> String {
+        format!("drive={},id={},serial={id},device_id={id}", self.top(), self.device(), id = self.0)
+    }
+
+    /// The `-device` value of the virtio disk at `address`.
     pub fn disk(self, address: &str) -> String {
         format!("virtio-blk-pci,drive={},id={},serial={},{address}", self.top(), self.device(), self.0)
     }

@@ -26,8 +26,8 @@ use crate::process::{Exit, Process};
 use crate::qmp;
 use crate::qmp::{Event, Line, Shutdown};
 
-/// The maximum line length. The longest responses to our queries are a few KiB.
-const LINE_BYTES_MAX: usize = 1 << 20;
+/// The maximum line length. With 250 volumes, the list of block nodes or their counters has about 1 MiB.
+const LINE_BYTES_MAX: usize = 4 << 20;
 const COMMANDS_WAITING_MAX: usize = 16;
 const EVENTS_WAITING_MAX: usize = 64;
 const RECONNECT_AFTER: Duration = Duration::from_millis(300);

@@ -18,7 +18,7 @@ const SECTOR_BYTES: u64 = 512;
 /// How long an unanswered query prevents further ones. They would pile up before the agent's other commands.
 const UNANSWERED_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Bounds of the lists that a QEMU process, which its guest may have compromised, reports.
-const DISKS_MAX: usize = 64;
+const DISKS_MAX: usize = 256;
 const VCPUS_MAX: usize = 1024;
 /// The device ids of a guest's disks, other than volumes.
 const OWN_DISKS: [&str; 4] = ["root", "rescue", "cd", "config-drive"];

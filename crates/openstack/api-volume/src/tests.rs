@@ -191,6 +191,7 @@ impl Cloud {
             delete_on_termination: false,
             tag: None,
             device: "/dev/vdb".into(),
+            bus: <_>::default(),
             is_root: false,
             since: self.world.wall(),
             is_new: false,

@@ -1,6 +1,6 @@
 //! The cases, and their names.
 
-use super::{Change, Data, Wide};
+use super::{Change, Data, DedicatedCase, ManyVolumes, Wide};
 
 /// A case to sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,12 +124,18 @@ pub enum Script {
     Data(Data),
     /// A reservation or a node's report exceeds one transaction.
     Wide(Wide),
+    /// A server has dedicated CPUs.
+    Dedicated(DedicatedCase),
+    /// A server's volumes exceed one transaction.
+    ManyVolumes(ManyVolumes),
 }
 
 impl Script {
-    /// All scripts.
+    /// All scripts that are swept.
     pub fn all() -> impl Iterator<Item = Script> {
         let all = Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change));
+        let all = all.chain([Script::ManyVolumes(ManyVolumes::Live)]);
+        let all = all.chain(DedicatedCase::ALL.map(Script::Dedicated));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -197,6 +203,8 @@ impl Script {
         match self {
             Script::Change(change) => change.name(),
             Script::Data(data) => data.name(),
+            Script::ManyVolumes(many) => many.name(),
+            Script::Dedicated(case) => case.name(),
             Script::Wide(wide) => wide.name(),
             Script::Boot => "boot",
             Script::BootWithoutCapacity => "boot-without-room",

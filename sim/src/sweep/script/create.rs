@@ -23,6 +23,10 @@ pub(super) enum ServerVariant {
     OnVolumes,
     /// It has a copy of the only snapshot.
     OnSnapshot,
+    /// It has a TPM.
+    WithTpm,
+    /// It has an empty SCSI volume.
+    WithScsiVolume,
 }
 
 pub(super) async fn create(cell: &Cell, oracle: &Mutex<Oracle>, name: &str) {
@@ -50,9 +54,11 @@ pub(super) async fn create_with(cell: &Cell, oracle: &Mutex<Oracle>, name: &str,
                 let cx = cx(&control, &request);
                 let new = match kind {
                     ServerVariant::Plain => new,
+                    ServerVariant::WithTpm => NewServer { flavor: super::firmware::FLAVOR.to_owned(), ..new },
                     ServerVariant::Wide => NewServer { nics: wide(&control, OWN_PORTS, AUTO_PORTS).await?, ..new },
                     ServerVariant::AntiAffinity(other) => constrained(&control, &cx, new, other).await?,
                     ServerVariant::OnVolumes => NewServer { volumes: disks::of_new_server(), ..new },
+                    ServerVariant::WithScsiVolume => NewServer { volumes: disks::on_scsi(), ..new },
                     ServerVariant::OnSnapshot => NewServer { volumes: disks::of_snapshot(&control).await?, ..new },
                 };
                 control.servers.create(&cx, &caller(), &new).await

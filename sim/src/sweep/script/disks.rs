@@ -30,7 +30,7 @@ const COPYING: Duration = Duration::from_secs(2);
 /// The second volume type.
 const OTHER_TYPE: &str = "other";
 /// A pool.
-const POOL: &str = "fast";
+pub(super) const POOL: &str = "fast";
 /// How long hosts stay unreachable: longer than any operation waits that can proceed without them.
 const OUTAGE: Duration = Duration::from_secs(90);
 /// The volume's size before and after it is extended.
@@ -76,14 +76,21 @@ pub(super) fn of_new_server() -> Vec<VolumeRequest> {
         delete_on_termination: true,
         tag: None,
         device: None,
+        bus: None,
     };
     vec![volume(Some(IMAGE)), volume(None)]
+}
+
+/// An empty SCSI disk.
+pub(super) fn on_scsi() -> Vec<VolumeRequest> {
+    let empty = of_new_server().into_iter().filter(|volume| !volume.is_root);
+    empty.map(|volume| VolumeRequest { bus: Some("scsi".to_owned()), ..volume }).collect()
 }
 
 /// A disk that starts from the only snapshot.
 pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>, AcceptError> {
     let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB) };
-    Ok(vec![VolumeRequest { source, is_root: false, delete_on_termination: true, tag: None, device: None }])
+    Ok(vec![VolumeRequest { source, is_root: false, delete_on_termination: true, tag: None, device: None, bus: None }])
 }
 
 async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
@@ -128,7 +135,7 @@ pub(super) async fn create_for_retype(cell: &Cell, is_in_pool: bool) {
     cell.exec.note("operator", "create a volume type", &format!("{:?}", answer.await));
 }
 
-async fn configure_pool(cell: &Cell) {
+pub(super) async fn configure_pool(cell: &Cell) {
     let answer = cell.ask(|control| {
         Box::pin(async move {
             let slot = Slot { key: keys::POOLS.spec().name.to_owned(), scope: Scope::Cell };
@@ -169,12 +176,14 @@ async fn create_in(cell: &Cell, pool: Option<&'static str>) {
     record(cell, (VOLUME, GIB), pool).await;
 }
 
-async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'static str>) {
+/// Creates a volume with this id and size.
+pub(super) async fn record(cell: &Cell, (id, gib): (&str, u64), pool: Option<&'static str>) {
+    let id: VolumeId = id.parse().expect("a script's ids are UUIDs");
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             let now = control.ring.world().wall();
             let volume = VolumeRecord {
-                id: id.parse::<VolumeId>().expect("the constant is a UUID"),
+                id,
                 project: PROJECT.parse().expect("a plain word is an id"),
                 user: caller().user_id,
                 name: "disk".into(),

@@ -11,7 +11,7 @@ use node_spec::Power;
 use node_spec::commands::Level;
 use placement::claim::Manifest;
 use placement::provider::DISK_GB;
-use placement::{Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, Holder, Node};
+use placement::{Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, GroupAllocation, Holder, Node};
 use planted::Bug;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::MigrateOperationState;
@@ -32,6 +32,8 @@ use super::{MigrationRecords, migrated_volumes, precheck};
 
 /// Transaction operations that one more volume may need.
 const VOLUME_OPERATIONS: usize = 12;
+/// The number of volumes whose capacity one transaction claims.
+const CLAIMS_PER_COMMIT: usize = 16;
 /// The size of the key that authenticates a transfer between two nodes.
 const KEY_BYTES: usize = 32;
 
@@ -105,6 +107,9 @@ impl UndoableStep<MigrateOperationState> for Claim {
             let migration = &mut records.migration;
             migration.stale_copy.take_if(|stale_copy| !is_revert && stale_copy.node == state.from);
             if !is_revert && migration.stale_copy.is_none() {
+                if let Some(batch) = migration.release_batch(reader, records.revision)? {
+                    return Ok(Advance::Again(batch));
+                }
                 migration.release(reader, &mut txn)?;
                 migration.destination = None;
             }
@@ -230,7 +235,9 @@ impl Claim {
                 if state.from == state.to { extra_resources(&records.server, &next) } else { next.resources() };
             let mut manifest = Manifest::new(reader);
             let takes = manifest.divide(node.provider, &needed).map_err(claim_error)?;
-            claim_for_migration(&mut manifest, &mut records.migration, None, takes).map_err(claim_error)?;
+            // Also on the same node, the groups are claimed in full: the new ones may need other parts.
+            let groups = manifest.select(node.provider, &next.request_groups(reader)).map_err(claim_error)?;
+            claim_for_migration(&mut manifest, &mut records.migration, None, (takes, groups)).map_err(claim_error)?;
             txn.merge(manifest.finish());
             records.migration.destination = Some(node.name);
         }
@@ -261,6 +268,10 @@ impl Claim {
         let (name, unsuitable) = (&node.name, |why: String| Err(PlacementError::Unsuitable(why)));
         reach::require_level(reader, name, Level::Migrations).map_err(PlacementError::Unsuitable)?;
         volumes.iter().try_for_each(|volume| allocation::check_node(reader, node, volume)).map_err(allocation_error)?;
+        let (hardware, flavor) = (&records.server.content.hardware, &records.migration.new_flavor);
+        if let Some(why) = servers::cpu::obstacle(hardware, flavor, node).filter(|_| !records.is_revert()) {
+            return unsuitable(why);
+        }
         let earlier = Migration::of(reader, records.server.id).map_err(damaged)?;
         if earlier.iter().any(|(it, _)| it.stale_copy.as_ref().is_some_and(|stale_copy| stale_copy.node == *name)) {
             let why = format!("an earlier copy of the server is still on {name}");
@@ -283,14 +294,17 @@ impl Claim {
         let facts = source.map(|(source, _)| source.facts).unwrap_or_default();
         // A guest with host CPU passthrough needs the same CPU model.
         let has_own = facts.get("processor").is_some_and(|processor| processor == "host");
-        let alike = ["acceleration"].into_iter().chain(has_own.then_some("cpu_model"));
+        // Release 0.1.0 reports no vendor.
+        let vendor = Some(node_spec::cpu_model::VENDOR_FACT)
+            .filter(|fact| facts.contains_key(*fact) && node.facts.contains_key(*fact));
+        let alike = ["acceleration"].into_iter().chain(vendor).chain(has_own.then_some("cpu_model"));
         match alike.into_iter().find(|fact| facts.get(*fact) != node.facts.get(*fact)) {
             Some(fact) => unsuitable(format!("{name} has a different {fact} than the server's host")),
             None => Ok(()),
         }
     }
 
-    /// Claims capacity for the volumes that migrate with the server. Without a source node, it allocates them instead
+    /// Claims capacity for the next batch of volumes that migrate with the server. Without a source node, it allocates them instead
     /// and assigns new attachment epochs.
     fn for_volumes(
         &self,
@@ -323,20 +337,22 @@ impl Claim {
             });
         }
         let mut manifest = Manifest::new(reader);
-        for id in migrated_volumes(state) {
+        let mut unclaimed = migrated_volumes(state);
+        unclaimed.retain(|id| !records.migration.claims.contains(&records.migration.consumer_for(*id)));
+        for &id in unclaimed.iter().take(CLAIMS_PER_COMMIT) {
             let (volume, _) =
                 reader.get::<VolumeRecord>(&id)?.ok_or_else(|| StepError::fatal("a volume no longer exists"))?;
-            if !records.migration.claims.contains(&records.migration.consumer_for(id)) {
-                let takes = manifest.divide(node.provider, &[(DISK_GB.to_owned(), volume.gib)].into());
-                let consumer = Some(records.migration.consumer_for(id));
-                takes
-                    .and_then(|takes| claim_for_migration(&mut manifest, &mut records.migration, consumer, takes))
-                    .map_err(|error| again(&error))?;
-            }
+            let takes = manifest.divide(node.provider, &[(DISK_GB.to_owned(), volume.gib)].into());
+            let consumer = Some(records.migration.consumer_for(id));
+            takes
+                .and_then(|takes| {
+                    claim_for_migration(&mut manifest, &mut records.migration, consumer, (takes, Vec::new()))
+                })
+                .map_err(|error| again(&error))?;
         }
         txn.merge(manifest.finish());
         records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn)?;
-        Ok(Advance::Done(txn))
+        Ok(if unclaimed.len() > CLAIMS_PER_COMMIT { Advance::Again(txn) } else { Advance::Done(txn) })
     }
 }
 
@@ -399,12 +415,12 @@ fn claim_for_migration(
     manifest: &mut Manifest<'_>,
     migration: &mut Migration,
     consumer: Option<ConsumerId>,
-    takes: Allocations,
+    (takes, groups): (Allocations, Vec<GroupAllocation>),
 ) -> Result<(), ClaimError> {
     let consumer = consumer.unwrap_or(migration.consumer());
     let (project, user, kind) = (migration.project.to_string(), migration.user.clone(), CONSUMER.to_owned());
     migration.claims.push(consumer);
-    manifest.take(&CapacityClaim {
+    let claim = CapacityClaim {
         consumer,
         holder: Holder::Consumer,
         allocations: takes,
@@ -412,8 +428,10 @@ fn claim_for_migration(
         user,
         consumer_type: kind,
         changes: 0,
+        groups: Vec::new(),
         client_updated: None,
-    })
+    };
+    manifest.take(&claim.with_groups(groups))
 }
 
 /// Adds to `txn` that the next batch of a server's volumes whose epoch `is_due` is attached on `node` with

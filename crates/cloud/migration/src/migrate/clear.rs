@@ -57,6 +57,11 @@ impl Step<()> for Release {
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (migration, revision) = super::migration(cx).await?;
         let released = cx.view.read(|reader| {
+            if migration.stage.is_over()
+                && let Some(txn) = migration.release_batch(reader, revision)?
+            {
+                return Ok(Advance::Again(txn));
+            }
             let (mut txn, server) = (Txn::new(), Server::key_of(&migration.server));
             let mut cleared = Migration { stale_copy: None, ..migration.clone() };
             // The server's deletion has left the migration's record to this operation.

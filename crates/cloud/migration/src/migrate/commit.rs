@@ -36,6 +36,13 @@ impl Step<MigrateOperationState> for Commit {
         let part = cx.view.read(|reader| {
             let records = MigrationRecords::of(cx, reader)?;
             if state.is_aborted() {
+                // Without a stale copy, the conclusion releases the claims on the destination.
+                if !records.is_revert()
+                    && records.migration.stale_copy.is_none()
+                    && let Some(txn) = records.migration.release_batch(reader, records.revision)?
+                {
+                    return Ok(Some(txn));
+                }
                 return restore_volumes(&self.0, cx, reader, &records);
             }
             let zone = reader.get::<Node>(&state.to)?.map(|(node, _)| node.zone).unwrap_or_default();

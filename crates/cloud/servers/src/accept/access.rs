@@ -65,6 +65,10 @@ pub(crate) fn project_of(caller: &Caller) -> Result<ProjectId, AcceptError> {
     caller.project().cloned().map_err(|error| AcceptError::Forbidden(error.to_string()))
 }
 
+/// The number of volumes and ports that get a precondition of their own: all ports, and the 16 volumes that a server can
+/// have while release 0.1.0 accepts requests.
+const GUARDED_SUBJECTS_MAX: usize = 32;
+
 /// The subjects of operations that would change a server's devices: its volumes and ports.
 pub fn attached_subjects(reader: &Reader<'_>, server: &Server) -> Result<Vec<String>, DecodeError> {
     let id = server.id.to_string();
@@ -77,8 +81,12 @@ pub fn attached_subjects(reader: &Reader<'_>, server: &Server) -> Result<Vec<Str
 }
 
 /// Makes `txn` conditional on no operation running on a server's volumes and ports; fails if one is running.
+///
+/// `txn` must replace the server's record. That guards the volumes beyond `GUARDED_SUBJECTS_MAX`, because a request to
+/// attach, detach or extend a volume writes the record too.
 pub fn require_attachments_idle(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
-    for part in attached_subjects(reader, server)? {
+    // Ports are listed last, and each needs its precondition.
+    for (number, part) in attached_subjects(reader, server)?.into_iter().rev().enumerate() {
         if reader.entry(&busy_key(&part)).is_some() {
             let text = format!(
                 "An operation is in progress on the volume or port {part} of the server; try again when it has \
@@ -86,7 +94,9 @@ pub fn require_attachments_idle(reader: &Reader<'_>, server: &Server, txn: &mut 
             );
             return Err(AcceptError::Conflict(text));
         }
-        txn.absent(busy_key(&part));
+        if number < GUARDED_SUBJECTS_MAX {
+            txn.absent(busy_key(&part));
+        }
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use auth::Caller;
 use images::Image;
+use node_spec::hardware::Bus;
 use placement::node::has_zone;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
@@ -11,8 +12,10 @@ use volumes::{Attachment, AttachmentId, NewVolume, Phase, ResourceKind, VolumeId
 
 use super::request::{NewServer, VolumeRequest, VolumeSource};
 use crate::accept::error::AcceptError;
+use crate::flavor::Flavor;
 use crate::server::Server;
-use crate::volume::accept::{available_volume, device};
+use crate::volume::accept::available_volume;
+use crate::volume::bus::{self, VolumeSlots};
 
 /// A server's initial volumes are placed with it, and one transaction fits this many.
 const VOLUMES_MAX: usize = 8;
@@ -20,7 +23,12 @@ const VOLUMES_MAX: usize = 8;
 /// Rejects requests that are invalid regardless of the cell's state.
 pub(super) fn check(new: &NewServer) -> Result<(), AcceptError> {
     if new.volumes.len() > VOLUMES_MAX {
-        return Err(AcceptError::Invalid(format!("A server can be created with at most {VOLUMES_MAX} volumes.")));
+        return Err(AcceptError::Invalid(format!(
+            "A server can be created with at most {VOLUMES_MAX} volumes. Attach the others when it is active."
+        )));
+    }
+    for volume in &new.volumes {
+        bus::parse(volume.bus.as_deref(), volume.is_root)?;
     }
     let is_existing = |volume: &VolumeRequest| matches!(volume.source, VolumeSource::Existing(_));
     if new.max_count > 1 && new.volumes.iter().any(is_existing) {
@@ -29,8 +37,33 @@ pub(super) fn check(new: &NewServer) -> Result<(), AcceptError> {
     Ok(())
 }
 
-/// The image properties of a server's boot volume.
+/// Rejects a flavor that overrides the `disk_bus` of the boot disk's mapping.
+pub(super) fn check_root_bus(new: &NewServer, flavor: &Flavor) -> Result<(), AcceptError> {
+    let root = new.volumes.iter().find(|volume| volume.is_root);
+    let requested = bus::parse(root.map_or(&new.disk.bus, |root| &root.bus).as_deref(), true)?;
+    let Some((requested, spec)) = requested.zip(flavor.extra_specs.get("hw:disk_bus")) else { return Ok(()) };
+    if Bus::parse("hw:disk_bus", spec) == Ok(requested) {
+        return Ok(());
+    }
+    Err(AcceptError::Invalid(format!(
+        "The disk_bus {} conflicts with the extra spec hw:disk_bus={spec} of the flavor. Omit disk_bus, or choose \
+         another flavor.",
+        requested.word()
+    )))
+}
+
+/// The image properties of a server's boot volume, with the bus of its mapping.
 pub(super) fn root_properties(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    root: &VolumeRequest,
+) -> Result<BTreeMap<String, String>, AcceptError> {
+    let mut properties = source_properties(reader, caller, root)?;
+    properties.extend(root.bus.clone().map(|value| (bus::PROPERTY.to_owned(), value)));
+    Ok(properties)
+}
+
+fn source_properties(
     reader: &Reader<'_>,
     caller: &Caller,
     root: &VolumeRequest,
@@ -114,6 +147,15 @@ pub(super) fn assign_volumes(
             (Some(_), _) => {}
             (None, _) => host = source,
         }
+        let slots = VolumeSlots::of(reader, server, &attachments);
+        let bus = slots.bus(bus::parse(request.bus.as_deref(), request.is_root)?, request.is_root)?;
+        if matches!(bus, Bus::Ide | Bus::Sata) && volume.is_read_only() {
+            return Err(AcceptError::Invalid(format!(
+                "The volume {} is read-only, which the disk_bus {} does not support. Use virtio or scsi.",
+                volume.id,
+                bus.word()
+            )));
+        }
         let attachment = Attachment {
             volume: volume.id,
             id: AttachmentId::random(cx.world()),
@@ -121,7 +163,8 @@ pub(super) fn assign_volumes(
             phase: Phase::Attaching,
             delete_on_termination: request.delete_on_termination,
             tag: request.tag.clone(),
-            device: device(server, request.device.as_deref(), request.is_root, &attachments)?,
+            device: slots.device(bus, request.device.as_deref(), request.is_root)?,
+            bus,
             is_root: request.is_root,
             since: server.created,
             is_new,

@@ -40,6 +40,8 @@ pub struct VolumeRequest {
     pub tag: Option<String>,
     /// The device name that the API shows.
     pub device: Option<String>,
+    /// The disk bus, overriding the server's default.
+    pub bus: Option<String>,
 }
 
 /// The source of a new server's volume.

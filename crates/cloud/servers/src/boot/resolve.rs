@@ -70,6 +70,7 @@ pub(crate) fn resolve(
     let requests: Vec<PortRequest> = nics.iter().map(|nic| nic.port).collect();
     let ids: Vec<networks::GroupId> = groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
     networks::check_requests(reader, &requester, &requests, &ids)?;
+    crate::pci::check(reader, &flavor, &nics)?;
     Ok(ServerParts { flavor, content, key, groups, nics, hints: new.hints.visible_to(reader, caller)? })
 }
 
@@ -94,13 +95,18 @@ fn content(
     new: &NewServer,
     flavor: &Flavor,
 ) -> Result<Content, AcceptError> {
+    disk_requests::check_root_bus(new, flavor)?;
     if let Some(root) = new.volumes.iter().find(|volume| volume.is_root) {
         let properties = disk_requests::root_properties(reader, caller, root)?;
-        return Ok(Content {
+        crate::numa::check(flavor, &properties).map_err(AcceptError::Invalid)?;
+        let content = Content {
             traits: needs::traits_by(&properties),
-            hardware: hardware::of(&properties, &flavor.extra_specs).map_err(AcceptError::Invalid)?,
+            hardware: hardware::of(&properties, &flavor.extra_specs)
+                .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
+                .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
-        });
+        };
+        return hardware::security::admit(reader, (&properties, &flavor.extra_specs), content);
     }
     image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
 }
@@ -142,6 +148,8 @@ pub(crate) fn image(
         )));
     }
     let hardware = hardware::of(&image.properties, &flavor.extra_specs).map_err(invalid)?;
+    let hardware = crate::cpu::complete(reader, hardware, flavor).map_err(invalid)?;
+    crate::numa::check(flavor, &image.properties).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
     if needs::amounts(flavor).next().is_none() {
         return Err(invalid(format!(
@@ -149,7 +157,7 @@ pub(crate) fn image(
             flavor.id
         )));
     }
-    Ok(Content {
+    let content = Content {
         image: image.id.to_string(),
         sha256: content.sha256.to_string(),
         format,
@@ -159,7 +167,8 @@ pub(crate) fn image(
         traits,
         hardware,
         is_flat: false,
-    })
+    };
+    hardware::security::admit(reader, (&image.properties, &flavor.extra_specs), content)
 }
 
 fn nics(reader: &Reader<'_>, requester: &Requester, requested: &NicRequest) -> Result<Vec<Nic>, AcceptError> {

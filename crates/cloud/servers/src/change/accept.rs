@@ -23,6 +23,7 @@ use crate::operation::{CHANGE, SHELVE};
 use crate::server::{Access, Content, Server, Task, VmState};
 use crate::user_data::{File, UserData};
 use crate::volume::accept::attached_to;
+use crate::volume::bus;
 
 /// An action on a server on its host, other than starting or stopping it.
 #[derive(Clone, Debug, PartialEq)]
@@ -143,6 +144,11 @@ impl Servers {
                     txn.create(image.key(), image.encode());
                     (server.shelved_image, input.image) = (Some(image.id), bytes(image.id.as_uuid()));
                 }
+                ServerChange::Suspend if crate::pci::has_devices(reader, &server) => {
+                    return Err(AcceptError::Conflict(format!(
+                        "Cannot '{name}' instance {id}: the state of its PCI devices cannot be saved. Stop or shelve it."
+                    )));
+                }
                 ServerChange::Shelve
                 | ServerChange::Unrescue
                 | ServerChange::Suspend
@@ -164,6 +170,20 @@ impl Servers {
 pub(crate) fn root_volume(reader: &Reader<'_>, server: &Server) -> Result<Option<VolumeRecord>, AcceptError> {
     let root = attached_to(reader, server)?.into_iter().find(|attachment| attachment.is_root);
     Ok(root.map(|root| reader.get::<VolumeRecord>(&root.volume)).transpose()?.flatten().map(|(volume, _)| volume))
+}
+
+/// Rejects an image that needs the boot volume on another bus. An attached volume does not change its bus.
+fn check_root_bus(reader: &Reader<'_>, server: &Server, content: &Content) -> Result<(), AcceptError> {
+    let wanted = bus::of_root(&content.hardware);
+    let is_changed = content.hardware.contains_key(bus::PROPERTY) && wanted != bus::of_root(&server.content.hardware);
+    match attached_to(reader, server)?.into_iter().find(|it| it.is_root && is_changed && it.bus != wanted) {
+        Some(root) => Err(AcceptError::Invalid(format!(
+            "The image has hw_disk_bus={}, but the boot volume is attached to the {} bus. Create a new server instead.",
+            wanted.word(),
+            root.bus.word()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Puts the new disk's initial content into `input`. Returns it too if the disk is the server's own, not a volume.
@@ -192,6 +212,7 @@ fn new_disk(
     }
     let content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
     check_host(reader, server, &content)?;
+    check_root_bus(reader, server, &content)?;
     input.properties = reader.get::<Image>(&content.image)?.map(|(image, _)| image.properties).unwrap_or_default();
     input.properties.insert("image_id".to_owned(), content.image.clone());
     input.content = Some(content.to_stored());
@@ -200,7 +221,18 @@ fn new_disk(
 
 /// Rejects an image that requires traits that the server's host lacks.
 fn check_host(reader: &Reader<'_>, server: &Server, content: &Content) -> Result<(), AcceptError> {
+    if crate::numa::NumaLayout::of(&server.flavor, &content.hardware).ok().flatten() != server.numa_layout() {
+        return Err(AcceptError::Invalid(
+            "The image requests other NUMA nodes, CPUs or pages than the server has. Create a new server instead."
+                .into(),
+        ));
+    }
     let node = server.node.as_deref().unwrap_or_default();
+    let obstacle = |(node, _): (placement::Node, _)| crate::cpu::obstacle(&content.hardware, &server.flavor, &node);
+    if reader.get::<placement::Node>(&node)?.and_then(obstacle).is_some() {
+        let text = "The image needs more vCPU ids or physical address bits than the server's host has.";
+        return Err(AcceptError::Invalid(text.into()));
+    }
     let has = crate::needs::traits_of(reader, node)?;
     match content.traits.iter().find(|name| !has.contains(*name)) {
         Some(name) => {

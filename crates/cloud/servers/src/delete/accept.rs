@@ -4,18 +4,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use auth::Caller;
 use proto::compute::state::v1::ServerOperation;
-use store::{Reader, Record, Txn};
+use store::Record;
 use telemetry::Cx;
-use volumes::check::snapshots_of;
-use volumes::{Attachment, attachment};
 
+use super::retain;
 use crate::accept::access::changeable;
 use crate::accept::charge::{refund, refund_ports};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, requested_action};
 use crate::deleted::record_requested_deletion;
 use crate::operation::{BOOT, DELETE};
-use crate::server::{Server, Task, VmState};
+use crate::server::{Task, VmState};
 
 impl Servers {
     /// Accepts a request to delete a server, and aborts any other operation on it.
@@ -33,7 +32,7 @@ impl Servers {
             let input = ServerOperation { action: "delete".into(), hard: true, ..ServerOperation::default() };
             let operation = self.new_operation(cx, reader, &server, DELETE, &input)?;
             if running.as_ref().is_none_or(|(running, _)| running.kind != DELETE) {
-                retain_volumes_with_snapshots(reader, &server, txn)?;
+                retain::volumes_with_snapshots(reader, server.id, txn)?;
             }
             match running {
                 Some((running, _)) if running.kind == DELETE => return Ok(()),
@@ -60,15 +59,4 @@ impl Servers {
         })
         .await
     }
-}
-
-/// A volume that has snapshots is not deleted with its server.
-fn retain_volumes_with_snapshots(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
-    for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
-        let (attachment, revision) = found?;
-        if attachment.delete_on_termination && !snapshots_of(reader, attachment.volume)?.is_empty() {
-            txn.replace(attachment.key(), revision, Attachment { delete_on_termination: false, ..attachment }.encode());
-        }
-    }
-    Ok(())
 }

@@ -1,6 +1,6 @@
 //! A server's volumes when it is placed on a node: allocated, exported and attached with it, and released on failure.
 
-use coordinator::{StepCx, StepError};
+use coordinator::{STEP_OPS_MAX, StepCx, StepError};
 use placement::Node;
 use placement::claim::Manifest;
 use proto::agent::v1::Build;
@@ -12,6 +12,9 @@ use volumes::{Attachment, Phase, VolumeRecord, export, refund};
 use super::{Context, attached};
 use crate::fields::bytes;
 use crate::server::ServerId;
+
+/// Transaction operations that deallocate one volume.
+const DEALLOCATE_OPERATIONS: usize = 7;
 
 /// Allocates the server's unallocated volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
 pub(crate) fn allocate(
@@ -28,10 +31,13 @@ pub(crate) fn allocate(
     Ok(any)
 }
 
-/// Reverses [`allocate`]; `None` if nothing was allocated.
+/// Reverses [`allocate`] for the next batch of volumes; `None` if none is left.
 pub fn deallocate(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
     let mut txn = Txn::new();
     for attachment in attached(reader, id)? {
+        if txn.operations() + DEALLOCATE_OPERATIONS > STEP_OPS_MAX {
+            break;
+        }
         allocation::deallocate(reader, attachment, &mut txn)?;
     }
     Ok((txn.operations() > 0).then_some(txn))

@@ -10,18 +10,12 @@ use volumes::check::{require_available, require_data, require_no_operation};
 use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
+use super::bus::VolumeSlots;
 use crate::accept::access::{changeable, in_state, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
 use crate::server::{Server, VmState};
-
-/// Maximum number of volumes per server.
-const ATTACHED_MAX: usize = 16;
-/// The device name of the root disk.
-const ROOT: &str = "/dev/vda";
-/// The last letters of the other devices.
-const DEVICES: std::ops::RangeInclusive<char> = 'b'..='z';
 
 /// A request to attach a volume to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,9 +53,8 @@ impl Servers {
             require_attachable("attach_volume", &server)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
             let others = attached_to(reader, &server)?;
-            if others.len() >= ATTACHED_MAX {
-                return Err(AcceptError::Conflict(format!("a server can have {ATTACHED_MAX} volumes")));
-            }
+            let slots = VolumeSlots::of(reader, &server, &others);
+            let bus = slots.bus(None, false)?;
             let attachment = Attachment {
                 volume: volume.id,
                 id: AttachmentId::random(cx.world()),
@@ -70,7 +63,8 @@ impl Servers {
                 phase: if server.node.is_some() { Phase::Attaching } else { Phase::Attached },
                 delete_on_termination: new.delete_on_termination,
                 tag: new.tag.clone(),
-                device: device(&server, new.device.as_deref(), false, &others)?,
+                device: slots.device(bus, new.device.as_deref(), false)?,
+                bus,
                 is_root: false,
                 since: cx.world().wall(),
                 is_new: false,
@@ -128,7 +122,8 @@ impl Servers {
             let found = reader.get::<VolumeRecord>(&attachment.volume)?;
             let (volume, _) = found.ok_or_else(|| missing(volume))?;
             require_no_operation(reader, &volume)?;
-            txn.unchanged(server.key(), server_revision);
+            // Written, so that a concurrent request for the server sees the operation.
+            txn.replace(server.key(), server_revision, server.encode());
             // The volume is retained even if the server is deleted before the detach completes.
             let detaching = Attachment { phase: Phase::Detaching, delete_on_termination: false, ..attachment };
             txn.replace(detaching.key(), revision, detaching.encode());
@@ -210,29 +205,4 @@ pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Res
 /// The same for volumes, which can also be attached and detached while the server is shelved.
 fn require_attachable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
     in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved])
-}
-
-/// The device name that the API shows: the requested one, or the first free one.
-pub(crate) fn device(
-    server: &Server,
-    requested: Option<&str>,
-    is_root: bool,
-    others: &[Attachment],
-) -> Result<String, AcceptError> {
-    if is_root {
-        return Ok(ROOT.to_owned());
-    }
-    let is_free = |device: &str| device != ROOT && others.iter().all(|other| other.device != device);
-    if let Some(requested) = requested.filter(|requested| !requested.is_empty()) {
-        let path = if requested.starts_with("/dev/") { requested.to_owned() } else { format!("/dev/{requested}") };
-        return if is_free(&path) {
-            Ok(path)
-        } else {
-            Err(AcceptError::Conflict(format!("The supplied device path ({path}) is in use.")))
-        };
-    }
-    // The config drive is the guest's second disk.
-    let devices = DEVICES.skip(usize::from(server.config_drive)).map(|letter| format!("/dev/vd{letter}"));
-    let free = devices.into_iter().find(|device| is_free(device));
-    free.ok_or_else(|| AcceptError::Conflict("every device name is in use".into()))
 }

@@ -95,8 +95,8 @@ impl UndoableStep<()> for Plug {
         let (limits, attachment_epoch) = read.await??;
         let exporter =
             export::export_volume(&self.0.volumes(), cx, (&volume, &own_attachment), attachment_epoch).await?;
-        let disk =
-            node_spec::Volume { exporter, ..disk(&volume, limits, own_attachment.is_fresh, (false, attachment_epoch)) };
+        let disk = disk(&volume, limits, own_attachment.is_fresh, (false, attachment_epoch));
+        let disk = node_spec::Volume { exporter, bus: own_attachment.bus, ..disk };
         let command = Action::Attach(Attach { volume: Some((&disk).into()) });
         self.send_command(cx, (&volume, &own_attachment), command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())

@@ -96,7 +96,8 @@ impl Volumes {
                     if server.is_changing {
                         return Err(busy(&volume));
                     }
-                    txn.unchanged(server.key, server.revision);
+                    // Written, so that a concurrent request for the server sees the operation.
+                    txn.replace(server.key, server.revision, server.encoded);
                 }
                 if volume.is_read_only() {
                     return Err(VolumeError::Invalid(

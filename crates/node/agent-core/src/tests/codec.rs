@@ -142,6 +142,7 @@ fn full_volume() -> Volume {
         image: Some(spec(11).image.clone()),
         is_root: true,
         is_read_only: true,
+        bus: <_>::default(),
         ..disk(7, true)
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn disk(number: u128, fresh: bool) -> Volume {
         exporter: None,
         encryption: None,
         is_read_only: false,
+        bus: <_>::default(),
     }
 }
 

@@ -8,6 +8,8 @@
 //! A guest started by an earlier release has no such record. It gets one at its next start, with its previous CPU model
 //! and PCI slots.
 
+pub(crate) mod io_profile;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use driver::hardware::Hardware;
@@ -18,11 +20,13 @@ use qemu::tools::Tools;
 use qemu::{Context, Result, files, refused};
 use serde::{Deserialize, Serialize};
 
+use self::io_profile::IoProfile;
+use crate::guest::cpu_layout::CpuLayout;
+use crate::guest::firmware::{UEFI_CODE, UEFI_VARIABLES};
 use crate::layout::GuestDir;
 
-/// The default CPU model: x86-64-v2, which nearly all distributions run on, with AES. Every host of the last fifteen
-/// years supports it.
-pub(crate) const DEFAULT_CPU_MODEL: &str = "Westmere";
+/// The CPU model of a guest for which neither the operator nor the cell has chosen one.
+pub(crate) const DEFAULT_CPU_MODEL: &str = driver::cpu_model::BASELINE;
 /// The host's CPU: faster for some programs, but the guest can only migrate to identical hosts.
 pub(crate) const HOST_CPU_MODEL: &str = "host";
 
@@ -37,10 +41,6 @@ const VOLUME: &str = "volume ";
 const BOOT_NIC: &str = "port ";
 /// The prefix of a hot-plugged NIC.
 const HOTPLUGGED_NIC: &str = "later port ";
-
-/// UEFI firmware from Debian's ovmf package: its code and initial variables.
-pub(crate) const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
-const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 
 /// Whether guests can boot with UEFI on this node.
 pub(crate) fn has_uefi() -> bool {
@@ -71,8 +71,17 @@ pub(crate) struct HardwareRecord {
     /// The [mitigation flags](super::cpu_flags) that were added to the model at its last boot. Format 3.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) cpu_flags: BTreeSet<String>,
+    /// Its CPU topology and address width at its last boot. Format 3.
+    #[serde(default, skip_serializing_if = "CpuLayout::is_default")]
+    pub(crate) cpu_layout: CpuLayout,
+    /// The I/O devices and features of its last boot. Format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) io: Option<IoProfile>,
     /// The PCI slots of its devices and attached volumes.
     pub(crate) slots: BTreeMap<String, u8>,
+    /// The [logical units](super::scsi) of its volumes without a PCI slot, by volume id. Format 3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) units: BTreeMap<String, u8>,
 }
 
 impl HardwareRecord {
@@ -85,7 +94,12 @@ impl HardwareRecord {
 
     /// The same for a volume. `busy`: slots of a running guest, which may be in use without being recorded here.
     pub(crate) fn volume_address(&mut self, volume: VolumeId, busy: &BTreeSet<u8>) -> String {
-        let slot = self.slot(&format!("{VOLUME}{volume}"), busy);
+        self.hotplug_address(&format!("{VOLUME}{volume}"), busy)
+    }
+
+    /// The same for any device that can be hot-plugged.
+    pub(crate) fn hotplug_address(&mut self, device: &str, busy: &BTreeSet<u8>) -> String {
+        let slot = self.slot(device, busy);
         let bus = if self.is_q35() { BRIDGE } else { "pci.0" };
         format!("bus={bus},addr={slot:#x}")
     }
@@ -132,6 +146,7 @@ impl HardwareRecord {
 
     /// Refuses more devices than there are slots.
     pub(crate) fn check(&self) -> Result<()> {
+        super::scsi::check(self)?;
         match self.slots.values().any(|slot| *slot >= SLOTS.end) {
             true => Err(refused!("the server has more than {} disks and NICs", SLOTS.len())),
             false => Ok(()),
@@ -141,13 +156,14 @@ impl HardwareRecord {
     /// The volumes that should be attached while the guest runs.
     pub(crate) fn volumes(&self) -> Vec<VolumeId> {
         let ids = self.slots.keys().filter_map(|device| device.strip_prefix(VOLUME));
-        ids.filter_map(|id| id.parse().ok()).collect()
+        ids.chain(self.units.keys().map(String::as_str)).filter_map(|id| id.parse().ok()).collect()
     }
 
     /// Removes all volumes except these.
     pub(crate) fn retain_volumes(&mut self, keep: impl Fn(VolumeId) -> bool) {
         for volume in self.volumes().into_iter().filter(|volume| !keep(*volume)) {
             self.slots.remove(&format!("{VOLUME}{volume}"));
+            self.units.remove(&volume.to_string());
         }
     }
 
@@ -177,7 +193,16 @@ impl HardwareRecord {
         let machine = machine_in(&listed, name)
             .ok_or_else(|| refused!("hw_machine_type {name} is not available with the QEMU of this node"))?;
         let (processor, cpu_flags) = (processor.to_owned(), BTreeSet::new());
-        Ok(HardwareRecord { version: 1, machine, processor, cpu_flags, slots: BTreeMap::new() })
+        Ok(HardwareRecord {
+            version: 1,
+            cpu_layout: CpuLayout::default(),
+            io: None,
+            machine,
+            processor,
+            cpu_flags,
+            slots: BTreeMap::new(),
+            units: BTreeMap::new(),
+        })
     }
 }
 

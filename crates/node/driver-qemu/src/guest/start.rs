@@ -1,19 +1,22 @@
 //! Starts the process of a prepared guest: opens, creates and passes everything it needs.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
-use driver::hardware::{Firmware, Hardware};
+use driver::hardware::{Bus, Hardware};
 use driver::{GuestSpec, Run};
-use qemu::{Context, Launch, Limits, Process, Result, VolumeData, bind_monitor, log_pipe, spawn_error};
+use qemu::{Context, DiskIo, FileIo, Launch, Process, Result, VolumeData, bind_monitor, log_pipe, spawn_error};
 
-use crate::guest::argv::{Netdev, Plan, VolumeBackend, fd};
+use crate::guest::argv::{FirmwareFds, Netdev, Plan, VolumeBackend, fd};
+use crate::guest::firmware::{FirmwareFiles, tpm};
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
-use crate::guest::{argv, hardware, suspend};
+use crate::guest::io::limits;
+use crate::guest::{argv, suspend};
 use crate::layout::GuestDir;
 use crate::net::NicBackend;
 
@@ -35,6 +38,7 @@ pub(crate) struct Start<'a> {
     pub(crate) recorded: HardwareRecord,
 
     pub(crate) nic_backends: Vec<NicBackend>,
+    pub(crate) passthrough: Vec<node_pci::AttachedGroup>,
     pub(crate) user: Option<u32>,
 
     /// The guest's lock: inherited by the process, and released when that exits.
@@ -67,18 +71,20 @@ impl Start<'_> {
         if config_drive {
             descriptors.push((open(&self.dir.config(), false)?, fd::CONFIG));
         }
-        if self.wanted.firmware == Firmware::Uefi {
-            descriptors.push((open(Path::new(hardware::UEFI_CODE), false)?, fd::FIRMWARE));
-            descriptors.push((open(&self.dir.nvram(), true)?, fd::NVRAM));
-        }
         let mut netdevs = Vec::new();
         let mut next_tap = fd::TAPS;
         for backend in self.nic_backends {
             netdevs.push(match backend {
-                NicBackend::Tap(tap) => {
-                    descriptors.push((tap, next_tap));
-                    next_tap += 1;
-                    Netdev::Tap(next_tap - 1)
+                NicBackend::Tap(queues) => {
+                    let is_virtio = argv::is_virtio(argv::device(self.wanted.nic));
+                    let vhost = self.guests.io.open_vhost(&self.recorded, is_virtio, queues.len());
+                    let mut inherit = |descriptor| {
+                        descriptors.push((descriptor, next_tap));
+                        next_tap += 1;
+                        next_tap - 1
+                    };
+                    let queues = queues.into_iter().map(&mut inherit).collect();
+                    Netdev::Tap { queues, vhost: vhost.into_iter().map(inherit).collect() }
                 }
                 NicBackend::User(options) => Netdev::User(options),
             });
@@ -109,6 +115,8 @@ impl Start<'_> {
                 None => None,
             });
         }
+        let files = self.guests.firmware.open(spec.id, self.dir, &self.wanted)?;
+        let (firmware, tpm_socket) = inherit_firmware(files, &mut descriptors, &mut next);
         let mut rescue = None;
         if let Some(image) = &spec.rescue {
             descriptors.push((open(&self.dir.rescue_disk(), true)?, next));
@@ -124,7 +132,9 @@ impl Start<'_> {
             }
             None => None,
         };
+        let file_io = file_io(self.guests.io.disk_io(&self.recorded), &descriptors, &volumes);
         let plan = Plan {
+            file_io,
             spec,
             wanted: self.wanted,
             run: self.run,
@@ -133,11 +143,17 @@ impl Start<'_> {
             netdevs,
             volumes,
             secrets,
+            firmware,
             key,
             rescue,
+            passthrough: self.passthrough,
             awaits_memory: spec.incoming_migration().is_some() || suspend::is_suspended(self.dir),
         };
-        self.recorded.retain_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id));
+        // A volume that was reattached to another bus meanwhile gets a new address.
+        let units = self.recorded.units.clone();
+        let is_same =
+            |volume: &driver::Volume| units.contains_key(&volume.id.to_string()) == (volume.bus != Bus::Virtio);
+        self.recorded.retain_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id && is_same(volume)));
         self.recorded.retain_nics(|port| spec.nics.iter().any(|nic| nic.port == port));
         let argv = argv::argv(&plan, &mut self.recorded);
         self.recorded.check()?;
@@ -147,8 +163,16 @@ impl Start<'_> {
             self.recorded.write(self.dir)?;
         }
         self.guests.record_start(self.dir, self.run, &argv);
-        let limits = Limits::of(spec.vcpus, spec.memory_mib, accel);
+        let limits = limits::of(spec, None, accel);
         let groups = cgroups.ensure(spec.id, limits).context("cannot set up the guest's cgroups")?;
+        if let Some(socket) = tpm_socket {
+            tpm::start(
+                &self.guests.firmware,
+                spec.id,
+                socket,
+                &tpm::Confinement { user: self.user, groups: &groups, log: &log },
+            )?;
+        }
         let (program, argv) = match self.time_limit {
             Some(limit) => {
                 let qemu = tools.qemu.to_string_lossy().into_owned();
@@ -156,9 +180,38 @@ impl Start<'_> {
             }
             None => (tools.qemu.as_path(), argv),
         };
+        let (program, argv) = self.guests.on_emulator_cpus(spec, program, argv)?;
         let launch = Launch { program, argv, descriptors, log, groups, user: self.user, accel, background: false };
-        launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))
+        launch
+            .spawn_locking(super::passthrough::locked_bytes(spec, &plan.passthrough))
+            .map_err(|error| spawn_error(Path::new("/bin/sh"), &error))
     }
+}
+
+/// Prepares the descriptors of the guest's disk and local volumes. Base images stay in the page cache, where guests share
+/// them.
+fn file_io(mode: Option<DiskIo>, descriptors: &[(OwnedFd, i32)], volumes: &[VolumeBackend]) -> BTreeMap<i32, FileIo> {
+    let Some(mode) = mode else { return BTreeMap::new() };
+    let is_volume = |number| volumes.iter().any(|volume| matches!(volume, VolumeBackend::File(at) if *at == number));
+    let disks = descriptors.iter().filter(|(_, number)| *number == fd::DISK || is_volume(*number));
+    disks.map(|(file, number)| (*number, FileIo::prepare(file, mode))).collect()
+}
+
+/// Adds the firmware's files to QEMU's descriptors, the optional ones from `next` on. Also returns the socket for swtpm.
+fn inherit_firmware(
+    files: FirmwareFiles,
+    descriptors: &mut Vec<(OwnedFd, i32)>,
+    next: &mut i32,
+) -> (FirmwareFds, Option<std::os::unix::net::UnixStream>) {
+    descriptors
+        .extend(files.flash.into_iter().flat_map(|(code, variables)| [(code, fd::FIRMWARE), (variables, fd::NVRAM)]));
+    let mut inherit = |descriptor: OwnedFd| {
+        descriptors.push((descriptor, *next));
+        *next += 1;
+        *next - 1
+    };
+    let (qemu, swtpm) = files.tpm.unzip();
+    (FirmwareFds { key: files.key.map(&mut inherit), tpm: qemu.map(|socket| inherit(socket.into())) }, swtpm)
 }
 
 /// An anonymous in-memory file, readable only through its descriptor.

@@ -1,18 +1,38 @@
 //! Attaching volumes to guests, and detaching them.
 //!
 //! A starting guest gets the volumes in its specification. A running guest gets and loses them through QMP
-//! ([`Running::open`]). Its hardware record lists the volumes that it should have, each with its slot; a volume that the
+//! ([`Running::open`]). Its hardware record lists the volumes that it should have, each with its address; a volume that the
 //! guest OS ejects on its own is plugged in again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use driver::hardware::Bus;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
 use qemu::{AttachOptions, AttachState, Drive, Result, Running, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
-use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, unplug_within};
+use crate::guest::scsi;
+use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
+use crate::layout::GuestDir;
+
+/// Plugs in the controller for SCSI volumes if the guest lacks it. It is recorded first, and stays if its first volume
+/// is refused.
+async fn ensure_scsi_controller(dir: &GuestDir, running: &Running) -> Result<()> {
+    let before = pluggable(dir, "volumes")?;
+    let mut recorded = before.clone();
+    let device = scsi::controller(&mut recorded, &running.busy_slots().await?);
+    recorded.check()?;
+    if recorded != before {
+        recorded.write(dir)?;
+    }
+    let plugged = running.ensure_controller(&device).await;
+    if matches!(plugged, Err(DriverError::Refused(_))) {
+        before.write(dir)?;
+    }
+    plugged
+}
 
 impl Guests {
     pub(crate) async fn attach(
@@ -45,7 +65,8 @@ impl Guests {
         // An agent killed partway through leaves it open.
         running.close(drive).await?;
         self.prepare_attach(volume, images).await?;
-        self.plug_in(spec.id, &running, volume.id).await
+        raise_limits(self, spec, Some(volume))?;
+        self.plug_in(spec.id, &running, volume.id, volume.bus).await
     }
 
     /// Ensures that a volume exists, and that only the guest about to attach it can write to it.
@@ -103,22 +124,40 @@ impl Guests {
     /// that did not release a disk in time does so later, at the latest when it restarts. It may also eject a disk on
     /// its own.
     pub(crate) async fn restore(&self, guest: GuestId, running: &Running) -> Result<()> {
-        for volume in HardwareRecord::volumes_in(&self.layout.guest(guest))? {
+        let Some(recorded) = HardwareRecord::read(&self.layout.guest(guest))? else { return Ok(()) };
+        let volumes = recorded.volumes();
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        let attached = running.attached_nodes().await?;
+        for volume in volumes {
             let drive = Drive(volume);
-            if running.attach_state(drive).await? == AttachState::Detached {
+            if !attached.contains(&drive.top()) && !scsi::is_boot_volume(&recorded, volume) {
                 tracing::warn!(%guest, %volume, "a guest has ejected an attached volume: it is plugged in again");
                 running.close(drive).await?;
-                self.plug_in(guest, running, volume).await?;
+                let bus = if recorded.units.contains_key(&volume.to_string()) { Bus::Scsi } else { Bus::Virtio };
+                self.plug_in(guest, running, volume, bus).await?;
             }
         }
         Ok(())
     }
 
-    async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId) -> Result<()> {
+    async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId, bus: Bus) -> Result<()> {
         let dir = self.layout.guest(guest);
+        match bus {
+            Bus::Virtio => {}
+            Bus::Scsi => ensure_scsi_controller(&dir, running).await?,
+            Bus::Ide | Bus::Sata | Bus::Usb => return Err(refused!("a {} disk cannot be hot-plugged", bus.word())),
+        }
         let before = pluggable(&dir, "volumes")?;
         let mut recorded = before.clone();
-        let address = recorded.volume_address(volume, &running.busy_slots().await?);
+        let disk = match bus == Bus::Scsi {
+            true => scsi::disk(&mut recorded, volume),
+            false => {
+                Drive(volume).disk(&recorded.volume_address(volume, &running.busy_slots().await?))
+                    + &recorded.io_thread()
+            }
+        };
         recorded.check()?;
         let backend = self.storage.recorded(volume)?;
         let ceph_key = backend.ceph_key().await?;
@@ -128,10 +167,13 @@ impl Guests {
         recorded.write(&dir)?;
         let limits = Drive(volume).limits(&self.storage.layout.volume_limits(volume)?);
         let plugged = async {
+            let disk_io = self.io.disk_io(&recorded);
             let is_read_only = self.storage.layout.is_read_only(volume);
-            running.open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only }).await?;
+            running
+                .open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only, disk_io })
+                .await?;
             backend.confirm(dir.path(), running, volume).await?;
-            running.insert(Drive(volume), &address).await
+            running.insert(&disk).await
         };
         let plugged = plugged.await;
         if plugged.is_err() {

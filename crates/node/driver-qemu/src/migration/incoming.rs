@@ -8,13 +8,14 @@
 //! form.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
 use node_storage::{free_port, listen};
-use qemu::commands::{MigrateIncoming, NbdServerStop, RunState};
+use qemu::commands::{MigrateIncoming, NbdServerStop, QueryStatus, RunState};
 use qemu::files::remove_synced;
 use qemu::{CommandError, Context, Cpu, Drive, Result, Running, failed, files, qmp_error, refused, tls};
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 use crate::guest::guests::Guests;
 use crate::guest::hardware;
 use crate::guest::hardware::HardwareRecord;
+use crate::migration::{address, ciphertext};
 
 /// The NBD export names of a guest's local disk and firmware variables, equal to their block node names. A volume's
 /// export name is its id.
@@ -48,6 +50,15 @@ struct IncomingRecord {
     memory: u16,
     /// Its hardware after activation, if the receiving process uses different hardware.
     hardware: Option<HardwareRecord>,
+    /// The number of multifd channels.
+    #[serde(default)]
+    channels: u16,
+    /// The ids of the volumes whose ciphertext, with its LUKS header, replaces the one that QEMU has opened.
+    #[serde(default)]
+    ciphertext: Vec<String>,
+    /// This node's address in the migration network.
+    #[serde(default)]
+    address: Option<IpAddr>,
 }
 
 /// The specification that the guest's process runs with.
@@ -57,7 +68,11 @@ pub(crate) fn effective_spec(spec: &GuestSpec) -> Cow<'_, GuestSpec> {
     };
     let transferred = spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
     let volumes = transferred.map(|volume| Volume { encryption: None, ..volume.clone() }).collect();
-    Cow::Owned(GuestSpec { nics: Vec::new(), memory_mib: DISKS_ONLY_MIB, volumes, ..spec.clone() })
+    let hardware = crate::guest::firmware::without_state(&spec.hardware);
+    let mut receiver =
+        GuestSpec { hardware, nics: Vec::new(), vcpus: 1, memory_mib: DISKS_ONLY_MIB, volumes, ..spec.clone() };
+    receiver.assignment.numa_nodes.clear();
+    Cow::Owned(receiver)
 }
 
 /// The hardware reported by the source; `None` if the source has none on record.
@@ -93,7 +108,8 @@ impl Guests {
 
     pub(crate) fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts> {
         let record = self.incoming_record(guest)?.ok_or_else(|| refused!("the guest has no incoming migration"))?;
-        Ok(MigrationPorts { disks: record.disks, memory: record.memory })
+        let IncomingRecord { disks, memory, channels, address, .. } = record;
+        Ok(MigrationPorts { disks, memory, channels, takes_ciphertext: !record.ciphertext.is_empty(), address })
     }
 
     /// The guest's next process must start listening again.
@@ -110,10 +126,21 @@ impl Guests {
     ) -> Result<()> {
         let cannot = |error| qmp_error("cannot receive the guest", error);
         let dir = self.layout.guest(spec.id);
+        let (settings, is_live) = (self.outgoing.settings(), incoming.power != Power::Off);
+        let negotiates = settings.can_negotiate && !incoming.key.is_empty();
+        let network = settings.network.as_ref().filter(|_| negotiates);
+        let address = network.map(|network| address::own_address(network, "destination")).transpose()?;
+        let channels = if negotiates && is_live { settings.channels } else { 0 };
+        let transferred = || spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
         let write_record = |disks, memory| {
+            let ciphertext = transferred().filter(|volume| negotiates && volume.encryption.is_some());
+            let ciphertext = ciphertext.map(|volume| volume.id.to_string()).collect();
             let hardware = if incoming.power == Power::Off { hardware_of(incoming)? } else { None };
-            files::write(&dir.join(INCOMING_RECORD), &IncomingRecord { disks, memory, hardware })
-                .context("cannot record the incoming migration")
+            files::write(
+                &dir.join(INCOMING_RECORD),
+                &IncomingRecord { disks, memory, hardware, channels, ciphertext, address },
+            )
+            .context("cannot record the incoming migration")
         };
         if incoming.key.is_empty() {
             return write_record(0, 0);
@@ -137,22 +164,22 @@ impl Guests {
         let listener = listen(disks).context("cannot receive the guest")?;
         let any = listener.local_addr().context("cannot receive the guest")?;
         running.start_nbd_server(listener, LISTENER, CREDENTIALS).await.map_err(cannot)?;
-        let is_live = incoming.power != Power::Off;
         let mut served: Vec<(String, String)> = Vec::new();
         served.extend(spec.has_disk().then(|| (DISK.to_owned(), DISK.to_owned())));
         // A running guest's firmware variables migrate with its memory.
         let has_nvram = !is_live && hardware::wanted(spec)?.firmware == Firmware::Uefi;
         served.extend(has_nvram.then(|| (NVRAM.to_owned(), NVRAM.to_owned())));
-        for volume in spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id)) {
+        for volume in transferred() {
             let [_, clear, data, _] = Drive(volume.id).data();
-            served.push((volume.id.to_string(), if volume.encryption.is_some() { clear } else { data }));
+            served.push((volume.id.to_string(), if volume.encryption.is_some() && !negotiates { clear } else { data }));
         }
         for (number, (name, node)) in served.into_iter().enumerate() {
             running.add_nbd_export(&format!("arrival-{number}"), &node, &name).await.map_err(cannot)?;
         }
         let memory = if is_live { free_port()? } else { 0 };
         if is_live {
-            running.set_for_migration(&["late-block-activate"], CREDENTIALS, None).await.map_err(cannot)?;
+            let channels = Some(channels).filter(|channels| *channels > 0);
+            running.set_for_migration(&["late-block-activate"], CREDENTIALS, channels).await.map_err(cannot)?;
             let uri = format!("tcp:{}", std::net::SocketAddr::new(any.ip(), memory));
             // Another agent on the host may have taken the port.
             let listening = running.execute(MigrateIncoming { uri }).await;
@@ -165,9 +192,11 @@ impl Guests {
         let Some(record) = self.incoming_record(spec.id)? else { return Ok(()) };
         let dir = self.layout.guest(spec.id);
         if let Some(running) = self.find_running(spec.id).await? {
+            let replaced = spec.volumes.iter().filter(|volume| record.ciphertext.contains(&volume.id.to_string()));
+            let replaced: Vec<&Volume> = replaced.collect();
             let resumed = match power {
                 Power::Off => Ok(()),
-                Power::Running | Power::Paused => resume_incoming(&running, power).await,
+                Power::Running | Power::Paused => resume_incoming(&running, power, &replaced).await,
             };
             if let Err(error) = &resumed {
                 tracing::warn!(guest = %spec.id, %error, "a migrated guest cannot resume, and is stopped");
@@ -178,8 +207,13 @@ impl Guests {
         }
         if power == Power::Off {
             // Without slots, its first start assigns them for all its NICs and volumes.
-            let without_slots =
-                || Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord { slots: <_>::default(), ..recorded }));
+            let without_slots = || {
+                Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord {
+                    slots: <_>::default(),
+                    units: <_>::default(),
+                    ..recorded
+                }))
+            };
             let recorded =
                 record.hardware.map_or_else(without_slots, |recorded| Ok::<_, DriverError>(Some(recorded)))?;
             recorded.map_or(Ok(()), |recorded| recorded.write(&dir))?;
@@ -190,8 +224,8 @@ impl Guests {
     }
 }
 
-/// Resumes a guest whose memory has arrived.
-async fn resume_incoming(running: &Running, power: Power) -> Result<()> {
+/// Resumes a guest whose memory has arrived. The volumes in `replaced` have received another LUKS header.
+async fn resume_incoming(running: &Running, power: Power, replaced: &[&Volume]) -> Result<()> {
     let cannot = |error: CommandError| qmp_error("cannot resume the guest", error);
     let deadline = running.world.now() + LOAD_TIMEOUT;
     while running.state().await.map_err(cannot)? == RunState::Inmigrate {
@@ -201,6 +235,10 @@ async fn resume_incoming(running: &Running, power: Power) -> Result<()> {
         running.world.sleep(POLL_INTERVAL).await;
     }
     let _may_have_stopped_before = running.execute(NbdServerStop).await;
+    // A guest that runs was resumed by an earlier attempt, after this step.
+    if !replaced.is_empty() && !running.execute(QueryStatus).await.map_err(cannot)?.running {
+        ciphertext::reload_headers(running, replaced).await.map_err(cannot)?;
+    }
     running.restore_power(power).await.map_err(cannot)?;
     running.drop_key(CREDENTIALS).await;
     Ok(())

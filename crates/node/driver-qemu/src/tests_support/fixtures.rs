@@ -108,5 +108,6 @@ pub(crate) fn volume(id: VolumeId) -> Volume {
         exporter,
         encryption,
         is_read_only: false,
+        bus: <_>::default(),
     }
 }

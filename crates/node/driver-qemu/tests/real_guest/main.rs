@@ -10,6 +10,7 @@ mod encrypted;
 mod fixtures;
 mod nbd_export;
 mod nics;
+mod scsi;
 mod volumes;
 
 use std::path::{Path, PathBuf};

@@ -154,7 +154,7 @@ impl Field {
             Field::LockedBy => if server.locked_by_admin { "admin" } else { "owner" }.to_owned(),
             Field::Progress => if server.status() == "ACTIVE" { "100" } else { "0" }.to_owned(),
             Field::Terminated => format!("{:020}", server.terminated.map_or(0, Wall::as_micros)),
-            Field::RootDevice => super::render::ROOT_DEVICE.to_owned(),
+            Field::RootDevice => servers::root_device(server).to_owned(),
             Field::Kernel => String::new(),
         }
     }

@@ -213,7 +213,8 @@ pub(super) const PARAMS: &[ParamSpec] = &[
     ParamSpec::new("auto_disk_config", Effect::DiskConfig, "`AUTO` or `MANUAL`. For administrators.").for_admins(),
     ParamSpec::new("kernel_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
     ParamSpec::new("ramdisk_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
-    ParamSpec::new("root_device_name", Effect::Is(Field::RootDevice), "`/dev/vda`. For administrators.").for_admins(),
+    ParamSpec::new("root_device_name", Effect::Is(Field::RootDevice), "Such as `/dev/vda`. For administrators.")
+        .for_admins(),
     ParamSpec::new("block_device_mapping", Effect::Refused, REFUSED).for_admins(),
     ParamSpec::new("info_cache", Effect::Refused, REFUSED).for_admins(),
     ParamSpec::new("metadata", Effect::Refused, REFUSED).for_admins(),

@@ -28,9 +28,6 @@ use super::failure::fault_message;
 use crate::fault;
 use fragments::{Address, Disk, EmbeddedFlavor, NameOnly, Reference, Text, links};
 
-/// The root disk of every server.
-pub(super) const ROOT_DEVICE: &str = "/dev/vda";
-
 /// How much of a server is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
@@ -343,7 +340,7 @@ impl ServerJson<'_> {
             }
             map.serialize_entry("OS-EXT-SRV-ATTR:kernel_id", "")?;
             map.serialize_entry("OS-EXT-SRV-ATTR:ramdisk_id", "")?;
-            map.serialize_entry("OS-EXT-SRV-ATTR:root_device_name", ROOT_DEVICE)?;
+            map.serialize_entry("OS-EXT-SRV-ATTR:root_device_name", servers::root_device(server))?;
             map.serialize_entry("OS-EXT-SRV-ATTR:user_data", &shown.user_data)?;
         }
         if renderer.version.at_least(2, 16) {

@@ -15,7 +15,7 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     let wanted = &plan.wanted;
     let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
     if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
-        overlay(line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
+        overlay(plan, line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
         match image.format == ImageFormat::Iso {
             true => buses.attach(
                 cd_bus(plan, recorded),
@@ -32,7 +32,14 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     if !plan.spec.has_disk() {
         // Before all other disks: guests name disks in slot order.
         for at in volumes_of(plan).filter(|at| at.0.is_root) {
-            volume(at, recorded, line);
+            let (bus, drive) = (at.0.bus, qemu::Drive(at.0.id));
+            volume(plan, at, recorded, line);
+            let options = match bus {
+                Bus::Virtio => continue,
+                Bus::Scsi => drive.scsi_options(),
+                Bus::Ide | Bus::Sata | Bus::Usb => drive.short_serial_options(),
+            };
+            buses.attach(bus, Medium::Disk, &format!("{options},bootindex=1"), recorded, line);
         }
     } else {
         root(plan, recorded, &mut buses, line);
@@ -56,7 +63,7 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
 /// The overlay disk, and the CD if the image is an ISO.
 fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line: &mut CommandLine) {
     let format = plan.spec.image.format;
-    overlay(line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
+    overlay(plan, line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
     buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", recorded, line);
     if format == ImageFormat::Iso {
         buses.attach(cd_bus(plan, recorded), Medium::Cd, "drive=base,id=cd,bootindex=2", recorded, line);
@@ -68,7 +75,12 @@ fn cd_bus(plan: &Plan<'_>, recorded: &HardwareRecord) -> Bus {
 }
 
 /// The block nodes of a disk and its base image, each specified by name, descriptor and fd set.
-fn overlay(line: &mut CommandLine, (name, fd, set): (&str, i32, u8), image: Option<(&str, i32, u8, ImageFormat)>) {
+fn overlay(
+    plan: &Plan<'_>,
+    line: &mut CommandLine,
+    (name, fd, set): (&str, i32, u8),
+    image: Option<(&str, i32, u8, ImageFormat)>,
+) {
     line.pair("-add-fd", format!("fd={fd},set={set}"));
     let mut backing = serde_json::Value::Null;
     if let Some((name, fd, set, format)) = image {
@@ -91,14 +103,12 @@ fn overlay(line: &mut CommandLine, (name, fd, set): (&str, i32, u8), image: Opti
         }
     }
     let file = format!("{name}-file");
-    line.json(
-        "-blockdev",
+    for node in [
         json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "discard": "unmap"}),
-    );
-    line.json(
-        "-blockdev",
         json!({"driver": "qcow2", "node-name": name, "file": file, "backing": backing, "discard": "unmap"}),
-    );
+    ] {
+        line.blockdev(node, plan.file_io.get(&fd));
+    }
 }
 
 /// The content of a drive.
@@ -127,7 +137,7 @@ impl Buses {
         let before = self.used.entry(bus.word()).or_default();
         let number = *before;
         *before += 1;
-        let is_q35 = recorded.is_q35();
+        let (is_q35, thread) = (recorded.is_q35(), recorded.io_thread());
         let mut controller = |device: &str, name: &str| {
             if number == 0 {
                 line.pair("-device", format!("{device},id={name},{}", recorded.address(name)));
@@ -136,11 +146,12 @@ impl Buses {
         let device = match (bus, medium) {
             (Bus::Virtio, _) => {
                 let id = options.split("id=").nth(1).and_then(|rest| rest.split(',').next()).unwrap_or(options);
-                format!("virtio-blk-pci,{options},{}", recorded.address(id))
+                let thread = if medium == Medium::Disk { recorded.io_thread() } else { String::new() };
+                format!("virtio-blk-pci,{options},{}{thread}", recorded.address(id))
             }
             (Bus::Scsi, _) => {
                 let model = match self.scsi {
-                    ScsiModel::Virtio => "virtio-scsi-pci",
+                    ScsiModel::Virtio => &*format!("virtio-scsi-pci{thread}"),
                     ScsiModel::Lsi => "lsi53c895a",
                     ScsiModel::Pvscsi => "pvscsi",
                 };

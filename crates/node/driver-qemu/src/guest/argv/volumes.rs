@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use driver::Volume;
+use driver::hardware::Bus;
 use qemu::{Drive, Filters, Source, tls};
 
 use super::{CommandLine, Plan, VolumeBackend};
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
+use crate::guest::scsi;
 
 /// The fd set of the first volume; lower sets are for the guest's own files.
 const VOLUMES_SET: u64 = 16;
@@ -16,8 +18,13 @@ pub(super) fn volumes(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut
     if recorded.is_q35() {
         line.pair("-device", format!("pcie-pci-bridge,id={BRIDGE},{}", recorded.address(BRIDGE)));
     }
+    if scsi::has_controller(recorded) || plan.spec.volumes.iter().any(|it| it.bus == Bus::Scsi && !it.is_root) {
+        line.pair("-device", scsi::controller(recorded, &BTreeSet::new()));
+        // SeaBIOS has memory for about 16 disks. This makes it skip controllers without a boot device.
+        line.pair("-boot", "strict=on");
+    }
     for at in volumes_of(plan).filter(|at| !at.0.is_root) {
-        volume(at, recorded, line);
+        volume(plan, at, recorded, line);
     }
 }
 
@@ -30,7 +37,9 @@ pub(super) fn volumes_of<'a>(
     all.map(|(((volume, stored), secret), set)| (volume, stored, secret, set))
 }
 
+/// The block nodes of a volume, and its disk unless that is on the controller of the root disk.
 pub(super) fn volume(
+    plan: &Plan<'_>,
     (volume, stored, secret, set): (&Volume, &VolumeBackend, Option<i32>, u64),
     recorded: &mut HardwareRecord,
     line: &mut CommandLine,
@@ -55,16 +64,22 @@ pub(super) fn volume(
     if let Some(secret) = secret {
         line.pair("-object", format!("secret,id={},file=/proc/self/fd/{secret}", drive.secret()));
     }
+    let file_io = if let VolumeBackend::File(fd) = stored { plan.file_io.get(fd) } else { None };
     for layer in
         drive.layers(&source, Filters { is_encrypted: secret.is_some(), is_limited, is_read_only: volume.is_read_only })
     {
-        line.json("-blockdev", layer);
+        line.blockdev(layer, file_io);
     }
-    line.pair(
-        "-device",
+    if volume.bus != Bus::Virtio {
         match volume.is_root {
-            true => format!("{},bootindex=1", drive.disk(&recorded.root_volume_address(volume.id))),
-            false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
-        },
-    );
+            true => scsi::record_boot_volume(recorded, volume.id),
+            false => line.pair("-device", scsi::disk(recorded, volume.id)),
+        }
+        return;
+    }
+    let disk = match volume.is_root {
+        true => format!("{},bootindex=1", drive.disk(&recorded.root_volume_address(volume.id))),
+        false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
+    };
+    line.pair("-device", disk + &recorded.io_thread());
 }

@@ -27,7 +27,7 @@ api::body! {
         "delete_on_termination" => goes_with_server: OrBlank<LenientBool>,
         /// Reported back, but has no effect: the guest OS chooses the name.
         "device_name" => name: OrBlank<Text<1, 255>>,
-        /// Overrides the image property `hw_disk_bus`. Volumes are always virtio disks.
+        /// `virtio` or `scsi`; for the boot disk also `sata`, `ide` or `usb`. Overrides the image property `hw_disk_bus`.
         "disk_bus" => bus: OrBlank<Text<1, 255>>,
         /// Only `disk`.
         "device_type" => kind: OrBlank<Text<1, 255>>,
@@ -116,6 +116,7 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
             delete_on_termination: disk.goes_with_server.unwrap_or(false),
             tag: disk.tag,
             device: disk.name,
+            bus: disk.bus,
         });
     }
     Ok(all)
@@ -141,8 +142,12 @@ fn check(disk: &Disk, version: Microversion) -> Result<(), Fault> {
     if let Some(value) = &disk.guest_format {
         return Err(invalid("guest_format", value, "Disks have the format of their images, or none"));
     }
-    if let Some(kind) = disk.kind.as_ref().filter(|kind| *kind != "disk") {
-        return Err(invalid("device_type", kind, "Only the device type disk is supported"));
+    if let Some(kind) = disk.kind.as_ref().filter(|kind| !kind.trim().eq_ignore_ascii_case("disk")) {
+        return Err(invalid(
+            "device_type",
+            kind,
+            "Only the device type disk is supported. For a CD-ROM, boot from an ISO image",
+        ));
     }
     if disk.none == Some(true) {
         return Err(invalid("no_device", true, "A server cannot be without its disk"));

@@ -1,0 +1,183 @@
+//! The bus and the device name of a volume, and the number of volumes that each bus takes.
+//!
+//! The bus is chosen when the attachment is created and is stored with it, so a guest's disks never change buses.
+
+use node_spec::hardware::{Bus, Properties};
+use proto::release::Format;
+use store::Reader;
+use volumes::Attachment;
+
+use crate::accept::error::AcceptError;
+use crate::server::Server;
+
+/// Maximum number of volumes per server.
+const VOLUMES_MAX: usize = 250;
+/// Maximum number of virtio volumes per server. Each needs a PCI slot.
+const VIRTIO_VOLUMES_MAX: usize = 16;
+/// The image property that selects the bus of the root disk.
+pub(crate) const PROPERTY: &str = "hw_disk_bus";
+
+/// The bus of the root disk in these hardware properties.
+pub(crate) fn of_root(hardware: &Properties) -> Bus {
+    hardware.get(PROPERTY).and_then(|value| Bus::parse(PROPERTY, value).ok()).unwrap_or_default()
+}
+
+/// The device name of a server's root disk.
+pub fn root_device(server: &Server) -> &'static str {
+    root_name(of_root(&server.content.hardware))
+}
+
+fn root_name(bus: Bus) -> &'static str {
+    match bus {
+        Bus::Virtio => "/dev/vda",
+        Bus::Scsi | Bus::Sata | Bus::Usb => "/dev/sda",
+        Bus::Ide => "/dev/hda",
+    }
+}
+
+/// Parses the `disk_bus` of a block device mapping.
+pub(crate) fn parse(value: Option<&str>, is_root: bool) -> Result<Option<Bus>, AcceptError> {
+    let invalid = |why: String| AcceptError::Invalid(format!("Block Device Mapping is Invalid: {why}."));
+    match value.map(|value| Bus::parse("disk_bus", value)).transpose().map_err(invalid)? {
+        Some(bus @ (Bus::Ide | Bus::Sata | Bus::Usb)) if !is_root => {
+            Err(invalid(format!("disk_bus {} is only supported for the boot disk. Use virtio or scsi", bus.word())))
+        }
+        bus => Ok(bus),
+    }
+}
+
+/// The inputs that select the bus and the name of a server's next volume.
+pub(crate) struct VolumeSlots<'a> {
+    /// The bus that the server's image, flavor or boot mapping selects.
+    root: Bus,
+    /// Whether all nodes support volumes on other buses than virtio.
+    supports_buses: bool,
+    has_config_drive: bool,
+    attached: &'a [Attachment],
+}
+
+impl<'a> VolumeSlots<'a> {
+    pub(crate) fn of(reader: &Reader<'_>, server: &Server, attached: &'a [Attachment]) -> VolumeSlots<'a> {
+        VolumeSlots {
+            root: of_root(&server.content.hardware),
+            supports_buses: store_format::mark::level(reader).0 > Format::PREVIOUS,
+            has_config_drive: server.config_drive,
+            attached,
+        }
+    }
+
+    /// The bus of the next volume: the requested one, or the server's default.
+    pub(crate) fn bus(&self, requested: Option<Bus>, is_root: bool) -> Result<Bus, AcceptError> {
+        let count = |bus| self.attached.iter().filter(|other| other.bus == bus).count();
+        if self.attached.len() >= VOLUMES_MAX {
+            let text = format!("The server has {VOLUMES_MAX} volumes, which is the maximum. Detach one first.");
+            return Err(AcceptError::Conflict(text));
+        }
+        let is_virtio_full = count(Bus::Virtio) >= VIRTIO_VOLUMES_MAX;
+        let bus = match requested {
+            Some(bus) => bus,
+            None if !self.supports_buses => Bus::Virtio,
+            None if is_root => self.root,
+            // A guest with a SCSI volume has the driver.
+            None if self.root == Bus::Scsi || (is_virtio_full && count(Bus::Scsi) > 0) => Bus::Scsi,
+            None => Bus::Virtio,
+        };
+        if bus == Bus::Virtio && is_virtio_full {
+            let fix = match self.supports_buses {
+                true => "use a server whose image has hw_disk_bus=scsi",
+                false => "an operator must run `mainstay upgrade finish`, and the image needs hw_disk_bus=scsi",
+            };
+            return Err(AcceptError::Conflict(format!(
+                "The server has {VIRTIO_VOLUMES_MAX} volumes, which is the maximum on the virtio bus. Detach one \
+                 first. For up to {VOLUMES_MAX} volumes, {fix}."
+            )));
+        }
+        Ok(bus)
+    }
+
+    /// The device name that the API shows for the next volume: the requested one, or the first free one on `bus`.
+    pub(crate) fn device(&self, bus: Bus, requested: Option<&str>, is_root: bool) -> Result<String, AcceptError> {
+        if is_root {
+            return Ok(root_name(bus).to_owned());
+        }
+        let is_free =
+            |device: &str| device != root_name(self.root) && self.attached.iter().all(|other| other.device != device);
+        if let Some(requested) = requested.filter(|requested| !requested.is_empty()) {
+            let path = if requested.starts_with("/dev/") { requested.to_owned() } else { format!("/dev/{requested}") };
+            return match is_free(&path) {
+                true => Ok(path),
+                false => Err(AcceptError::Conflict(format!("The supplied device path ({path}) is in use."))),
+            };
+        }
+        // On virtio, the config drive is the guest's second disk. On SCSI it is a CD.
+        let (prefix, first) =
+            if bus == Bus::Virtio { ("vd", 1 + usize::from(self.has_config_drive)) } else { ("sd", 0) };
+        let mut names = (first..=first + VOLUMES_MAX).map(|index| format!("/dev/{prefix}{}", letters(index)));
+        names.find(|name| is_free(name)).ok_or_else(|| AcceptError::Conflict("every device name is in use".into()))
+    }
+}
+
+/// The suffix that Linux gives the disk with this index: `a` to `z`, then `aa`, `ab` and so on.
+fn letters(index: usize) -> String {
+    let letter = |index: usize| char::from(b"abcdefghijklmnopqrstuvwxyz"[index % 26]);
+    (index / 26).checked_sub(1).map(letter).into_iter().chain([letter(index)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::volume::state::v1 as stored;
+    use store::Record;
+
+    use super::*;
+
+    /// Attaches volumes until one is refused; the first has the bus `first`.
+    fn fill(root: Bus, supports_buses: bool, first: Option<Bus>) -> (Vec<(Bus, String)>, String) {
+        let (id, phase) = (bytes::Bytes::from(vec![1; 16]), stored::Phase::Attached.into());
+        let stored = stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase, ..<_>::default() };
+        let (template, mut attached) = (Attachment::from_stored(stored).unwrap(), Vec::new());
+        loop {
+            let slots = VolumeSlots { root, supports_buses, has_config_drive: false, attached: &attached };
+            let bus = match slots.bus(first.filter(|_| attached.is_empty()), false) {
+                Ok(bus) => bus,
+                Err(error) => return (attached.into_iter().map(|it| (it.bus, it.device)).collect(), error.to_string()),
+            };
+            let device = slots.device(bus, None, false).unwrap();
+            attached.push(Attachment { bus, device, ..template.clone() });
+        }
+    }
+
+    #[test]
+    fn scsi_server_takes_250_volumes_with_linux_names() {
+        let (all, refusal) = fill(Bus::Scsi, true, None);
+        assert!(all.len() == 250 && all.iter().all(|(bus, _)| *bus == Bus::Scsi), "{all:?}");
+        assert_eq!([0, 24, 25, 249].map(|at| &*all[at].1), ["/dev/sdb", "/dev/sdz", "/dev/sdaa", "/dev/sdiq"]);
+        assert!(refusal.contains("250 volumes"), "{refusal}");
+    }
+
+    #[test]
+    fn full_virtio_bus_is_refused_with_the_fix() {
+        for (root, supports_buses, fix) in
+            [(Bus::Virtio, true, "hw_disk_bus=scsi"), (Bus::Scsi, false, "upgrade finish")]
+        {
+            let (all, refusal) = fill(root, supports_buses, None);
+            assert_eq!((all.len(), &all[15]), (16, &(Bus::Virtio, "/dev/vdq".to_owned())));
+            assert!(refusal.contains(fix), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn virtio_server_with_a_scsi_volume_continues_on_scsi() {
+        let (all, _) = fill(Bus::Virtio, true, Some(Bus::Scsi));
+        assert_eq!((all.len(), [0, 16, 17].map(|at| &*all[at].1)), (250, ["/dev/sda", "/dev/vdq", "/dev/sdb"]));
+    }
+
+    #[test]
+    fn mapping_bus_is_parsed_or_refused_by_name() {
+        assert_eq!(parse(Some(" SCSI "), false).unwrap(), Some(Bus::Scsi));
+        assert_eq!(parse(Some("sata"), true).unwrap(), Some(Bus::Sata));
+        for (value, is_root) in [("sata", false), ("ide", false), ("usb", false), ("fdc", true)] {
+            let refusal = parse(Some(value), is_root).unwrap_err().to_string();
+            assert!(refusal.contains("disk_bus") && refusal.contains(value), "{refusal}");
+        }
+    }
+}
