@@ -547,6 +547,12 @@ impl Cell {
         self.offers.declare(node, prefix, count, self.running_nodes().get(node).map(Arc::as_ref));
     }
 
+    /// Replaces the parts of `node`.
+    pub fn declare_parts(&self, node: &str, parts: Vec<driver::Part>) {
+        self.exec.note("operator", "offer", &format!("{node}: {} parts", parts.len()));
+        self.offers.replace(node, parts, self.running_nodes().get(node).map(Arc::as_ref));
+    }
+
     /// The activities that kills interrupted, with counts.
     pub fn interrupted(&self) -> BTreeMap<String, u64> {
         self.table.lock().interrupted.clone()

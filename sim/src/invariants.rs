@@ -11,6 +11,7 @@ mod images;
 mod leftovers;
 mod messages;
 mod offers;
+mod parts;
 pub(crate) mod remote_ports;
 mod runs;
 mod writers;
@@ -97,6 +98,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         images::check,
         messages::check,
         offers::check,
+        parts::check,
         affinity::check,
         runs::check,
         writers::check,

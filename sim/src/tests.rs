@@ -75,6 +75,14 @@ fn every_change_script_reaches_its_result() {
 }
 
 #[test]
+fn dedicated_servers_hold_exactly_their_claims() {
+    for script in Script::all().filter(|script| matches!(script, Script::Dedicated(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+#[test]
 fn every_data_script_preserves_content() {
     for script in Script::all().filter(|script| matches!(script, Script::Data(_))) {
         let trial = trial::run(script, 1, &[]);

@@ -20,7 +20,12 @@ impl Offers {
             resources: BTreeMap::from([("CUSTOM_CARD".to_owned(), 1)]),
             traits: BTreeSet::from([format!("CUSTOM_SWITCH_{}", number / 8)]),
         };
-        self.0.lock().insert(node.to_owned(), (0..count).map(part).collect());
+        self.replace(node, (0..count).map(part).collect(), agent);
+    }
+
+    /// The same for any parts.
+    pub(crate) fn replace(&self, node: &str, parts: Vec<Part>, agent: Option<&agent::Node>) {
+        self.0.lock().insert(node.to_owned(), parts);
         if let Some(agent) = agent {
             self.apply(agent);
         }

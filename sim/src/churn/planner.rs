@@ -51,6 +51,7 @@ async fn reserve(storm: &Storm, rng: &mut Rng) {
                 flavor,
                 count,
                 traits: Vec::new(),
+                hardware: std::collections::BTreeMap::new(),
                 zone: None,
                 host: None,
                 group: None,

@@ -77,6 +77,7 @@ async fn reserve(cell: &Cell, duration: Duration) -> Option<String> {
         flavor: FLAVOR.to_owned(),
         count: SLOTS,
         traits: Vec::new(),
+        hardware: std::collections::BTreeMap::new(),
         zone: None,
         host: None,
         group: None,
