@@ -30,7 +30,7 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
             rpc_listen: args.rpc_listen,
             resume_guests_after_boot: args.resume_guests_after_boot,
             boot_id_file: args.boot_id_file.clone(),
-            share: args.share,
+            share: args.share.clone(),
             cpu: args.cpu.clone(),
             telemetry: args.telemetry.clone(),
             logs,

@@ -66,13 +66,20 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let share = MachineShare { nodes_per_machine: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None };
+        let share = MachineShare {
+            nodes_per_machine: NonZeroU32::MIN,
+            vcpus: None,
+            memory_mib: None,
+            disk_gib: None,
+            dedicated_cpus: None,
+            reserved_memory_mib: None,
+        };
         let mut failed = Vec::new();
         for entry in fs::read_dir(&agents).context("cannot list the agents")? {
             // Stopping does not depend on the boot id. No guest is started, so KVM need not be tested.
             let boot = String::new();
             let cpu = CpuOptions { acceleration: Acceleration::Tcg, ..CpuOptions::default() };
-            let driver = agents::qemu_driver(&world, &home, &entry?.path(), boot, share, &cpu).await?;
+            let driver = agents::qemu_driver(&world, &home, &entry?.path(), boot, share.clone(), &cpu).await?;
             let ended = driver.find().await?.into_iter().map(|found| {
                 let driver = &driver;
                 async move {

@@ -163,8 +163,10 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
         let driver = match &machine {
             Some(machine) => Driver::new(machine.driver(name)),
             None => {
-                let driver = qemu_driver(world, home, dir, process.boot.id.clone(), plan.share, &plan.cpu).await?;
+                let driver =
+                    qemu_driver(world, home, dir, process.boot.id.clone(), plan.share.clone(), &plan.cpu).await?;
                 format::follow_in_driver(&process.settings, &process.journal, &driver);
+                super::migration_settings::follow(&process.settings, &process.journal, &driver);
                 driver.driver()
             }
         };
@@ -199,8 +201,19 @@ pub async fn qemu_driver(
         tracing::warn!("without root: guests get user-mode networking, without security groups, and are not confined");
         Networking::User
     };
-    let MachineShare { nodes_per_machine: parts, vcpus, memory_mib, disk_gib } = share;
-    let share = Share { name: own, among: Some(home.path("agents")), parts, vcpus, memory_mib, disk_gib };
+    let MachineShare { nodes_per_machine: parts, vcpus, memory_mib, disk_gib, dedicated_cpus, reserved_memory_mib } =
+        share;
+    let dedicated_cpus = dedicated_cpus.unwrap_or_default();
+    let share = Share {
+        name: own,
+        among: Some(home.path("agents")),
+        parts,
+        vcpus,
+        memory_mib,
+        disk_gib,
+        dedicated_cpus,
+        reserved_memory_mib,
+    };
     let config = driver_qemu::Config {
         state_dir: dir.to_path_buf(),
         boot_id,

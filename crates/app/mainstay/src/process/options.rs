@@ -94,8 +94,8 @@ pub struct CpuOptions {
     /// How CPUs are virtualized. `auto` uses KVM if a test guest runs with it.
     #[arg(long, env = "MAINSTAY_ACCELERATION", default_value = "auto")]
     pub acceleration: Acceleration,
-    /// The CPU model of new guests, as QEMU names it [default: Westmere, which every node has]. Newer models make some
-    /// programs faster: choose one that all nodes have. `host` is the fastest, but ties guests to nodes with the same
+    /// The CPU model of new guests, as QEMU names it [default: the best model that all nodes share].
+    /// `host` is the fastest, but ties guests to nodes with the same
     /// CPU. Guests keep the model of their first start.
     #[arg(long, alias = "processor", env = "MAINSTAY_PROCESSOR", value_parser = cpu_model)]
     pub cpu_model: Option<String>,
@@ -124,7 +124,7 @@ pub enum Acceleration {
 }
 
 /// A node's share of its machine.
-#[derive(Clone, Copy, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct MachineShare {
     /// The number of nodes that share the machine equally.
     #[arg(long, alias = "parts", default_value = "1")]
@@ -138,4 +138,10 @@ pub struct MachineShare {
     /// Disk for guests in GiB, instead of an equal share.
     #[arg(long)]
     pub disk_gib: Option<u64>,
+    /// The machine's CPUs for servers with `hw:cpu_policy=dedicated`, such as 2-7,10. Other guests do not use them.
+    #[arg(long, env = "MAINSTAY_DEDICATED_CPUS", value_name = "CPUS")]
+    pub dedicated_cpus: Option<driver::numa::CpuSet>,
+    /// Memory in MiB for the machine itself and the overhead of QEMU. Default: a tenth, and at least 512.
+    #[arg(long, env = "MAINSTAY_RESERVED_MEMORY_MIB", conflicts_with = "memory_mib")]
+    pub reserved_memory_mib: Option<u64>,
 }
