@@ -36,6 +36,8 @@ pub(crate) struct Link {
     pub(crate) master: Option<String>,
     pub(crate) alias: Option<String>,
     pub(crate) is_bridge: bool,
+    /// Whether it is a tap that a process has open.
+    pub(crate) is_open_tap: bool,
     /// Its VLAN id, if it is a VLAN device.
     pub(crate) vlan: Option<u16>,
     /// Its parameters, if it is a VXLAN device.

@@ -80,11 +80,13 @@ fn interface_request(name: &str) -> io::Result<libc::ifreq> {
 }
 
 /// Opens the persistent tap `name` in this thread's namespace, creating it if needed. Fails with `ResourceBusy` if
-/// another descriptor for it is open.
-pub(crate) fn open_tap(name: &str) -> io::Result<OwnedFd> {
+/// it has one queue and another descriptor for it is open, and with `InvalidInput` if it exists in the other mode. Each
+/// call adds a queue to a multi-queue tap.
+pub(crate) fn open_tap(name: &str, is_multi_queue: bool) -> io::Result<OwnedFd> {
     let tap = OpenOptions::new().read(true).write(true).open("/dev/net/tun")?;
     let mut request = interface_request(name)?;
-    let flags = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
+    let mode = if is_multi_queue { libc::IFF_MULTI_QUEUE } else { 0 };
+    let flags = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR | mode;
     request.ifr_ifru.ifru_flags = i16::try_from(flags).map_err(io::Error::other)?;
     // SAFETY: TUNSETIFF reads and writes one `ifreq`, which lives until the call returns; the descriptor is open.
     if unsafe { libc::ioctl(tap.as_raw_fd(), libc::TUNSETIFF, &raw mut request) } < 0 {

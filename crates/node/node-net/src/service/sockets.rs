@@ -38,7 +38,7 @@ impl Sockets {
         let ipv6 = sys::has_ipv6();
         sys::in_namespace(path, || {
             Ok(Sockets {
-                dhcp: datagrams(67)?,
+                dhcp: dhcp_socket()?,
                 frames: File::from(sys::frame_socket(BRIDGE, false)?),
                 http: listener((METADATA, 80).into())?,
                 dns_udp: datagrams(53)?,
@@ -70,6 +70,14 @@ fn listener(at: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(at)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
+}
+
+/// Replies have no UDP checksum. With checksum offload and vhost-net, a guest would see an incomplete one, and DHCP clients
+/// that read raw packets would discard the reply.
+fn dhcp_socket() -> io::Result<Socket> {
+    let socket = datagrams(67)?;
+    sys::enable_option(socket.as_fd(), libc::SOL_SOCKET, libc::SO_NO_CHECK)?;
+    Ok(socket)
 }
 
 /// A UDP socket for any destination address: the rules rewrite it to one that identifies the source port.

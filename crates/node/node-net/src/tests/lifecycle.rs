@@ -51,18 +51,32 @@ fn tap_is_exclusive_to_one_process() {
     let lab = Lab::new("ta");
     let network = samples::network(41);
     let port = network.ports[0].id;
-    assert!(matches!(lab.net.plug(network.spec.id, port), Err(NetError::UnknownPort { .. })));
+    assert!(matches!(lab.net.plug(network.spec.id, port, 1), Err(NetError::UnknownPort { .. })));
     lab.net.ensure(&network).unwrap();
-    let tap = lab.net.plug(network.spec.id, port).unwrap();
-    assert!(matches!(lab.net.plug(network.spec.id, port), Err(NetError::Busy { .. })));
+    let tap = lab.net.plug(network.spec.id, port, 1).unwrap();
+    assert!(matches!(lab.net.plug(network.spec.id, port, 1), Err(NetError::Busy { .. })));
     drop(tap);
-    let tap = lab.net.plug(network.spec.id, port).unwrap();
+    let tap = lab.net.plug(network.spec.id, port, 1).unwrap();
     assert_eq!(lab.net.found().unwrap()[0].taps, [port]);
     lab.net.unplug(network.spec.id, port).unwrap();
     lab.net.unplug(network.spec.id, port).unwrap();
     assert_eq!(lab.net.found().unwrap()[0].taps, []);
-    assert!(rustix::io::dup(tap.as_fd()).is_ok(), "the holder's descriptor stays valid");
-    drop(lab.net.plug(network.spec.id, port).unwrap());
+    assert!(rustix::io::dup(tap[0].as_fd()).is_ok(), "the holder's descriptor stays valid");
+    drop(lab.net.plug(network.spec.id, port, 1).unwrap());
+}
+
+#[test]
+fn multi_queue_tap_is_exclusive_and_follows_the_mode() {
+    let lab = Lab::new("tq");
+    let network = samples::network(42);
+    lab.net.ensure(&network).unwrap();
+    let plug = |queues| lab.net.plug(network.spec.id, network.ports[0].id, queues);
+    drop(plug(1).unwrap());
+    let tap = plug(4).unwrap();
+    assert!(tap.len() == 4 && matches!(plug(2), Err(NetError::Busy { .. })));
+    drop(tap);
+    assert_eq!(plug(1).unwrap().len(), 1);
+    assert_eq!(lab.net.found().unwrap()[0].taps, [network.ports[0].id]);
 }
 
 #[test]
@@ -71,7 +85,7 @@ fn a_tap_carries_frames_behind_a_virtio_header() {
     let mut network = samples::network(51);
     samples::spec(&mut network).mtu = 1000;
     lab.net.ensure(&network).unwrap();
-    let mut tap = File::from(lab.net.plug(network.spec.id, network.ports[0].id).unwrap());
+    let mut tap = File::from(lab.net.plug(network.spec.id, network.ports[0].id, 1).unwrap().remove(0));
     let own = frames::mac(&network.ports[0].mac);
     let none = (Ipv4Addr::UNSPECIFIED.into(), 68);
     let request = frames::dhcp(1, own, Ipv4Addr::UNSPECIFIED, &[]);
@@ -93,7 +107,9 @@ fn a_tap_carries_frames_behind_a_virtio_header() {
         writer.write_all(&[&[0; 10], &frame[..]].concat()).unwrap();
         answer.recv_timeout(super::lab::SILENCE).ok()
     };
-    let offer = (0..50).find_map(ask).expect("an offer")[42..].to_vec();
+    let frame = (0..50).find_map(ask).expect("an offer");
+    assert_eq!(frame[40..42], [0, 0], "the reply has no UDP checksum that offloading could leave incomplete");
+    let offer = frame[42..].to_vec();
     assert_eq!(offer[16..20], [198, 19, 51, 5]);
     assert_eq!(frames::dhcp_option(&offer, 26).unwrap(), 1000u16.to_be_bytes());
 }
@@ -144,7 +160,7 @@ fn removal_leaves_nothing_and_may_be_repeated() {
     samples::spec(&mut network).host_access = true;
     join(&mut network, 43, "r43");
     let [_guest] = lab.start(&network);
-    let open_tap = lab.net.plug(network.spec.id, network.ports[1].id).unwrap();
+    let open_tap = lab.net.plug(network.spec.id, network.ports[1].id, 1).unwrap();
     assert_eq!((lab.resources().len(), host()), (3, (1, 1)));
     lab.net.remove(network.spec.id).unwrap();
     assert_eq!((lab.resources(), host()), (vec![], (0, 0)));
@@ -165,7 +181,7 @@ fn network_creation_and_port_plug_are_fast() {
         let start = Instant::now();
         lab.net.ensure(&network).unwrap();
         let made = Instant::now();
-        let _tap = lab.net.plug(network.spec.id, network.ports[0].id).unwrap();
+        let _tap = lab.net.plug(network.spec.id, network.ports[0].id, 1).unwrap();
         best = [best[0].min(made - start), best[1].min(made.elapsed())];
     }
     println!("network {:?}, port {:?}", best[0], best[1]);
@@ -196,7 +212,7 @@ fn run_victim() {
             let port = network.ports[0].id;
             match step {
                 "create" => net.ensure(&network).unwrap(),
-                "plug" => drop(net.plug(network.spec.id, port).unwrap()),
+                "plug" => drop(net.plug(network.spec.id, port, 1).unwrap()),
                 "change" => {
                     let mut other = network;
                     samples::spec(&mut other).routers.pop();
