@@ -6,9 +6,12 @@ mod volumes;
 
 use std::time::Duration;
 
-use qemu::{Result, Running, refused};
+use driver::{GuestSpec, Volume};
+use qemu::{Context, Result, Running, refused};
 
+use crate::guest::guests::Guests;
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
+use crate::guest::io::limits;
 use crate::layout::GuestDir;
 
 /// How long a guest OS may take to release a failed device before that device is attached again.
@@ -31,4 +34,10 @@ pub(crate) async fn unplug_within(running: &Running, device: &str, noun: &str, g
         return Ok(());
     }
     Err(refused!("the guest OS has not released the {noun} within {} seconds", grace.as_secs()))
+}
+
+/// Raises the limits of a running guest for all devices in `spec`, and for `volume`.
+fn raise_limits(guests: &Guests, spec: &GuestSpec, volume: Option<&Volume>) -> Result<()> {
+    let limits = limits::of(spec, volume, guests.kvm.accel());
+    guests.cgroups.raise(spec.id, limits).context("cannot raise the limits of the guest's cgroups")
 }

@@ -25,8 +25,8 @@ pub(crate) fn open(world: &World, networking: &Networking) -> Result<Arc<dyn Net
 
 /// The backend of a guest's NIC.
 pub(crate) enum NicBackend {
-    /// A tap, to be inherited by QEMU.
-    Tap(OwnedFd),
+    /// The queues of a tap, to be inherited by QEMU.
+    Tap(Vec<OwnedFd>),
     /// QEMU's own user-mode network, with these options.
     User(String),
 }
@@ -50,15 +50,20 @@ pub(crate) trait Net: Network {
     /// Whether guests can reach the metadata service; without it they always get a config drive.
     fn serves_metadata(&self) -> bool;
 
+    /// Whether NICs are backed by taps, which can have several queues.
+    fn has_taps(&self) -> bool {
+        false
+    }
+
     /// Sets the watcher that receives the data that guests post to their metadata service.
     fn watch(&self, _watcher: &Arc<dyn Watcher>) {}
 
     /// The backend for a port on a network that was ensured.
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend>;
+    async fn plug(&self, nic: &Nic, queues: u8) -> Result<NicBackend>;
 
     /// The same for an incoming guest, whose port is bound when it is activated.
-    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend> {
-        self.plug(nic).await
+    async fn stand_by(&self, nic: &Nic, queues: u8) -> Result<NicBackend> {
+        self.plug(nic, queues).await
     }
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()>;
@@ -90,12 +95,16 @@ impl Net for NodeNetwork {
         NodeNetwork::watch(self, watcher);
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend> {
-        NodeNetwork::plug(self, nic).await.map(NicBackend::Tap)
+    fn has_taps(&self) -> bool {
+        true
     }
 
-    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend> {
-        NodeNetwork::stand_by(self, nic).await.map(NicBackend::Tap)
+    async fn plug(&self, nic: &Nic, queues: u8) -> Result<NicBackend> {
+        NodeNetwork::plug(self, nic, queues).await.map(NicBackend::Tap)
+    }
+
+    async fn stand_by(&self, nic: &Nic, queues: u8) -> Result<NicBackend> {
+        NodeNetwork::stand_by(self, nic, queues).await.map(NicBackend::Tap)
     }
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()> {

@@ -17,6 +17,9 @@ const FAILED_BUILDS_AT: &str = "failed_builds_at";
 const FAILED_BUILDS_ERROR: &str = "failed_builds_error";
 const FAILED_BUILDS_WORKED_BEFORE: &str = "failed_builds_worked_before";
 
+/// The fact that lists the fast I/O paths which a node lacks, each with its fallback. Absent if it has all.
+pub const IO_FALLBACKS: &str = "io_fallbacks";
+
 /// The maximum number of characters of a reported error.
 const ERROR_CHARS_MAX: usize = 400;
 
@@ -95,6 +98,11 @@ pub fn facts_to_store(
         facts.extend(failure.map(|failure| (SELF_CHECK_FAILURE.to_owned(), failure.clone())));
     }
     facts
+}
+
+/// The fast I/O paths that a node with these facts lacks, if any.
+pub fn io_fallbacks(facts: &BTreeMap<String, String>) -> Option<String> {
+    facts.get(IO_FALLBACKS).map(|text| one_line(text))
 }
 
 /// The start of `text`, without characters that control a terminal or the direction of text.

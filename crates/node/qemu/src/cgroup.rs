@@ -57,6 +57,24 @@ impl Limits {
         // 64 threads of the I/O pool, plus QEMU's other threads.
         Limits { memory_bytes: (memory_mib + overhead_mib) << 20, threads: 128 + vcpus, vcpus }
     }
+
+    /// The same with an allowance for devices.
+    #[must_use]
+    pub fn plus(mut self, threads: u64, memory_mib: u64) -> Limits {
+        self.threads += threads;
+        self.memory_bytes += memory_mib << 20;
+        self
+    }
+
+    /// The most threads.
+    pub fn threads(self) -> u64 {
+        self.threads
+    }
+
+    /// The most memory, in MiB.
+    pub fn memory_mib(self) -> u64 {
+        self.memory_bytes >> 20
+    }
 }
 
 /// The hierarchies of this node.
@@ -147,6 +165,24 @@ impl Cgroups {
         Ok(entries)
     }
 
+    /// Raises the limits of a running guest before it gets another device. A limit is never lowered: a force-detached
+    /// device may still use its share.
+    pub fn raise(&self, guest: GuestId, limits: Limits) -> std::io::Result<()> {
+        let Limits { memory_bytes, threads, .. } = limits;
+        let files = [("memory.max", memory_bytes), ("memory.limit_in_bytes", memory_bytes), ("pids.max", threads)];
+        for root in self.roots() {
+            for (name, wanted) in files {
+                let file = self.group(root, guest).join(name);
+                // Each hierarchy has only some of the files, and `max` is no limit.
+                let current = std::fs::read_to_string(&file).ok().and_then(|text| text.trim().parse::<u64>().ok());
+                if current.is_some_and(|current| current < wanted) {
+                    std::fs::write(file, wanted.to_string())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the guest's groups, as soon as the kernel has taken its last process out of them.
     pub async fn remove(&self, world: &World, guest: GuestId) -> Result<()> {
         let deadline = world.now() + REMOVE_TIMEOUT;
@@ -212,6 +248,19 @@ mod tests {
         let small = Limits::of(1, 128, Accel::Tcg);
         assert_eq!(small.memory_bytes >> 20, 128 + 256 + 16 + 2 + 256);
         assert!(Limits::of(1, 128, Accel::Kvm).memory_bytes < small.memory_bytes);
+    }
+
+    #[test]
+    fn limits_are_raised_but_never_lowered() {
+        let (root, guest) = (tempfile::tempdir().unwrap(), "6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f".parse().unwrap());
+        let cgroups = Cgroups { single: vec![(root.path().into(), Controller::Pids)], ..Cgroups::default() };
+        let base = Limits::of(2, 128, Accel::Kvm);
+        cgroups.ensure(guest, base).unwrap();
+        cgroups.raise(guest, base.plus(20, 1)).unwrap();
+        cgroups.raise(guest, base).unwrap();
+        let group = cgroups.group(root.path(), guest);
+        assert_eq!(std::fs::read_to_string(group.join("pids.max")).unwrap(), "150");
+        assert!(!group.join("memory.max").exists());
     }
 
     #[test]

@@ -17,8 +17,9 @@ use crate::accel::Accel;
 use crate::process::Process;
 
 /// Enters the cgroups named before `--`, then execs the command after it. No core dumps: they contain guest memory. The
-/// agent's protection from the OOM killer is not inherited.
+/// agent's protection from the OOM killer is not inherited. Each virtio queue needs several descriptors.
 const ENTER: &str = r#"ulimit -c 0
+ulimit -S -n 1048576 2>/dev/null || ulimit -S -n "$(ulimit -H -n)"
 read -r score < /proc/self/oom_score_adj; [ "$score" -ge 0 ] || echo 0 > /proc/self/oom_score_adj
 while [ "$1" != -- ]; do echo $$ > "$1" || exit 1; shift; done; shift; exec "$@""#;
 
@@ -45,8 +46,16 @@ pub struct Launch<'a> {
 impl Launch<'_> {
     /// Starts the process. It is the agent's child for as long as the agent lives.
     pub fn spawn(self) -> std::io::Result<Process> {
+        self.spawn_locking(None)
+    }
+
+    /// The same for a process that may lock this many bytes of memory; `None`: as many as the agent.
+    pub fn spawn_locking(self, bytes: Option<u64>) -> std::io::Result<Process> {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", ENTER, "guest"]).args(&self.groups).arg("--");
+        if let Some(bytes) = bytes {
+            command.args(["prlimit", &format!("--memlock={bytes}"), "--"]);
+        }
         if self.background {
             command.args(["nice", "-n", "19"]);
         }

@@ -2,7 +2,7 @@
 //!
 //! - the process: `launch`, `process`, `cgroup`, `accel` (KVM only when proven) and its `probe`
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
-//! - sequences of commands: `block` with `drive` (pure), `migration` with `tls`, `cpu`, `console`
+//! - sequences of commands: `block` with `drive` (pure) and `file_io`, `migration` with `tls`, `cpu`, `console`
 //! - the node: `host`, `tools`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
@@ -15,6 +15,7 @@ mod console;
 mod cpu;
 mod drive;
 mod error;
+mod file_io;
 pub mod files;
 pub mod host;
 mod launch;
@@ -35,6 +36,7 @@ pub use console::{CONSOLE_BYTES, SerialSession, to_memory};
 pub use cpu::Cpu;
 pub use drive::{Drive, EXPORT_NAME, Filters, RbdImage, Source, format_name, key_at};
 pub use error::{Context, Result, io_error, path_not_utf8, qmp_error, spawn_error};
+pub use file_io::{DiskIo, FileIo, IO_THREAD, l2_cache_bytes};
 pub use launch::Launch;
 pub use monitor::{CommandError, bind_monitor};
 pub use probe::boot_sector;

@@ -105,7 +105,16 @@ fn event(name: String, data: &Value) -> Event {
 /// Converts a `-device` value to `device_add` arguments.
 pub fn device(option: &str) -> Value {
     let options = option.split(',').map(|option| option.split_once('=').unwrap_or(("driver", option)));
-    options.map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<serde_json::Map<_, _>>().into()
+    options.map(|(name, value)| (name.to_owned(), typed(name, value))).collect::<serde_json::Map<_, _>>().into()
+}
+
+/// The value of a device property. QEMU 10 rejects a string for a boolean or a number.
+fn typed(name: &str, value: &str) -> Value {
+    match (name, value) {
+        ("id" | "serial" | "addr" | "device_id" | "port", _) => value.into(),
+        (_, "on" | "off") => (value == "on").into(),
+        _ => value.parse::<u64>().map_or_else(|_| value.into(), Value::from),
+    }
 }
 
 /// The line of a command.

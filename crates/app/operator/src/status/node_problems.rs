@@ -19,6 +19,7 @@ pub(super) fn all(context: &Context) -> Vec<Problem> {
     let mut problems = view.peek(|reader| nodes::underlay::problems(reader, &context.settings));
     problems.extend(view.peek(|reader| servers::failing_nodes::all(reader, now)).iter().map(failing));
     problems.extend(view.peek(stalled));
+    problems.extend(view.peek(slow_io));
     for (node, reason) in context.sessions.all_refused() {
         problems.push(of(ProblemKind::NodeRefused, &node, format!("{node} was refused: {reason}")));
     }
@@ -28,6 +29,9 @@ pub(super) fn all(context: &Context) -> Vec<Problem> {
              rebuild them"
         );
         problems.push(of(ProblemKind::NodeCapabilityLost, &node, message).affecting(count, []));
+    }
+    for lowering in view.peek(placement::cpu_model::lowerings) {
+        problems.push(of(ProblemKind::CpuModelLowered, &lowering.nodes[0], lowering.to_string()));
     }
     for node in context.sessions.all() {
         let unknown = context.sessions.unknown_guests(&node);
@@ -52,6 +56,15 @@ fn failing(node: &FailingNode) -> Problem {
     let kind = if node.is_excluded { ProblemKind::NodeCannotStartGuests } else { ProblemKind::NodeBuildsFailing };
     let servers = node.servers.iter().map(|(id, name)| AffectedServer { id: id.clone(), name: name.clone() });
     of(kind, &node.node, node.to_string()).affecting(node.servers.len(), servers)
+}
+
+fn slow_io(reader: &Reader<'_>) -> Vec<Problem> {
+    let nodes = reader.all::<placement::Node>().flatten().filter(|(node, _)| !node.is_retired());
+    let problem = |node: placement::Node| {
+        let message = format!("{} has {}", node.name, node.io_fallbacks()?);
+        Some(of(ProblemKind::NodeSlowIo, &node.name, message))
+    };
+    nodes.filter_map(|(node, _)| problem(node)).collect()
 }
 
 fn stalled(reader: &Reader<'_>) -> Vec<Problem> {

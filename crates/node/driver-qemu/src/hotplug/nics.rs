@@ -4,23 +4,28 @@
 //! address, which also finds the NICs of guests started by an earlier release. As with volumes, a NIC is removed when
 //! the guest OS releases it, and is plugged in again if the guest ejects it on its own.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec, Nic, PortId};
-use qemu::commands::{DeviceAdd, DeviceDel, Getfd, NetdevAdd, NetdevDel, QomGetString, QomList};
+use qemu::commands::{Closefd, DeviceAdd, DeviceDel, Getfd, NetdevAdd, NetdevDel, QomGetString, QomList};
 use qemu::{CommandError, Result, Running, failed, qmp, qmp_error, refused};
 use serde_json::{Map, Value};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::hardware::io_profile::NIC_QUEUES_MAX;
 use crate::guest::{argv, hardware};
-use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, unplug_within};
+use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
 use crate::layout::PortRecord;
 use crate::net::NicBackend;
 
 /// The QOM containers of named and anonymous devices.
 const DEVICES: [&str; 2] = ["/machine/peripheral", "/machine/peripheral-anon"];
+/// The options of a tap backend that name its descriptors.
+const TAP_OPTION: &str = "fd";
+const VHOST_OPTION: &str = "vhostfd";
 
 impl Guests {
     pub(crate) async fn plug_nic(self: &Arc<Self>, spec: &GuestSpec, nic: &Nic) -> Result<()> {
@@ -41,6 +46,7 @@ impl Guests {
         }
         // If the agent is killed after this, the next agent plugs it in, and the command is retried or undone.
         self.record(&dir, spec).await?;
+        raise_limits(self, spec, None)?;
         self.insert_nic(spec.id, &running, nic, argv::device(hardware::wanted(spec)?.nic)).await
     }
 
@@ -88,8 +94,12 @@ impl Guests {
         let location = recorded.hotplugged_nic_address(nic.port, &running.busy_slots().await?);
         recorded.check()?;
         recorded.write(&dir)?;
-        let netdev = self.net.plug(nic).await?;
-        let plugged = add_nic(running, nic, netdev, &argv::nic_device(nic, device, &location)).await;
+        let netdev = self.net.plug(nic, argv::nic_queues(device, &recorded)).await?;
+        let vhost = match &netdev {
+            NicBackend::Tap(queues) => self.io.open_vhost(&recorded, argv::is_virtio(device), queues.len()),
+            NicBackend::User(_) => Vec::new(),
+        };
+        let plugged = add_nic(running, nic, netdev, vhost, &argv::nic_device(nic, device, &location, &recorded)).await;
         if matches!(plugged, Err(DriverError::Refused(_))) {
             before.write(&dir)?;
         }
@@ -165,6 +175,12 @@ async fn find_nic(running: &Running, mac: &str) -> Result<Option<String>> {
 
 /// Removes the backend of this port's NIC, which stops all its traffic.
 async fn remove_netdev(running: &Running, port: PortId) -> Result<()> {
+    // Descriptors that an interrupted hot-plug has passed would keep the tap busy.
+    for option in [TAP_OPTION, VHOST_OPTION] {
+        for queue in 0..NIC_QUEUES_MAX.into() {
+            let _usually_absent = running.execute(Closefd { fdname: &fd_name(port, option, queue) }).await;
+        }
+    }
     match running.execute(NetdevDel { id: &argv::backend(port) }).await {
         // It does not exist.
         Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
@@ -172,14 +188,40 @@ async fn remove_netdev(running: &Running, port: PortId) -> Result<()> {
     }
 }
 
+/// The name under which QEMU holds a descriptor until the backend takes it.
+fn fd_name(port: PortId, option: &str, queue: usize) -> String {
+    format!("{}-{option}{queue}", argv::backend(port))
+}
+
+/// Passes one descriptor for each queue, and returns the argument of `netdev_add` that names them.
+async fn pass_queues(
+    running: &Running,
+    port: PortId,
+    option: &str,
+    descriptors: Vec<OwnedFd>,
+) -> Result<(String, Value), CommandError> {
+    let mut names = Vec::new();
+    for (queue, descriptor) in descriptors.into_iter().enumerate() {
+        let name = fd_name(port, option, queue);
+        running.pass(Getfd { fdname: &name }, descriptor).await?;
+        names.push(name);
+    }
+    Ok((format!("{option}{}", if names.len() > 1 { "s" } else { "" }), names.join(":").into()))
+}
+
 /// Hot-plugs a NIC that the guest lacks. If QEMU refuses, nothing of the NIC remains.
-async fn add_nic(running: &Running, nic: &Nic, netdev: NicBackend, device: &str) -> Result<()> {
+async fn add_nic(running: &Running, nic: &Nic, netdev: NicBackend, vhost: Vec<OwnedFd>, device: &str) -> Result<()> {
     let backend = argv::backend(nic.port);
     let plugged = async {
         let mut arguments = match netdev {
-            NicBackend::Tap(tap) => {
-                running.pass(Getfd { fdname: &backend }, tap).await?;
-                Map::from_iter([("type".into(), "tap".into()), ("fd".into(), Value::from(&*backend))])
+            NicBackend::Tap(queues) => {
+                let tap = pass_queues(running, nic.port, TAP_OPTION, queues).await?;
+                let mut arguments = Map::from_iter([("type".into(), "tap".into()), tap]);
+                if !vhost.is_empty() {
+                    let descriptors = pass_queues(running, nic.port, VHOST_OPTION, vhost).await?;
+                    arguments.extend([("vhost".to_owned(), Value::from(true)), descriptors]);
+                }
+                arguments
             }
             NicBackend::User(options) => {
                 let mut arguments = user_mode(&options);

@@ -52,7 +52,7 @@ impl Net for UserNet {
         false
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<NicBackend> {
+    async fn plug(&self, nic: &Nic, _queues: u8) -> Result<NicBackend> {
         let networks = self.networks.lock();
         let network = networks
             .get(&nic.network)
