@@ -12,6 +12,7 @@ mod failover;
 mod first;
 mod footprint;
 mod full;
+mod guests;
 mod idle;
 mod lists;
 mod liveness;
@@ -91,6 +92,8 @@ pub enum Figure {
     Ports,
     /// Volumes: creation rate, and with a real guest throughput and attach and detach times, compared with bare QEMU.
     Volumes,
+    /// Disk and network speed inside guests, compared with plain QEMU with the options of Proxmox.
+    Guests,
     /// Pages of every list of the APIs, with a thousand to a hundred thousand records of each kind.
     Lists,
     /// Archiving, queries and verification of an audit log with a million entries.
@@ -168,6 +171,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Packets => packets::measure().await,
         Figure::Ports => ports::measure(settings).await,
         Figure::Volumes => volumes::measure(settings).await,
+        Figure::Guests => guests::measure(settings).await,
         Figure::Audit => audit::measure(settings).await,
         Figure::Lists => lists::measure().await,
     }

@@ -25,8 +25,18 @@ pub(super) struct Server {
 
 impl Server {
     /// Creates a server with the named flavor on `host`, with `script` as user data.
-    pub(super) async fn start(admin: &mut Admin, (host, flavor): (&str, &str), script: &str) -> anyhow::Result<Server> {
-        let mut body: Value = serde_json::from_slice(&admin.server_in(&json!("none"), "default"))?;
+    pub(super) async fn start(admin: &mut Admin, location: (&str, &str), script: &str) -> anyhow::Result<Server> {
+        Server::start_in(admin, location, &json!("none"), script).await
+    }
+
+    /// The same with these networks.
+    pub(super) async fn start_in(
+        admin: &mut Admin,
+        (host, flavor): (&str, &str),
+        networks: &Value,
+        script: &str,
+    ) -> anyhow::Result<Server> {
+        let mut body: Value = serde_json::from_slice(&admin.server_in(networks, "default"))?;
         body["server"]["config_drive"] = json!(true);
         body["server"]["flavorRef"] = json!(admin.flavor(flavor).await?);
         body["server"]["availability_zone"] = json!(format!("nova:{host}"));
