@@ -35,8 +35,17 @@ impl Release {
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
 /// The packages in the local repository, which also gets their dependencies.
-const OFFERED: &[&str] =
-    &["etcd-client", "etcd-server", "ipxe-qemu", "nats-server", "nftables", "ovmf", "qemu-system-x86", "qemu-utils"];
+const OFFERED: &[&str] = &[
+    "etcd-client",
+    "etcd-server",
+    "ipxe-qemu",
+    "nats-server",
+    "nftables",
+    "ovmf",
+    "qemu-system-x86",
+    "qemu-utils",
+    "swtpm",
+];
 /// Units that would modify the shared kernel, or wait for devices that never appear.
 const MASKED: &[&str] = &[
     "apt-daily-upgrade.timer",

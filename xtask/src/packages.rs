@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use crate::run;
-use crate::{cloud_image, host_image, on_debian, paths, qemu};
+use crate::{cloud_image, debian_vm, host_image, paths, qemu};
 
 /// Packages for running a cell with guests and booting its first server.
 const CELL: &[&str] = &[
@@ -22,6 +22,7 @@ const CELL: &[&str] = &[
     "openssh-client",
     "ovmf",
     "qemu-system-x86",
+    "swtpm",
     "wireguard-tools",
 ];
 
@@ -78,7 +79,7 @@ pub(crate) fn for_cloud_images() -> anyhow::Result<()> {
 
 /// Installs the packages for running programs on Debian's kernel.
 pub(crate) fn for_debian() -> anyhow::Result<()> {
-    install(on_debian::PACKAGES.iter().copied().collect())
+    install(debian_vm::PACKAGES.iter().copied().collect())
 }
 
 /// Installs the packages for pool volumes and a Ceph cluster.

@@ -195,6 +195,7 @@ impl ControlProcess {
                 guests: GuestRecords::new(world, &view),
             };
             routes = routes.add_service(nodes::service(&context));
+            routes = routes.add_service(servers::firmware_state::service(world, &view, &vault()));
         }
         let networks = Networks::new(world, Arc::clone(&view));
         if self.plays(Role::Api) {
@@ -213,7 +214,7 @@ impl ControlProcess {
                 scheduler: Target::any(Role::Scheduler),
                 local_scheduler,
                 picks: networks::Picks::default(),
-                vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
+                vault: vault(),
             };
             let own_name = name.clone();
             let concurrent = if cell.size.large { OPERATIONS_MAX_LARGE } else { OPERATIONS_MAX };
@@ -326,4 +327,9 @@ pub async fn create_image(
 /// The tenant, as the image service sees it.
 pub fn tenant() -> Viewer {
     Viewer { project: Some(Project::new(PROJECT)), admin: false, writes: true }
+}
+
+/// A vault with the key that all coordinators share.
+fn vault() -> Vault {
+    Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string()))
 }

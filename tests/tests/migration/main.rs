@@ -6,9 +6,12 @@
 mod tenant;
 
 mod changes;
+mod convergence;
 mod drain;
 mod hosts;
 mod refusals;
+mod sparse;
 mod steering;
 mod storm;
+mod tpm;
 mod witness;

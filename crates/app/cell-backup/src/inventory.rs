@@ -150,6 +150,8 @@ impl Inventory {
             self.add_volume(&volume);
         } else if let Some(credential) = decode::<UserCredential>(key, entry) {
             self.secrets_keys.insert(secrets::key_id(&credential.encrypted).to_owned());
+        } else if let Some(state) = decode::<servers::firmware_state::FirmwareStateRecord>(key, entry) {
+            self.secrets_keys.insert(secrets::key_id(&state.key).to_owned());
         } else if let Some(member) = decode::<Member>(key, entry).filter(|member| member.role != Role::Agent) {
             self.control_members.push((member.role, member.name));
         } else if let Some(blocks) = BlockSelection::of_head(key, entry) {

@@ -1,14 +1,15 @@
 //! The rotation of the secrets key, after the new key has reached the control hosts.
 //!
 //! Each step is one commit, and every state between them is valid: secrets name their keys, and a key is dropped only in a
-//! state in which no secret names it. Encrypted secrets exist in two tables, credentials and volumes (with snapshots and
-//! backups). Operations refer to them by id, and contain no copies.
+//! state in which no secret names it. Encrypted secrets exist in three tables: credentials, volumes (with snapshots and
+//! backups) and firmware states. Operations refer to them by id, and contain no copies.
 
 use std::collections::BTreeSet;
 
 use identity::index::SECRETS_BY_KEY;
 use identity::record::UserCredential;
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
+use servers::firmware_state::{self, FirmwareStateRecord};
 use store::{Entry, Key, Reader, Record, Txn, View};
 use volumes::{BY_SECRETS_KEY, VolumeRecord};
 use world::World;
@@ -16,7 +17,7 @@ use world::World;
 use crate::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 2] = [SECRETS_BY_KEY, BY_SECRETS_KEY];
+const INDEXES: [&str; 3] = [SECRETS_BY_KEY, BY_SECRETS_KEY, firmware_state::BY_SECRETS_KEY];
 /// A record takes two of a transaction's 100 operations.
 pub(crate) const BATCH_RECORDS_MAX: usize = 32;
 /// A batch ends when it has this many bytes. With one more record of the largest size it fits into a transaction.
@@ -109,6 +110,12 @@ fn reencrypt_record(
         let fresh = vault.reencrypt(world, (reader, txn), Subject::Credential(&credential.id), &credential.encrypted);
         credential.encrypted = fresh.map_err(|error| format!("credential {}: {}", credential.id, error.0))?;
         credential.encode()
+    } else if key.as_bytes().starts_with(FirmwareStateRecord::TABLE.as_bytes()) {
+        let (mut state, _) = FirmwareStateRecord::decode_entry(entry).map_err(|error| error.to_string())?;
+        let server = state.server.to_string();
+        let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
+        state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
+        state.encode()
     } else {
         let (mut volume, _) = VolumeRecord::decode_entry(entry).map_err(|error| error.to_string())?;
         if let Some(encryption) = &mut volume.encryption {

@@ -27,7 +27,11 @@ impl Cell {
     async fn of_previous_format() -> Cell {
         let world = world_sim::world();
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
-        let indexes = identity::indexes().into_iter().chain(volumes::indexes()).collect();
+        let indexes = identity::indexes()
+            .into_iter()
+            .chain(volumes::indexes())
+            .chain([servers::firmware_state::index()])
+            .collect();
         let view = View::open(&world, Arc::new(ForgetfulStore::new(Arc::clone(&store))), indexes).await.unwrap();
         let keys = Arc::new(Mutex::new(Keyring::initial(UnlockKey::generate(&world))));
         Cell { world, store, view, keys }
@@ -250,5 +254,37 @@ fn activation_needs_the_key_and_the_new_format() {
         assert_eq!(keyring::drop_unused(&cell.view, std::slice::from_ref(&raced)).await.unwrap(), [raced.as_str()]);
         assert!(cell.activate(&raced).await.is_err(), "hosts delete that key");
         assert_eq!(cell.view.read(SecretsKeys::read).await.unwrap().unwrap().active.id, INITIAL_KEY);
+    });
+}
+
+#[test]
+fn firmware_state_key_is_reencrypted() {
+    use servers::firmware_state::FirmwareStateRecord;
+
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        let server = servers::ServerId::random(&cell.world);
+        let id = server.to_string();
+        cell.commit(|reader, txn| {
+            let record = FirmwareStateRecord {
+                server,
+                project: "p".into(),
+                key: cell.vault().encrypt(&cell.world, (reader, txn), Subject::FirmwareState(&id), "key").unwrap(),
+                state: "state".into(),
+                version: 1,
+                node: "n1".into(),
+                placement_epoch: 0,
+                is_outdated: false,
+            };
+            txn.create(record.key(), record.encode());
+        })
+        .await;
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert_eq!(cell.drop_unused().await, Vec::<String>::new());
+        assert_eq!(cell.reencrypt(2).await, (vec![1], Vec::new()));
+        assert_eq!(cell.drop_unused().await, [secrets::INITIAL_KEY]);
+        let (record, _) =
+            cell.view.read(|reader| reader.get::<FirmwareStateRecord>(&server)).await.unwrap().unwrap().unwrap();
+        assert_eq!(cell.vault().decrypt_for(Subject::FirmwareState(&id), &record.key).unwrap(), "key");
     });
 }

@@ -26,6 +26,8 @@ pub enum Subject<'a> {
     Credential(&'a str),
     /// Any volume, since copies of a volume share a key.
     VolumeKey,
+    /// The TPM state and UEFI variables of the server with this id.
+    FirmwareState(&'a str),
 }
 
 impl Subject<'_> {
@@ -33,6 +35,7 @@ impl Subject<'_> {
         match self {
             Subject::Credential(id) => format!("credential {id}"),
             Subject::VolumeKey => "volume key".to_owned(),
+            Subject::FirmwareState(id) => format!("firmware state key of server {id}"),
         }
     }
 }
@@ -109,7 +112,8 @@ impl Vault {
         self.key(id).map(drop)
     }
 
-    fn decrypt_for(&self, subject: Subject<'_>, stored: &str) -> Result<String, VaultError> {
+    /// Decrypts the secret of `subject`. Not for workflow steps: a replay lacks the result.
+    pub fn decrypt_for(&self, subject: Subject<'_>, stored: &str) -> Result<String, VaultError> {
         let (Envelope { key_id, ciphertext, .. }, context) = (Envelope::parse(stored), subject.context());
         self.key(key_id)?.decrypt(&context, ciphertext).map_err(|_| {
             VaultError(format!("the secrets key {key_id} does not decrypt the {context}, which may be damaged"))

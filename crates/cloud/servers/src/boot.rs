@@ -18,6 +18,7 @@ pub(crate) mod files;
 pub(crate) mod nics;
 pub(crate) mod request;
 pub(crate) mod resolve;
+mod security;
 
 use std::sync::Arc;
 use std::time::Duration;

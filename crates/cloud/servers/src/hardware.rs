@@ -4,9 +4,12 @@
 //! matches the hardware of every server, or is rejected when a server is created: a server never runs without a
 //! requested feature. Keys that are not on that list are only stored and shown.
 
+pub mod security;
+
 use std::collections::BTreeMap;
 
 use node_spec::Hardware;
+use node_spec::cpu_layout::CpuRequest;
 use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen, is_true};
 
 /// Older names of properties, and the names of those that only flavors have.
@@ -17,25 +20,19 @@ const ALIASES: &[(&str, &str)] = &[
     ("hypervisor_type", "img_hv_type"),
     ("hypervisor_version_requires", "img_hv_requested_version"),
     ("ipxe_boot", "hw_ipxe_boot"),
-    ("os:secure_boot", "os_secure_boot"),
     ("vm_mode", "hw_vm_mode"),
 ];
 
 /// Properties that are accepted only with values that describe every server.
 const FIXED_VALUES: &[(&str, &[&str])] = &[
     ("hw_architecture", &["x86_64", "amd64", "i686", "i386"]),
-    ("hw_cpu_policy", &["shared"]),
-    ("hw_cpu_thread_policy", &["prefer"]),
     ("hw_emulation_architecture", &["x86_64", "amd64"]),
     ("hw_emulator_threads_policy", &["share"]),
-    ("hw_mem_page_size", &["small", "any", "4", "4kb"]),
-    ("hw_pointer_model", &["ps2mouse"]),
     ("hw_rng_model", &["virtio"]),
     ("hw_serial_port_count", &["1"]),
     ("hw_vm_mode", &["hvm", "hv"]),
     ("hw_watchdog_action", &["disabled"]),
     ("img_hv_type", &["kvm", "qemu"]),
-    ("os_secure_boot", &["disabled", "optional"]),
 ];
 
 /// Unsupported features: they may be disabled, but not enabled.
@@ -48,7 +45,6 @@ const UNSUPPORTED_FEATURES: &[&str] = &[
     "hw_locked_memory",
     "hw_mem_encryption",
     "hw_pmu",
-    "hw_vif_multiqueue_enabled",
     "hw_virtio_packed_ring",
     "os_require_quiesce",
 ];
@@ -56,34 +52,20 @@ const UNSUPPORTED_FEATURES: &[&str] = &[
 /// Properties that are rejected with any value.
 const REFUSED: &[&str] = &[
     "accel:device_profile",
-    "hw_cpu_cores",
     "hw_cpu_dedicated_mask",
-    "hw_cpu_max_cores",
-    "hw_cpu_max_sockets",
-    "hw_cpu_max_threads",
     "hw_cpu_realtime_mask",
-    "hw_cpu_sockets",
-    "hw_cpu_threads",
-    "hw_input_bus",
-    "hw_maxphysaddr_bits",
-    "hw_maxphysaddr_mode",
     "hw_mem_encryption_model",
-    "hw_numa_nodes",
     "hw_pmem",
     "hw_redirected_usb_ports",
     "hw_rng:rate_bytes",
     "hw_rng:rate_period",
     "hw_sound_model",
-    "hw_tpm_model",
-    "hw_tpm_secret_security",
-    "hw_tpm_version",
     "hw_usb_model",
     "hw_video_ram",
     "hw_viommu_model",
     "img_hv_requested_version",
-    "pci_passthrough:alias",
 ];
-const REFUSED_PREFIXES: &[&str] = &["capabilities:", "hw_numa_cpus.", "hw_numa_mem.", "quota:"];
+const REFUSED_PREFIXES: &[&str] = &["capabilities:", "quota:"];
 
 /// Prefixes of the extra specs that Nova acts on. On an image, such keys have no effect.
 const FLAVOR_PREFIXES: &[&str] =
@@ -100,18 +82,29 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
     for (of, (key, value)) in images.map(|one| ("image property", one)).chain(flavors.map(|one| ("extra spec", one))) {
         one(key, value, &mut words).map_err(|why| format!("The {of} {key}={value} cannot be met: {why}."))?;
     }
+    security::add((properties, extra_specs), &mut words)?;
     if words.is_empty() {
-        return Ok(words);
+        return Ok(crate::numa::retained(properties).collect());
     }
     let hardware = Hardware::from_properties(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
-    Ok(hardware.properties())
+    Ok(hardware.properties().into_iter().chain(crate::numa::retained(properties)).collect())
 }
 
 fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
+    // Validated together with the size of the flavor.
+    if crate::numa::is_key(key) {
+        return Ok(());
+    }
     let known = key.strip_prefix("hw:").map_or_else(|| key.to_owned(), |name| format!("hw_{name}"));
     let alias = ALIASES.iter().find(|(other, _)| *other == known).map(|(_, name)| (*name).to_owned());
     let known = &*alias.unwrap_or(known);
     let plain = value.trim().to_ascii_lowercase();
+    if CpuRequest::has_property(known) {
+        CpuRequest::default().set(known, value)?;
+        // A flavor's values stay in its extra specs: see [`crate::cpu`].
+        words.extend((key == known).then(|| (known.to_owned(), plain)));
+        return Ok(());
+    }
     if Hardware::PROPERTIES.contains(&known) {
         let own = Properties::from([(known.to_owned(), plain)]);
         Hardware::from_properties(&own)?;
@@ -121,6 +114,9 @@ fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
     if let Some((_, same)) = FIXED_VALUES.iter().find(|(name, _)| *name == known) {
         let fits = same.contains(&&*plain);
         return if fits { Ok(()) } else { Err(format!("servers of this cloud have {}", same.join(" or "))) };
+    }
+    if known == crate::pci::ALIAS_KEY {
+        return crate::pci::parse(value).map(drop);
     }
     if known == "hw_rng:allowed" && !is_true(value) {
         return Err("every server has a random number generator".to_owned());
@@ -137,7 +133,7 @@ fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
 pub fn traits(words: &Properties) -> Vec<String> {
     let Ok(wanted) = Hardware::from_properties(words) else { return Vec::new() };
     let usual = Hardware::default();
-    let mut traits = Vec::new();
+    let mut traits: Vec<String> = wanted.security.traits().collect();
     if wanted.firmware == Firmware::Uefi {
         traits.push("COMPUTE_FIRMWARE_UEFI".to_owned());
     }
@@ -226,19 +222,15 @@ mod tests {
             ("hw_disk_bus", "nvme"),
             ("hw_architecture", "aarch64"),
             ("hypervisor_type", "xen"),
-            ("os_secure_boot", "required"),
-            ("hw_numa_nodes", "2"),
-            ("hw_tpm_version", "2.0"),
+            ("os_secure_boot", "yes"),
+            ("hw_tpm_version", "1.2"),
         ] {
             let error = of(&texts(&[(key, value)]), &none).unwrap_err();
             assert!(error.starts_with(&format!("The image property {key}={value} cannot be met")), "{error}");
         }
         for (key, value) in [
-            ("hw:cpu_policy", "dedicated"),
-            ("hw:mem_page_size", "large"),
-            ("hw:numa_nodes", "1"),
             ("hw:mem_encryption", "True"),
-            ("pci_passthrough:alias", "a1:1"),
+            ("pci_passthrough:alias", "a1"),
             ("capabilities:cpu_info:features", "aes"),
             ("quota:disk_read_iops_sec", "100"),
         ] {

@@ -54,6 +54,7 @@ pub(crate) const RECORDS: &[(&str, &str)] = &[
     ("srv/aggregate/", "mainstay.compute.state.v1.Aggregate"),
     ("srv/deleted/", "mainstay.compute.state.v1.Server"),
     ("srv/fence/", "mainstay.compute.state.v1.Fence"),
+    ("srv/firmware-state/", "mainstay.compute.state.v1.FirmwareState"),
     ("srv/flavor/", "mainstay.compute.state.v1.Flavor"),
     ("srv/group/", "mainstay.compute.state.v1.ServerGroup"),
     ("srv/migration/", "mainstay.compute.state.v1.Migration"),

@@ -22,6 +22,7 @@ mod blobs;
 mod config;
 mod coverage;
 mod files;
+mod firmware_state;
 mod hand_over;
 mod journal;
 mod log_history;

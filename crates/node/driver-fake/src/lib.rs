@@ -16,13 +16,16 @@
 //!
 //! Not simulated: packets, disks and CPUs. No address ever responds, and a console log is three lines.
 
+mod devices;
 mod faults;
 mod file;
+mod firmware_state;
 mod guests;
 mod machine;
 mod migrations;
 mod networks;
 mod node;
+mod parts;
 mod qcow2;
 mod stats;
 #[cfg(test)]

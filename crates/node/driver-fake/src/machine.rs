@@ -13,6 +13,7 @@ use world::World;
 
 use crate::faults::{DriverCall, Faults, inject};
 use crate::file::StateFile;
+use crate::firmware_state::FirmwareStates;
 use crate::guests::GuestTable;
 use crate::migrations::Migrations;
 use crate::networks::Networks;
@@ -45,6 +46,12 @@ pub struct FakeMachine {
     pub(crate) migrations: Mutex<Migrations>,
     /// Never locked together with another mutex.
     pub(crate) networks: Mutex<Networks>,
+    /// Never locked together with another mutex.
+    pub(crate) firmware_states: FirmwareStates,
+    /// Never locked together with another mutex.
+    pub(crate) parts: Mutex<crate::parts::PartTable>,
+    /// Never locked together with another mutex.
+    pub(crate) devices: Mutex<crate::devices::Devices>,
     inner: Mutex<Inner>,
 }
 
@@ -96,6 +103,9 @@ impl FakeMachine {
             volumes: Mutex::new(volumes),
             migrations: Mutex::default(),
             networks: Mutex::default(),
+            firmware_states: FirmwareStates::default(),
+            parts: Mutex::default(),
+            devices: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -121,6 +131,20 @@ impl FakeMachine {
         write(path, content)
     }
 
+    /// The TPM state and UEFI variables of `guest` on `node`.
+    pub fn firmware_state(&self, node: &str, guest: GuestId) -> driver::FirmwareState {
+        self.firmware_states.get(node, guest)
+    }
+
+    /// Changes them as a running guest does.
+    pub fn write_firmware_state(&self, node: &str, guest: GuestId, state: driver::FirmwareState) {
+        self.firmware_states.set(node, guest, state);
+        let watcher = self.inner.lock().watchers.get(node).cloned();
+        if let Some(watcher) = watcher {
+            watcher.firmware_state_changed(guest);
+        }
+    }
+
     /// The guests on `node`.
     pub fn guests(&self, node: &str) -> BTreeMap<GuestId, ObservedState> {
         self.inner.lock().guests.on_node(node)
@@ -143,6 +167,16 @@ impl FakeMachine {
             networks: networks.into_keys().collect(),
             volumes: self.volumes(node).into_keys().collect(),
         }
+    }
+
+    /// The parts that `guest` holds on `node`.
+    pub fn parts_of(&self, node: &str, guest: GuestId) -> Vec<driver::PartClaim> {
+        self.parts.lock().of(node, guest)
+    }
+
+    /// The most that guests have ever held at once, by node, part and resource class.
+    pub fn part_peaks(&self) -> BTreeMap<(String, String, String), u64> {
+        self.parts.lock().peaks()
     }
 
     /// Runs that were started more than once. Any entry indicates a bug in the agent.

@@ -310,7 +310,7 @@ impl Hypervisor for FakeDriver {
         stored: &FirmwareState,
     ) -> Result<(), DriverError> {
         self.call("firmware state", DriverCall::Prepare, async {
-            self.machine.ensure_firmware_state(&self.node, guest, stored);
+            self.machine.firmware_states.ensure(&self.node, guest, stored);
             Ok(())
         })
         .await
@@ -334,7 +334,7 @@ impl Hypervisor for FakeDriver {
 
     async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError> {
         self.call("send", DriverCall::Send, async {
-            self.machine.send_firmware_state(guest.id, &self.node, &outgoing.node);
+            self.machine.firmware_states.send(guest.id, &self.node, &outgoing.node);
             self.machine.send(&self.node, guest.id, outgoing)
         })
         .await
@@ -365,7 +365,7 @@ impl Hypervisor for FakeDriver {
             self.machine.devices.lock().reserve(&self.node, guest, &driver::Assignment::default())?;
             self.set(guest, None)?;
             self.machine.parts.lock().release(&self.node, guest);
-            self.machine.remove_firmware_state(&self.node, guest);
+            self.machine.firmware_states.remove(&self.node, guest);
             self.machine.attach_all(&self.node, guest, &[])
         })
         .await

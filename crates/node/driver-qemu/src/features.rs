@@ -9,7 +9,6 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use driver::Part;
 use qemu::accel::Accel;
 use qemu::commands::{CpuExpansion, CpuModel, QmpCapabilities, QueryCpuModelExpansion, Quit};
 use qemu::qmp::Line;
@@ -114,6 +113,7 @@ pub(crate) async fn query(
     if std::env::consts::ARCH == "x86_64" {
         traits.extend(["HW_ARCH_X86_64", "COMPUTE_ARCH_X86_64"].map(str::to_owned));
     }
+    traits.extend(crate::guest::firmware::traits());
     if has_uefi() {
         traits.insert("COMPUTE_FIRMWARE_UEFI".to_owned());
     }
@@ -130,12 +130,10 @@ pub(crate) async fn query(
     Ok((traits, own))
 }
 
-/// QEMU's description of the CPU that it would present to a guest.
-async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value> {
+/// QEMU's answers to `commands`, whose ids are not 0.
+pub(crate) async fn ask(tools: &Tools, accel: Accel, commands: &[u8]) -> Result<Vec<Line>> {
     let cannot = |error: std::io::Error| io_error("cannot query QEMU for the guest CPU model", &error);
-    let model = model(accel, processor);
-    let query = QueryCpuModelExpansion { r#type: "full", model: CpuModel { name: model } };
-    let lines = [qmp::command(0, &QmpCapabilities), qmp::command(QUERY_ID, &query), qmp::command(2, &Quit)];
+    let lines = [qmp::command(0, &QmpCapabilities), commands.to_vec(), qmp::command(0, &Quit)];
     // All input is written before it starts, and it ends by itself, even if this process has been killed meanwhile.
     let (input, mut writer) = std::io::pipe().map_err(cannot)?;
     writer.write_all(&lines.concat()).map_err(cannot)?;
@@ -145,7 +143,13 @@ async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Resul
     command.args(["-accel", accel.name()]).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let qemu = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&tools.qemu, &error))?;
     let output = qemu.wait_with_output().await.map_err(cannot)?;
-    let answers = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| qmp::parse(line).ok());
+    Ok(output.stdout.split(|byte| *byte == b'\n').filter_map(|line| qmp::parse(line).ok()).collect())
+}
+
+/// QEMU's description of the CPU that it would present to a guest.
+async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value> {
+    let query = QueryCpuModelExpansion { r#type: "full", model: CpuModel { name: model(accel, processor) } };
+    let answers = ask(tools, accel, &qmp::command(QUERY_ID, &query)).await?;
     let refused = |reason: &str| refused!("QEMU does not report the guest CPU model: {reason}");
     for answer in answers {
         match answer {
@@ -160,7 +164,7 @@ async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Resul
     Err(refused("it ended without an answer"))
 }
 
-fn cpu_traits(properties: &Value) -> impl Iterator<Item = String> {
+pub(crate) fn cpu_traits(properties: &Value) -> impl Iterator<Item = String> {
     CPU_TRAITS.into_iter().filter(|(feature, _)| properties[feature] == true).map(|(_, name)| name.to_owned())
 }
 
@@ -174,21 +178,6 @@ fn storage(path: &Path) -> Option<&'static str> {
     let queues = [block.join("queue/rotational"), block.parent()?.join("queue/rotational")];
     let rotational = queues.iter().find_map(|file| std::fs::read_to_string(file).ok())?;
     Some(if rotational.trim() == "0" { "STORAGE_DISK_SSD" } else { "STORAGE_DISK_HDD" })
-}
-
-/// The NUMA cells of the host, if it has several. Guests are not pinned, so no cell has resources of its own.
-pub(crate) fn cells() -> Vec<Part> {
-    let listed = std::fs::read_dir("/sys/devices/system/node").into_iter().flatten().flatten();
-    let names = listed.filter_map(|entry| entry.file_name().into_string().ok());
-    let cells = |name: &String| name.strip_prefix("node").is_some_and(|rest| rest.parse::<u32>().is_ok());
-    let mut names: Vec<String> = names.filter(cells).collect();
-    names.sort();
-    if names.len() < 2 {
-        return Vec::new();
-    }
-    let traits = BTreeSet::from(["HW_NUMA_ROOT".to_owned()]);
-    let part = |name: String| Part { name: name.replace("node", "numa"), traits: traits.clone(), ..Part::default() };
-    names.into_iter().map(part).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@
 //! guests/<id>/config.iso     its config drive
 //! guests/<id>/hardware.json  its machine type, CPU model and PCI slots, fixed at its first start
 //! guests/<id>/nvram.fd       its UEFI variables
+//! guests/<id>/firmware/      with a TPM or Secure Boot: its encrypted variables and TPM state
+//! guests/<id>/pinning.json   its dedicated CPUs
 //! guests/<id>/lock           locked by each of its processes
 //! guests/<id>/monitor        its QMP socket
 //! guests/<id>/console.log    its serial output; older output is in console.log.1

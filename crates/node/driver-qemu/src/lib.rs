@@ -10,12 +10,14 @@
 //! - `migration`: the source and the destination
 //! - `console`: the serial log, interactive consoles, the guest agent
 //! - `net`: the node's networks, or user-mode networking
+//! - `dedicated`: dedicated CPUs, huge pages and NUMA nodes
 //! - features of guests, for placement: `features`
 //! - this agent's share of a host with several agents: `share`
 //!
 //! Out of scope: the process and QMP ([`qemu`]), volume data ([`node_storage`]), and deciding which guests run where.
 
 mod console;
+mod dedicated;
 mod features;
 mod guest;
 mod hotplug;
@@ -32,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use driver::FirmwareState;
 use driver::stats::{GuestStats, NodeStats};
 use driver::{
     Capacity, ConsoleSession, ConsoleType, Diagnostics, DiskChange, Driver, FoundGuest, GuestId, GuestSpec, GuestStart,
@@ -49,6 +52,8 @@ use crate::guest::guests::Guests;
 
 pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use guest::diagnostics::stored_starts;
+pub use guest::io::support::IoSupport;
+pub use migration::policy::{MigrationNetwork, MigrationSettings};
 pub use share::Share;
 
 /// The networking mode of guests.
@@ -75,8 +80,8 @@ pub struct Config {
     pub share: Share,
     /// The operator's setting for KVM.
     pub acceleration: Acceleration,
-    /// The CPU model of new guests, as QEMU names it, or `host` for the node's CPU. `None`: a model that every node
-    /// supports.
+    /// The CPU model of new guests, as QEMU names it, or `host` for the node's CPU. `None`: the best model that the
+    /// cell's nodes share.
     pub processor: Option<String>,
     /// Those of [`MITIGATION_FLAGS`] that guests do not get when they boot here.
     pub withheld_cpu_flags: Vec<String>,
@@ -94,6 +99,7 @@ impl QemuDriver {
     /// # Errors
     /// If QEMU is missing or the directory cannot be used; the message says which.
     pub async fn open(world: World, mut config: Config) -> Result<QemuDriver> {
+        config.share.check()?;
         config.tools = config.tools.resolved();
         let reported = world.timeout(features::ANSWER_WAIT_MAX, config.tools.version()).await;
         let version = match reported.unwrap_or_else(|_| Err(qemu::failed!("QEMU does not report its version"))) {
@@ -123,6 +129,17 @@ impl QemuDriver {
     /// release may still run or receive them.
     pub fn enable_cpu_flags_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
         self.guests.cpu_flags.enable_when(condition);
+        self.guests.offer_best_cpu_model();
+    }
+
+    /// The fast I/O paths of this node; `None` while its QEMU does not run.
+    pub fn io_support(&self) -> Option<IoSupport> {
+        self.guests.io.support()
+    }
+
+    /// Makes migrations call `settings` whenever they need a current value.
+    pub fn follow_migration_settings(&self, settings: impl Fn() -> MigrationSettings + Send + Sync + 'static) {
+        self.guests.outgoing.follow(settings);
     }
 
     /// This driver and its networking, as the agent uses them.
@@ -159,8 +176,16 @@ impl Hypervisor for QemuDriver {
             hypervisor_version: major * 1_000_000 + minor * 1_000 + micro,
             facts,
             traits: self.guests.features.lock().clone(),
-            parts: features::cells(),
+            parts: [self.guests.share.cells(), self.guests.devices.parts()].concat(),
         }
+    }
+
+    fn offer_devices(&self, rules: Vec<driver::pci::DeviceRule>) {
+        self.guests.devices.offer(&rules);
+    }
+
+    fn device_problems(&self) -> Vec<String> {
+        self.guests.devices.problems()
     }
 
     async fn find(&self) -> Result<Vec<FoundGuest>> {
@@ -174,6 +199,7 @@ impl Hypervisor for QemuDriver {
     async fn check_start(&self) -> Result<()> {
         guest::self_check::run(&self.guests).await?;
         guest::self_check::complete_detection(&self.guests).await;
+        self.guests.offer_best_cpu_model();
         Ok(())
     }
 
@@ -225,6 +251,18 @@ impl Hypervisor for QemuDriver {
 
     async fn ensure_reconfigured(&self, guest: &GuestSpec, disk: &DiskChange, images: &dyn ImageSource) -> Result<()> {
         self.guests.reconfigure(guest, disk, images).await
+    }
+
+    async fn ensure_firmware_state(&self, guest: &GuestSpec, key: &str, stored: &FirmwareState) -> Result<()> {
+        self.guests.firmware.set_key(guest.id, key);
+        match self.guests.find_running(guest.id).await? {
+            Some(_) => Ok(()),
+            None => self.guests.firmware.ensure(guest, stored).await,
+        }
+    }
+
+    async fn firmware_state(&self, guest: GuestId, key: &str) -> Result<FirmwareState> {
+        self.guests.firmware.read(guest, key).await
     }
 
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<()> {

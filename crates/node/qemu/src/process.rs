@@ -6,6 +6,7 @@
 //! knows that there is none, not even one that is just being started.
 
 use std::fs::File;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, Run};
-use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitId, WaitIdOptions};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use world::World;
@@ -59,6 +60,26 @@ impl Process {
     pub(crate) fn open(pid: u32) -> std::io::Result<Process> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
         Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(id, PidfdFlags::empty())?), pid })
+    }
+
+    /// Shuts down the process's TCP connections to these peers, and returns their number. Needs the permission to trace it.
+    pub(crate) fn disconnect(&self, peers: &[SocketAddr]) -> std::io::Result<usize> {
+        let mut closed = 0;
+        for entry in std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten() {
+            let is_socket =
+                std::fs::read_link(entry.path()).is_ok_and(|to| to.to_string_lossy().starts_with("socket:"));
+            let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            let Some(number) = number.filter(|_| is_socket) else { continue };
+            let socket = match rustix::process::pidfd_getfd(self.pidfd.as_fd(), number, PidfdGetfdFlags::empty()) {
+                // The process has closed it meanwhile.
+                Err(rustix::io::Errno::BADF) => continue,
+                socket => TcpStream::from(socket?),
+            };
+            if socket.peer_addr().is_ok_and(|peer| peers.contains(&peer)) {
+                closed += usize::from(socket.shutdown(Shutdown::Both).is_ok());
+            }
+        }
+        Ok(closed)
     }
 
     /// Sends SIGKILL, unless it has ended.
@@ -195,6 +216,25 @@ pub fn find_in(all: &[MarkedProcess], guest: GuestId, uid: u32) -> std::io::Resu
         }
     }
     Ok(None)
+}
+
+/// Sends SIGKILL to the processes of the program `name` that have `lock` open.
+pub fn kill_lock_holder(name: &str, lock: &Path) -> std::io::Result<()> {
+    let lock = std::fs::metadata(lock)?;
+    let is_holder = |pid: u32| {
+        let is_lock = |entry: std::fs::DirEntry| {
+            std::fs::metadata(entry.path()).is_ok_and(|file| (file.dev(), file.ino()) == (lock.dev(), lock.ino()))
+        };
+        std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|own| own.trim_end() == name)
+            && std::fs::read_dir(format!("/proc/{pid}/fd")).is_ok_and(|open| open.flatten().any(is_lock))
+    };
+    for pid in crate::files::ids_in::<u32>(Path::new("/proc"))?.into_iter().filter(|pid| is_holder(*pid)) {
+        // The pid may have been reused; with the pidfd open, the check is reliable.
+        if let Some(process) = Process::open(pid).ok().filter(|_| is_holder(pid)) {
+            process.kill()?;
+        }
+    }
+    Ok(())
 }
 
 /// The guest's lock, if no process of it lives.

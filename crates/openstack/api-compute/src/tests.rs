@@ -465,10 +465,10 @@ async fn image_hardware_is_rejected_or_copied_to_snapshots() {
     let image = cloud.get(BLUE, "2.1", &path).await.is(200)["image"].clone();
     assert_eq!(image["metadata"]["hw_qemu_guest_agent"], "true");
 
-    set(json!({ "hw_tpm_version": "2.0" })).await;
+    set(json!({ "hw_tpm_version": "1.2" })).await;
     let request = json!({ "name": "n", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" });
     let refused = cloud.send(BLUE, "2.96", "POST", "/servers", json!({ "server": request })).await.is(400);
-    assert!(refused.to_string().contains("hw_tpm_version=2.0 cannot be met"), "{refused}");
+    assert!(refused.to_string().contains("hw_tpm_version=1.2 cannot be met"), "{refused}");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use servers::{Migration, Rebuild, Server, ServerAction, ServerChange, VmState};
 
 use super::create::{ServerVariant, create_with};
 use super::disks::{self, VolumeAction};
-use super::{cx, id_of, outcome_of};
+use super::{cx, firmware, id_of, outcome_of};
 use crate::cell::{Cell, Daemon, IMAGE, LARGER, caller};
 use crate::churn::Oracle;
 use crate::sweep::trial;
@@ -67,6 +67,14 @@ pub enum Change {
     FenceAgain,
     /// The server is evacuated from a host that is only unreachable and returns later.
     Unfenced,
+    /// Live migration, right after the guest has written to its TPM.
+    LiveWithTpm,
+    /// The same for a cold migration.
+    ColdWithTpm,
+    /// The same before the server is shelved; it is unshelved afterwards.
+    ShelveWithTpm,
+    /// A server with a TPM is evacuated, and its fenced host returns with another TPM state.
+    FenceWithTpm,
 }
 
 /// One request.
@@ -83,7 +91,7 @@ enum Request {
 }
 
 impl Change {
-    pub(super) const ALL: [Change; 21] = [
+    pub(super) const ALL: [Change; 25] = [
         Change::Live,
         Change::LiveWithVolume,
         Change::LiveInPool,
@@ -105,6 +113,10 @@ impl Change {
         Change::Fence,
         Change::FenceAgain,
         Change::Unfenced,
+        Change::LiveWithTpm,
+        Change::ColdWithTpm,
+        Change::ShelveWithTpm,
+        Change::FenceWithTpm,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -130,7 +142,15 @@ impl Change {
             Change::Fence => "fence",
             Change::FenceAgain => "fence-again",
             Change::Unfenced => "evacuate-unfenced",
+            Change::LiveWithTpm => "migrate-live-with-tpm",
+            Change::ColdWithTpm => "migrate-cold-with-tpm",
+            Change::ShelveWithTpm => "shelve-with-tpm",
+            Change::FenceWithTpm => "fence-with-tpm",
         }
+    }
+
+    fn has_tpm(self) -> bool {
+        matches!(self, Change::LiveWithTpm | Change::ColdWithTpm | Change::ShelveWithTpm | Change::FenceWithTpm)
     }
 
     /// The preparatory request, and the request under test.
@@ -140,10 +160,10 @@ impl Change {
         let (cold, resize) =
             (Request::Migrate(MigrationType::Cold, true), Request::Migrate(MigrationType::Resize, false));
         match self {
-            Change::Live | Change::LiveWithVolume | Change::LiveInPool | Change::Abort => {
+            Change::Live | Change::LiveWithVolume | Change::LiveInPool | Change::LiveWithTpm | Change::Abort => {
                 (None, Request::Migrate(MigrationType::Live, false))
             }
-            Change::Cold => (None, cold),
+            Change::Cold | Change::ColdWithTpm => (None, cold),
             Change::Resize => (None, resize),
             Change::Confirm => (Some(cold), Request::Change(ServerChange::ConfirmResize)),
             Change::Revert => (Some(cold), Request::Revert),
@@ -155,24 +175,26 @@ impl Change {
             Change::Unrescue => (Some(rescue), Request::Change(ServerChange::Unrescue)),
             Change::Suspend => (None, Request::Change(ServerChange::Suspend)),
             Change::Resume => (Some(Request::Change(ServerChange::Suspend)), Request::Change(ServerChange::Resume)),
-            Change::Shelve => (None, Request::Change(ServerChange::Shelve)),
+            Change::Shelve | Change::ShelveWithTpm => (None, Request::Change(ServerChange::Shelve)),
             Change::Unshelve => {
                 (Some(Request::Change(ServerChange::Shelve)), Request::Migrate(MigrationType::Unshelve, false))
             }
             Change::Drain => (None, Request::Drain),
-            Change::Fence | Change::FenceAgain => (None, Request::Fence(None, 2)),
+            Change::Fence | Change::FenceAgain | Change::FenceWithTpm => (None, Request::Fence(None, 2)),
             Change::Unfenced => (None, Request::Migrate(MigrationType::Evacuation, false)),
         }
     }
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
-        create_with(
-            cell,
-            oracle,
-            "it",
-            if self == Change::RebuildVolume { ServerVariant::OnVolumes } else { ServerVariant::Plain },
-        )
-        .await;
+        let variant = if self.has_tpm() {
+            firmware::create_flavor(cell).await;
+            ServerVariant::WithTpm
+        } else if self == Change::RebuildVolume {
+            ServerVariant::OnVolumes
+        } else {
+            ServerVariant::Plain
+        };
+        create_with(cell, oracle, "it", variant).await;
         let is_in_pool = matches!(self, Change::LiveInPool | Change::Fence);
         if is_in_pool || matches!(self, Change::LiveWithVolume | Change::Cold | Change::Revert | Change::Unshelve) {
             if is_in_pool {
@@ -187,6 +209,10 @@ impl Change {
         if self == Change::Cold {
             super::ask(cell, oracle, ServerAction::Stop).await;
         }
+        if self == Change::FenceWithTpm {
+            firmware::write(cell, test_server(cell), firmware::SECRET);
+            cell.outside.sleep(TRANSFER_TIME).await;
+        }
         if let (Some(before), _) = self.requests() {
             send(cell, oracle, before).await;
         }
@@ -198,11 +224,15 @@ impl Change {
             let starting = Latency { min: TRANSFER_TIME, spread: Duration::ZERO };
             cell.machine.faults(|faults| faults.latency.extend([(DriverCall::Start, starting)]));
         }
-        if matches!(self, Change::Fence | Change::FenceAgain) {
+        if matches!(self, Change::Fence | Change::FenceAgain | Change::FenceWithTpm) {
             oracle.lock().resumes = true;
             switch_off(cell);
         } else if self == Change::Unfenced {
             disks::make_unreachable(cell, Some("it"));
+        }
+        if self.has_tpm() {
+            let secret = if self == Change::FenceWithTpm { "stale" } else { firmware::SECRET };
+            firmware::write(cell, test_server(cell), secret);
         }
         let sending = Latency {
             min: if self == Change::Abort { 2 * TRANSFER_TIME } else { Duration::ZERO },
@@ -216,6 +246,9 @@ impl Change {
         } else if self == Change::FenceAgain {
             cell.outside.sleep(TRANSFER_TIME).await;
             send(cell, oracle, Request::Fence(host, 1)).await;
+        } else if self == Change::ShelveWithTpm {
+            let _checked_at_the_end = trial::wait_idle(cell).await;
+            send(cell, oracle, Request::Migrate(MigrationType::Unshelve, false)).await;
         }
     }
 
@@ -227,10 +260,13 @@ impl Change {
             | Change::Drain
             | Change::Fence
             | Change::FenceAgain
+            | Change::LiveWithTpm
+            | Change::ShelveWithTpm
+            | Change::FenceWithTpm
             | Change::Unshelve => (VmState::Active, Some(MigrationStage::Completed)),
             Change::Abort => (VmState::Active, Some(MigrationStage::Cancelled)),
             Change::Unfenced => (VmState::Active, Some(MigrationStage::Failed)),
-            Change::Cold | Change::Resize => (VmState::Resized, Some(MigrationStage::Finished)),
+            Change::Cold | Change::ColdWithTpm | Change::Resize => (VmState::Resized, Some(MigrationStage::Finished)),
             Change::Confirm => (VmState::Active, Some(MigrationStage::Confirmed)),
             Change::Revert | Change::RevertResize => (VmState::Active, Some(MigrationStage::Reverted)),
             Change::Rebuild | Change::RebuildVolume | Change::Unrescue | Change::Resume => (VmState::Active, None),
@@ -248,6 +284,7 @@ impl Change {
             && stage.is_none_or(|stage| last.as_ref().is_some_and(|test_server| test_server.stage == stage));
         (!has_expected_result)
             .then(|| format!("the server is {} in run {}, after {last:?}", server.vm_state(), server.run))
+            .or_else(|| self.has_tpm().then(|| firmware::missed(cell, &server)).flatten())
     }
 }
 

@@ -441,6 +441,8 @@ fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Ro
         peers: Arc::clone(&process.base.membership.peers),
     };
     let routes = routes.add_service(nodes::confirmation::service(sessions.confirmations()));
+    let vault = process.base.plan.home.vault();
+    let routes = routes.add_service(servers::firmware_state::service(&context.world, &context.view, &vault));
     routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
 }
 

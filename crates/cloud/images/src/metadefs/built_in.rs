@@ -32,7 +32,7 @@ type PropertyDoc = (&'static str, &'static str, &'static str);
 
 /// Descriptions of [`Hardware::PROPERTIES`].
 const HARDWARE: [PropertyDoc; Hardware::PROPERTIES.len()] = [
-    ("hw_firmware_type", "Firmware", "The boot firmware: PC BIOS (default), or UEFI without Secure Boot."),
+    ("hw_firmware_type", "Firmware", "The boot firmware: PC BIOS (default), or UEFI."),
     (
         "hw_machine_type",
         "Machine type",
@@ -51,6 +51,13 @@ const HARDWARE: [PropertyDoc; Hardware::PROPERTIES.len()] = [
         "NIC model",
         "virtio is the default and the fastest. Systems without virtio drivers need another model, such as e1000.",
     ),
+    (
+        "hw_vif_multiqueue_enabled",
+        "NIC queues",
+        "Whether virtio NICs have a queue for each vCPU, up to 8. They do by default.",
+    ),
+    ("hw_pointer_model", "Pointing device", "A USB tablet, or only a PS/2 mouse. By default, servers have a tablet."),
+    ("hw_input_bus", "Tablet bus", "By default, usb for Windows and virtio for other systems."),
     ("hw_video_model", "Screen", "The graphics adapter. Defaults to standard VGA."),
     (
         "hw_qemu_guest_agent",

@@ -168,6 +168,9 @@ pub(crate) fn migration_blocker(
         None if migration_type != MigrationType::Unshelve => return stays("it is on no host".into()),
         Some(_) | None => {}
     }
+    if migration_type == MigrationType::Live && servers::pci::has_devices(reader, server) {
+        return stays("it has PCI devices, which cannot be migrated live: stop it, or migrate it cold".into());
+    }
     if let Some(key) = attached_subjects(reader, server)?.iter().find(|part| reader.entry(&busy_key(part)).is_some()) {
         return Ok(Some(ServerPlan::Busy(format!("an operation is in progress on its volume or port {key}"))));
     }
@@ -232,6 +235,12 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
         return invalid("Flavor's memory is too small for requested image.");
     }
     hardware::of(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
+    hardware::security::check_resize(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
+    servers::cpu::check_resize(reader, server, &flavor).map_err(AcceptError::Invalid)?;
+    servers::numa::check(&flavor, &server.content.hardware).map_err(AcceptError::Invalid)?;
+    let groups = server.with_flavor(&flavor).request_groups(reader);
+    servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
+    servers::pci::check(reader, &flavor, &server.nics)?;
     Ok(flavor)
 }
 

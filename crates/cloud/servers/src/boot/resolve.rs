@@ -106,7 +106,7 @@ fn content(
                 .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
         };
-        return hardware::security::admit(reader, (&properties, &flavor.extra_specs), content);
+        return super::security::admit(reader, (&properties, &flavor.extra_specs), content);
     }
     image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
 }
@@ -168,7 +168,7 @@ pub(crate) fn image(
         hardware,
         is_flat: false,
     };
-    hardware::security::admit(reader, (&image.properties, &flavor.extra_specs), content)
+    super::security::admit(reader, (&image.properties, &flavor.extra_specs), content)
 }
 
 fn nics(reader: &Reader<'_>, requester: &Requester, requested: &NicRequest) -> Result<Vec<Nic>, AcceptError> {

@@ -15,6 +15,7 @@ use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
 use store::{Record, Txn};
 
+use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
 use crate::server::{Server, Task, VmState};
 use crate::step::{self, Context};
@@ -88,6 +89,14 @@ impl Step<ServerOperationState> for RecordImage {
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (mut server, revision) = step::required_server(cx).await?;
+        if node_spec::security::Security::of(&server.content.hardware).has_state() {
+            let stored = cx.view.read(|reader| reader.get::<FirmwareStateRecord>(&server.id)).await??;
+            if stored.is_none_or(|(stored, _)| stored.is_outdated) {
+                return Err(StepError::refused(
+                    "its TPM state and UEFI variables cannot be stored: delete UEFI variables in the guest",
+                ));
+            }
+        }
         if let Some(image) = server.shelved_image {
             let image = cx.view.read(|reader| reader.get::<Image>(&image)).await??;
             let content = image.and_then(|(image, _)| server.content.with_data_of(&image));

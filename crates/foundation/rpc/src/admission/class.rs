@@ -35,13 +35,15 @@ const OPERATOR: [&str; 5] =
 const COMMIT: &str = "/mainstay.store.v1.StoreService/Commit";
 
 /// The latency of all other methods depends on a node, a transfer or a stream, and says nothing about load.
-const POOLED: [(&str, Pool); 7] = [
+const POOLED: [(&str, Pool); 9] = [
     ("/mainstay.store.v1.StoreService/Get", Pool::StoreReads),
     ("/mainstay.store.v1.StoreService/Range", Pool::StoreReads),
     (COMMIT, Pool::StoreCommits),
     ("/mainstay.coordinator.v1.NodesService/Offer", Pool::NodeReports),
     ("/mainstay.coordinator.v1.NodesService/Report", Pool::NodeReports),
     ("/mainstay.coordinator.v1.NodesService/KeepPassword", Pool::NodeReports),
+    ("/mainstay.coordinator.v1.FirmwareStateService/GetFirmwareState", Pool::NodeReports),
+    ("/mainstay.coordinator.v1.FirmwareStateService/PutFirmwareState", Pool::NodeReports),
     ("/mainstay.scheduler.v1.SchedulerService/Select", Pool::Scheduling),
 ];
 

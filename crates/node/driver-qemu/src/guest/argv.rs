@@ -7,21 +7,27 @@
 mod cpu;
 mod disks;
 mod firmware;
+mod io;
+mod memory;
 mod nics;
+mod passthrough;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
-use driver::hardware::{Firmware, Hardware, Screen};
+use std::collections::BTreeMap;
+
+use driver::hardware::{Hardware, Screen};
 use driver::{Exporter, GuestSpec, Run};
 use qemu::accel::{Accel, TCG_CACHE_MIB};
 use qemu::process::marker;
-use qemu::{CONSOLE_BYTES, RbdImage, key_at};
+use qemu::{CONSOLE_BYTES, FileIo, RbdImage, key_at};
 
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::smbios;
 
-pub(crate) use nics::{NIC_ID_PREFIX, backend, device, nic_device};
+pub(crate) use firmware::FirmwareFds;
+pub(crate) use nics::{NIC_ID_PREFIX, backend, device, is_virtio, nic_device, nic_queues};
 
 /// The descriptors that the child inherits. 0 is `/dev/null`; 1 and 2 are the process's log.
 pub(crate) mod fd {
@@ -47,8 +53,8 @@ pub(crate) mod fd {
 
 /// The backend of a NIC.
 pub(crate) enum Netdev {
-    /// A tap, inherited at this descriptor.
-    Tap(i32),
+    /// A tap: the inherited descriptors of its queues, and as many of vhost-net, or none.
+    Tap { queues: Vec<i32>, vhost: Vec<i32> },
     /// QEMU's user-mode network with these options.
     User(String),
 }
@@ -80,10 +86,15 @@ pub(crate) struct Plan<'a> {
     /// The descriptor of the Ceph key, if any volume is in a pool. The guest then starts paused, until the agent
     /// resumes it.
     pub(crate) key: Option<i32>,
+    pub(crate) firmware: FirmwareFds,
     /// The descriptors of the rescue disk and its base image.
     pub(crate) rescue: Option<(i32, i32)>,
     /// Whether its memory is loaded from another node or a file. It then starts paused too.
     pub(crate) awaits_memory: bool,
+    /// Its passthrough devices.
+    pub(crate) passthrough: Vec<node_pci::AttachedGroup>,
+    /// The options of its writable disk files, by descriptor.
+    pub(crate) file_io: BTreeMap<i32, FileIo>,
 }
 
 /// The arguments after the program name. New devices are assigned a slot in `recorded`, in the same device order as in
@@ -91,7 +102,7 @@ pub(crate) struct Plan<'a> {
 pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String> {
     let mut line = CommandLine(Vec::new());
     machine(plan, recorded, &mut line);
-    if plan.key.is_some() || plan.awaits_memory {
+    if plan.key.is_some() || !plan.spec.assignment.numa_nodes.is_empty() || plan.awaits_memory {
         line.flag("-S");
     }
     if plan.awaits_memory {
@@ -100,9 +111,11 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
     if let Some(key) = plan.key {
         line.pair("-object", key_at(key));
     }
+    io::io(recorded, &mut line);
     disks::disks(plan, recorded, &mut line);
     nics::nics(plan, false, recorded, &mut line);
     screen(plan, recorded, &mut line);
+    firmware::tpm(plan, &mut line);
     if plan.wanted.agent {
         line.pair("-device", format!("virtio-serial-pci,id=channels,{}", recorded.address("channels")));
         line.pair("-chardev", "null,id=agent");
@@ -110,6 +123,7 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
     }
     volumes::volumes(plan, recorded, &mut line);
     nics::nics(plan, true, recorded, &mut line);
+    passthrough::passthrough(plan, recorded, &mut line);
     line.pair("-chardev", format!("ringbuf,id=console,size={CONSOLE_BYTES}"));
     line.pair("-serial", "chardev:console");
     // After a guest powers itself off, QEMU waits until its last output has been read.
@@ -131,13 +145,7 @@ fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLin
     line.pair("-vnc", "none");
     line.pair("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
     let mut machine = format!("{},usb=off,dump-guest-core=off", recorded.machine);
-    match wanted.firmware {
-        Firmware::Bios => {}
-        Firmware::Uefi => {
-            firmware::firmware(line);
-            machine.push_str(",pflash0=firmware,pflash1=nvram");
-        }
-    }
+    machine.push_str(firmware::firmware(plan, line));
     if !wanted.hpet.unwrap_or(!wanted.windows) {
         machine.push_str(",hpet=off");
     }
@@ -147,6 +155,7 @@ fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLin
         Accel::Tcg => line.pair("-accel", format!("tcg,thread=multi,tb-size={TCG_CACHE_MIB}")),
     }
     cpu::cpu_and_memory(plan, recorded, line);
+    memory::numa_nodes(plan, line);
     line.pair("-rtc", if wanted.windows { "base=localtime,driftfix=slew" } else { "base=utc" });
     line.pair("-device", format!("virtio-rng-pci,{}", recorded.address("rng")));
 }
@@ -171,6 +180,13 @@ impl CommandLine {
     }
     fn pair(&mut self, name: &str, value: impl Into<String>) {
         self.0.extend([name.to_owned(), value.into()]);
+    }
+    /// Adds a block node of a disk file, with the file's options.
+    fn blockdev(&mut self, mut node: serde_json::Value, file_io: Option<&FileIo>) {
+        if let Some(file_io) = file_io {
+            file_io.apply(&mut node);
+        }
+        self.json("-blockdev", node);
     }
     fn json(&mut self, name: &str, value: serde_json::Value) {
         self.pair(name, value.to_string());

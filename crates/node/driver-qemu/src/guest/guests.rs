@@ -13,8 +13,14 @@ use world::World;
 
 use crate::guest::care::care;
 use crate::guest::cpu_flags::CpuFlags;
+use crate::guest::cpu_layout;
+use crate::guest::cpu_models::{CpuModels, RunnableModels};
+use crate::guest::firmware;
 use crate::guest::full_pools;
 use crate::guest::hardware::DEFAULT_CPU_MODEL;
+use crate::guest::io::NodeIo;
+use crate::guest::io::profile::BootNode;
+use crate::guest::io::support::IoSupport;
 use crate::guest::prepare::USERS_FIRST;
 use crate::guest::reports::Reports;
 use crate::layout::{GuestDir, Layout};
@@ -31,10 +37,14 @@ pub(crate) struct Guests {
     pub(crate) share: Share,
     pub(crate) storage: NodeStorage,
     pub(crate) kvm: KvmStatus,
-    /// The CPU model of new guests.
+    /// The operator's CPU model, or the one that every node has.
     pub(crate) processor: String,
     pub(crate) cpu_flags: CpuFlags,
+    pub(crate) firmware: firmware::NodeFirmware,
+    pub(crate) cpu_models: CpuModels,
+    pub(crate) io: NodeIo,
     pub(crate) net: Arc<dyn Net>,
+    pub(crate) devices: Arc<node_pci::Devices>,
 
     /// The release of QEMU; zeros while it is unknown.
     pub(crate) version: parking_lot::Mutex<(u64, u64, u64)>,
@@ -45,7 +55,7 @@ pub(crate) struct Guests {
     pub(crate) reports: parking_lot::Mutex<Reports>,
     /// The features of guests on this node, as last determined.
     pub(crate) features: parking_lot::Mutex<BTreeSet<String>>,
-    /// Held while a user is chosen and recorded.
+    /// Held while a user or dedicated CPUs are chosen and recorded.
     pub(crate) users: tokio::sync::Mutex<()>,
 }
 
@@ -65,6 +75,7 @@ impl Guests {
         let (cgroups, guests) = (Cgroups::detect(config.share.name.as_deref()), layout.clone());
         let in_use = Box::new(move || guests.images_in_use());
         Ok(Guests {
+            firmware: firmware::NodeFirmware::new(&world, &layout, &config.tools.qemu_img),
             storage: NodeStorage::open(
                 &world,
                 &layout.storage,
@@ -77,10 +88,13 @@ impl Guests {
             tools: config.tools,
             cgroups,
             share: config.share,
+            devices: Arc::new(node_pci::Devices::open(node_pci::Host::local(), layout.root())),
             layout,
             kvm,
+            cpu_models: CpuModels::new(config.processor.clone()),
             processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
             cpu_flags: CpuFlags::new(config.withheld_cpu_flags),
+            io: NodeIo::default(),
             net,
 
             version: version.into(),
@@ -98,9 +112,14 @@ impl Guests {
         facts.insert("acceleration".into(), self.kvm.accel().name().into());
         facts.insert("kvm".into(), self.kvm.describe().into());
         facts.insert("processor".into(), self.processor.clone());
+        self.cpu_models.facts(facts);
+        cpu_layout::facts(self.kvm.accel(), *self.version.lock(), facts);
         facts.insert("limits".into(), self.cgroups.describe());
         facts.insert("network".into(), self.net.describe().into());
         self.net.facts(facts);
+        if let Some(support) = self.io.support() {
+            support.facts(facts);
+        }
         facts.extend(self.storage.ceph.as_ref().map(|ceph| (CEPH.to_owned(), ceph.release.clone())));
         facts.insert(ENCRYPTION.into(), "luks".into());
         let confined =
@@ -108,9 +127,17 @@ impl Guests {
         facts.insert("users".into(), confined.into());
     }
 
+    /// The properties of this node that the I/O profile of a booting guest depends on.
+    pub(crate) fn boot_node(&self) -> BootNode {
+        let support = self.io.support().unwrap_or_default();
+        BootNode { is_format_3: self.cpu_flags.is_enabled(), has_taps: self.net.has_taps(), support }
+    }
+
     /// Chooses the accelerator, and determines the guest features.
     pub(crate) async fn detect_capabilities(&self) {
-        self.kvm.probe(&self.tools, self.root.then_some(USERS_FIRST)).await;
+        let user = self.root.then_some(USERS_FIRST);
+        self.kvm.probe(&self.tools, user).await;
+        self.io.set(IoSupport::probe(&self.tools, self.layout.root(), user, self.kvm.accel()).await);
         if let Err(error) = self.refresh_features().await {
             tracing::warn!(%error, "the node reports no CPU or disk traits");
         }
@@ -122,12 +149,28 @@ impl Guests {
         let late = |_| failed!("QEMU does not report the guest CPU model");
         let (current, host) = self.world.timeout(features::ANSWER_WAIT_MAX, query).await.map_err(late)??;
         self.cpu_flags.detect(self.kvm.accel(), &host);
+        let query = RunnableModels::query(&self.tools, self.kvm.accel(), &host);
+        let models = self.world.timeout(features::ANSWER_WAIT_MAX, query).await.map_err(late)??;
+        let has_other_models = self.cpu_models.set_runnable(&models);
         let before = std::mem::replace(&mut *self.features.lock(), current.clone());
         let watcher = self.reports.lock().watcher.clone();
-        if let Some(watcher) = watcher.filter(|_| before != current) {
+        if let Some(watcher) = watcher.filter(|_| has_other_models || before != current) {
             watcher.changed();
         }
         Ok(())
+    }
+
+    /// Adds the traits of the best CPU model to the features, once the cell sends guests' requirements to nodes.
+    pub(crate) fn offer_best_cpu_model(&self) {
+        let traits = self.cpu_models.traits_on_request();
+        if !self.cpu_flags.is_enabled() || traits.is_subset(&self.features.lock()) {
+            return;
+        }
+        self.features.lock().extend(traits);
+        let watcher = self.reports.lock().watcher.clone();
+        if let Some(watcher) = watcher {
+            watcher.changed();
+        }
     }
 
     pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<FoundGuest>> {
@@ -137,6 +180,11 @@ impl Guests {
         for guest in guests {
             let running = self.find_running_in(guest, &all).await;
             let running = running.map_err(|error| failed!("guest {guest}: {error}"))?;
+            if running.is_none()
+                && let Err(error) = firmware::tpm::end_if_orphaned(&self.world, &self.layout.guest(guest)).await
+            {
+                tracing::warn!(%guest, %error, "a stopped guest's swtpm still runs");
+            }
             let observed = match running {
                 Some(running) => running.observe().await,
                 None => ObservedState::Stopped,
@@ -171,7 +219,11 @@ impl Guests {
         }
         let uid = dir.record()?.map_or(0, |record| record.uid);
         match process::find_lock_holder(&self.world, seen, (guest, uid), &dir.lock()).await? {
-            Some((process, run)) => self.track(guest, &dir, process, run, Phase::Up).map(Some),
+            Some((process, run)) => {
+                let running = self.track(guest, &dir, process, run, Phase::Up)?;
+                self.vacate_dedicated_cpus(&dir, &running);
+                Ok(Some(running))
+            }
             None => Ok(None),
         }
     }
@@ -215,6 +267,8 @@ impl Guests {
         if self.storage.ceph.is_some() {
             self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
         }
+        let weak = Arc::downgrade(self);
+        self.firmware.supervise((guest, dir), &running, move || weak.upgrade()?.reports.lock().watcher.clone());
         tracked.insert(guest, Arc::clone(&running));
         Ok(running)
     }

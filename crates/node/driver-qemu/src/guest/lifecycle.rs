@@ -9,10 +9,12 @@ use node_storage::check_exported;
 use qemu::files::ids_in;
 use qemu::{Context, Phase, Result, Running, failed, io_error, process, refused};
 
+use crate::guest::cpu_layout::{CpuLayout, host_bits};
+use crate::guest::firmware::tpm;
 use crate::guest::guests::Guests;
 use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
 use crate::guest::start::Start;
-use crate::guest::{hardware, suspend};
+use crate::guest::{argv, hardware, io, suspend};
 use crate::migration::incoming;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -48,6 +50,7 @@ impl Guests {
                 None => self.world.sleep(POLL_INTERVAL).await,
             }
         };
+        tpm::end(&self.world, &dir).await?;
         self.remove_incoming_record(spec.id)?;
         suspend::discard_memory(&dir, false)?;
         let spec = &*self.without_fenced_volumes(spec).await?;
@@ -55,6 +58,7 @@ impl Guests {
             self.storage.backend(volume).reclaim(volume).await?;
         }
         let record = self.record(&dir, spec).await?;
+        self.reserve_cpus(spec, Path::new(crate::dedicated::cells::SYSTEM)).await?;
         let wanted = hardware::wanted(spec)?;
         let mut recorded = match HardwareRecord::read(&dir)? {
             Some(recorded) => recorded,
@@ -63,20 +67,24 @@ impl Guests {
         };
         match spec.incoming_migration() {
             Some(incoming) if incoming.power != Power::Off => {
-                self.cpu_flags.require(&recorded, "choose another host, or migrate the server cold")?;
+                self.require_cpu(&recorded, "choose another host, or migrate the server cold")?;
             }
-            None if suspend::is_suspended(&dir) => self.cpu_flags.require(&recorded, "reboot the server")?,
-            Some(_) | None => self.cpu_flags.assign(&mut recorded),
+            None if suspend::is_suspended(&dir) => self.require_cpu(&recorded, "reboot the server")?,
+            Some(_) | None => self.assign_cpu(spec, &wanted, &mut recorded)?,
+        }
+        let is_live = spec.incoming_migration().is_some_and(|incoming| incoming.power != Power::Off);
+        if !is_live && !suspend::is_suspended(&dir) {
+            io::profile::assign(&mut recorded, spec, &wanted, self.boot_node())?;
         }
         for volume in &spec.volumes {
             self.storage.backend(volume).check(volume).await?;
         }
-        let mut nic_backends = Vec::new();
+        let (mut nic_backends, queues) = (Vec::new(), argv::nic_queues(argv::device(wanted.nic), &recorded));
         for nic in &spec.nics {
             nic_backends.push(if spec.incoming_migration().is_some() {
-                self.net.stand_by(nic).await?
+                self.net.stand_by(nic, queues).await?
             } else {
-                self.net.plug(nic).await?
+                self.net.plug(nic, queues).await?
             });
         }
         let mut ceph_key = None;
@@ -87,6 +95,7 @@ impl Guests {
         }
         let key = |volume: &Volume| volume.encryption.map(|_| self.storage.keys.get(volume.id)).transpose();
         let secrets = spec.volumes.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+        let passthrough = super::passthrough::attach(self, spec, record.uid, &mut recorded).await?;
         let (dir, user) = (&dir, self.root.then_some(record.uid));
         let start = Start {
             guests: self,
@@ -98,6 +107,7 @@ impl Guests {
             wanted,
             recorded,
             nic_backends,
+            passthrough,
             user,
             lock,
             time_limit: None,
@@ -112,8 +122,28 @@ impl Guests {
         released
     }
 
+    /// Sets the CPU of a guest that boots.
+    fn assign_cpu(&self, spec: &GuestSpec, wanted: &driver::Hardware, recorded: &mut HardwareRecord) -> Result<()> {
+        self.cpu_models.adapt(&mut recorded.processor, &spec.assignment);
+        self.cpu_flags.assign(recorded);
+        recorded.cpu_layout = match spec.incoming_migration() {
+            // This process only receives disks.
+            Some(_) => CpuLayout::default(),
+            None => CpuLayout::of(spec, wanted, host_bits())?,
+        };
+        Ok(())
+    }
+
+    /// Refuses to continue a guest from its memory if this node cannot provide its CPU. `fix` ends the message.
+    fn require_cpu(&self, recorded: &HardwareRecord, fix: &str) -> Result<()> {
+        self.cpu_models.require(&recorded.processor, fix)?;
+        recorded.cpu_layout.require(host_bits(), fix)?;
+        self.cpu_flags.require(recorded, fix)
+    }
+
     /// Completes the start of a guest's process: receives, restores or resumes the guest.
     async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<()> {
+        self.pin_vcpus(spec, running).await?;
         if let Some(incoming) = spec.incoming_migration() {
             return self.receive(running, spec, incoming).await;
         }
@@ -125,6 +155,7 @@ impl Guests {
         if let Some(running) = self.find_running(guest).await? {
             running.stop(graceful).await?;
         }
+        tpm::end_if_orphaned(&self.world, &self.layout.guest(guest)).await?;
         suspend::discard_memory(&self.layout.guest(guest), true)
     }
 
@@ -134,7 +165,9 @@ impl Guests {
 
     pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         self.stop(guest, None).await?;
+        super::passthrough::reserve(self, guest, &driver::Assignment::default()).await?;
         self.outgoing.forget(guest);
+        self.firmware.forget_key(guest);
         let dir = self.layout.guest(guest);
         for volume in HardwareRecord::volumes_in(&dir)? {
             self.unregister_client(guest, volume).await;

@@ -35,6 +35,7 @@ impl Guests {
             return Err(DriverError::Refused(text.into()));
         }
         self.record(&dir, spec).await?;
+        super::passthrough::reserve(self, spec.id, &spec.assignment).await?;
         // If this does not free enough, the step that runs out of space fails.
         self.storage.ensure_free_space(space_needed(&spec.image).saturating_add(FREE_BYTES_MIN))?;
         let wanted = hardware::wanted(spec)?;
@@ -43,9 +44,9 @@ impl Guests {
         }
         // A guest with a disk and no record was created by an earlier release, and gets its record at its next start.
         if !dir.disk().exists() && HardwareRecord::read(&dir)?.is_none() {
-            self.fresh_hardware(spec.id, &wanted).await?.write(&dir)?;
+            self.fresh_hardware(spec, &wanted).await?.write(&dir)?;
         }
-        if wanted.firmware == Firmware::Uefi {
+        if wanted.firmware == Firmware::Uefi && !wanted.security.has_state() {
             hardware::ensure_nvram(&dir)?;
         }
         if let Some(image) = &spec.rescue {
@@ -111,7 +112,7 @@ impl Guests {
 
     /// Locks out the other agents on the host. An agent that was stopped while holding the lock delays this call until
     /// the timeout.
-    async fn lock_uid_allocation(&self) -> Result<Option<File>> {
+    pub(crate) async fn lock_uid_allocation(&self) -> Result<Option<File>> {
         let cannot = |error: std::io::Error| io_error("cannot choose a user for the guest", &error);
         let deadline = self.world.now() + CHOICE_WAIT_MAX;
         loop {

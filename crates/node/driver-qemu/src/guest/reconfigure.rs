@@ -17,6 +17,10 @@ impl Guests {
         images: &dyn ImageSource,
     ) -> Result<()> {
         let dir = self.layout.guest(spec.id);
+        // The guest is stopped, and may have another claim now.
+        remove_synced(&dir.join(super::pinning::RECORD))?;
+        // A resize changes its devices, even if it stays stopped.
+        super::passthrough::reserve(self, spec.id, &spec.assignment).await?;
         // Each rescue begins with a fresh disk.
         remove_synced(&dir.rescue_disk())?;
         match change {
@@ -46,6 +50,7 @@ impl Guests {
             self.storage.backend(root).ensure(root, images).await?;
         }
         let dir = self.layout.guest(spec.id);
+        self.firmware.reset_variables(spec).await?;
         // Another OS may need different hardware.
         [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()].iter().try_for_each(|file| remove_synced(file))
     }

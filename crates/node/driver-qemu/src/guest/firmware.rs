@@ -1,0 +1,223 @@
+//! The TPM and the UEFI variables of a guest with a TPM or Secure Boot. Both are encrypted with the guest's key, which
+//! the agent sets before each start.
+//!
+//! ```text
+//! guests/<id>/firmware/variables.luks   its UEFI variables
+//! guests/<id>/firmware/tpm/             the state directory of its swtpm, owned by the guest's user
+//! guests/<id>/firmware/tpm.lock         locked by its swtpm
+//! ```
+
+pub(crate) mod tpm;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use driver::hardware::{Firmware, Hardware, Properties};
+use driver::security::{SECURE_BOOT, SECURE_BOOT_TRAIT, TPM_MODEL, TPM_TRAITS, TPM_VERSION};
+use driver::{DriverError, FirmwareState, GuestId, GuestSpec, Security, Watcher};
+use qemu::files::remove_synced;
+use qemu::{Context, Result, Running, failed, refused};
+use world::World;
+
+use crate::layout::{GuestDir, Layout};
+
+/// UEFI firmware from Debian's ovmf package: its code and initial variables.
+pub(crate) const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
+pub(crate) const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
+/// The same for Secure Boot: code that needs SMM, and variables with Microsoft's and Debian's certificates.
+const SECURE_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
+const SECURE_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd";
+/// How often the files of a running guest are checked for changes. Neither QEMU nor swtpm reports them.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The firmware of a node's guests.
+pub(crate) struct NodeFirmware {
+    world: World,
+    layout: Layout,
+    qemu_img: PathBuf,
+    /// The keys of guests. They exist only in memory.
+    keys: parking_lot::Mutex<BTreeMap<GuestId, String>>,
+}
+
+/// The files that a guest's QEMU inherits.
+#[derive(Default)]
+pub(crate) struct FirmwareFiles {
+    /// The code and the variables of UEFI.
+    pub(crate) flash: Option<(OwnedFd, OwnedFd)>,
+    /// The key of the variables, if they are encrypted.
+    pub(crate) key: Option<OwnedFd>,
+    /// The socket between QEMU and swtpm.
+    pub(crate) tpm: Option<(UnixStream, UnixStream)>,
+}
+
+fn state_dir(dir: &GuestDir) -> PathBuf {
+    dir.join("firmware")
+}
+
+fn variables_file(dir: &GuestDir) -> PathBuf {
+    state_dir(dir).join("variables.luks")
+}
+
+fn has_secure_boot() -> bool {
+    [SECURE_CODE, SECURE_VARIABLES].iter().all(|path| Path::new(path).exists())
+}
+
+/// The traits of this node for TPMs and Secure Boot.
+pub(crate) fn traits() -> impl Iterator<Item = String> {
+    let tpm = tpm::is_installed().then_some(TPM_TRAITS).into_iter().flatten();
+    tpm.chain(has_secure_boot().then_some(SECURE_BOOT_TRAIT)).map(str::to_owned)
+}
+
+/// The hardware of a process that only receives a stopped guest's disks. The state arrives through the store.
+pub(crate) fn without_state(hardware: &Properties) -> Properties {
+    let mut rest = hardware.clone();
+    if Security::of(hardware).has_state() {
+        rest.retain(|key, _| ![TPM_VERSION, TPM_MODEL, SECURE_BOOT, "hw_firmware_type"].contains(&key.as_str()));
+    }
+    rest
+}
+
+impl NodeFirmware {
+    pub(crate) fn new(world: &World, layout: &Layout, qemu_img: &Path) -> NodeFirmware {
+        NodeFirmware {
+            world: world.clone(),
+            layout: layout.clone(),
+            qemu_img: qemu_img.to_owned(),
+            keys: <_>::default(),
+        }
+    }
+
+    pub(crate) fn set_key(&self, guest: GuestId, key: &str) {
+        self.keys.lock().insert(guest, key.to_owned());
+    }
+
+    pub(crate) fn forget_key(&self, guest: GuestId) {
+        self.keys.lock().remove(&guest);
+    }
+
+    fn key(&self, guest: GuestId) -> Result<String> {
+        let key = self.keys.lock().get(&guest).cloned();
+        key.ok_or_else(|| failed!("the key of the server's TPM state and UEFI variables was not loaded"))
+    }
+
+    /// Creates the missing parts of a stopped guest's state from `stored`, or as those of a new guest.
+    pub(crate) async fn ensure(&self, spec: &GuestSpec, stored: &FirmwareState) -> Result<()> {
+        let (dir, wanted) = (self.layout.guest(spec.id), wanted(spec)?);
+        if wanted.security.tpm.is_some() && !tpm::is_installed() {
+            return Err(refused!("a TPM needs the package swtpm, which this node lacks"));
+        }
+        std::fs::create_dir_all(state_dir(&dir)).context("cannot create the guest's firmware state")?;
+        if wanted.firmware == Firmware::Uefi && !variables_file(&dir).exists() {
+            let content =
+                if stored.variables.is_empty() { initial_variables(&wanted)? } else { stored.variables.clone() };
+            variables::write(self, &variables_file(&dir), &self.key(spec.id)?, &content).await?;
+        }
+        match wanted.security.tpm {
+            Some(_) => tpm::ensure_state(&state_dir(&dir), &stored.tpm),
+            None => Ok(()),
+        }
+    }
+
+    /// Resets the variables for another operating system. The TPM stays: it may have the keys of volumes.
+    pub(crate) async fn reset_variables(&self, spec: &GuestSpec) -> Result<()> {
+        let (file, wanted) = (variables_file(&self.layout.guest(spec.id)), wanted(spec)?);
+        if wanted.firmware != Firmware::Uefi || !wanted.security.has_state() {
+            return remove_synced(&file);
+        }
+        variables::write(self, &file, &self.key(spec.id)?, &initial_variables(&wanted)?).await
+    }
+
+    /// Reads a guest's state, and makes it durable on this node.
+    pub(crate) async fn read(&self, guest: GuestId, key: &str) -> Result<FirmwareState> {
+        let dir = self.layout.guest(guest);
+        let variables = variables::read(self, &variables_file(&dir), key).await?;
+        let tpm = qemu::files::off_thread("read a TPM's state", move || tpm::read_state(&state_dir(&dir))).await?;
+        Ok(FirmwareState { variables, tpm })
+    }
+
+    pub(crate) fn open(&self, guest: GuestId, dir: &GuestDir, wanted: &Hardware) -> Result<FirmwareFiles> {
+        let (mut files, is_encrypted) = (FirmwareFiles::default(), wanted.security.has_state());
+        let open = |path: &Path, write: bool| {
+            let opened = File::options().read(true).write(write).open(path);
+            opened.map(OwnedFd::from).context(&format!("cannot open {}", path.display()))
+        };
+        if wanted.firmware == Firmware::Uefi {
+            let code = Path::new(if wanted.security.secure_boot { SECURE_CODE } else { UEFI_CODE });
+            let variables = if is_encrypted { variables_file(dir) } else { dir.nvram() };
+            files.flash = Some((open(code, false)?, open(&variables, true)?));
+            if is_encrypted {
+                files.key = Some(in_memory(self.key(guest)?.as_bytes())?.into());
+            }
+        }
+        if wanted.security.tpm.is_some() {
+            files.tpm = Some(UnixStream::pair().context("cannot connect the guest's TPM")?);
+        }
+        Ok(files)
+    }
+
+    /// Reports changes of a running guest's state to the current `watcher`, and ends its swtpm after its QEMU.
+    pub(crate) fn supervise(
+        &self,
+        (guest, dir): (GuestId, &GuestDir),
+        running: &Arc<Running>,
+        watcher: impl Fn() -> Option<Arc<dyn Watcher>> + Send + 'static,
+    ) {
+        if state_dir(dir).exists() {
+            let task = watch(self.world.clone(), (guest, dir.clone()), Arc::downgrade(running), watcher);
+            self.world.spawn("guest's firmware", task);
+        }
+    }
+}
+
+fn wanted(spec: &GuestSpec) -> Result<Hardware> {
+    Hardware::from_properties(&spec.hardware).map_err(DriverError::Refused)
+}
+
+fn initial_variables(wanted: &Hardware) -> Result<Vec<u8>> {
+    let path = if wanted.security.secure_boot { SECURE_VARIABLES } else { UEFI_VARIABLES };
+    std::fs::read(path).map_err(|error| refused!("UEFI needs {path} of the package ovmf: {error}"))
+}
+
+/// An anonymous in-memory file with this content, positioned at its start.
+fn in_memory(content: &[u8]) -> Result<File> {
+    let create = || -> std::io::Result<File> {
+        let mut file = File::from(rustix::fs::memfd_create("firmware", rustix::fs::MemfdFlags::CLOEXEC)?);
+        file.write_all(content)?;
+        file.rewind()?;
+        Ok(file)
+    };
+    create().context("cannot pass the guest's firmware state in memory")
+}
+
+async fn watch(
+    world: World,
+    (guest, dir): (GuestId, GuestDir),
+    running: Weak<Running>,
+    watcher: impl Fn() -> Option<Arc<dyn Watcher>>,
+) {
+    let mut seen = None;
+    loop {
+        let is_over = running.upgrade().is_none_or(|running| running.is_over());
+        let stamp = |path: PathBuf| path.symlink_metadata().ok().map(|it| (it.ino(), it.mtime(), it.mtime_nsec()));
+        let stamps = Some([variables_file(&dir), tpm::state_file(&state_dir(&dir))].map(stamp));
+        if let Some(watcher) = watcher().filter(|_| stamps != seen) {
+            seen = stamps;
+            watcher.firmware_state_changed(guest);
+        }
+        if is_over {
+            break;
+        }
+        world.sleep(CHECK_INTERVAL).await;
+    }
+    if let Err(error) = tpm::end_if_orphaned(&world, &dir).await {
+        tracing::warn!(%guest, %error, "a stopped guest's swtpm still runs");
+    }
+}
