@@ -162,6 +162,8 @@ fn hardware(name: &str) -> Option<ValueFormat> {
         | "virtio_packed_ring" => ValueFormat::Boolean,
         "cpu_cores" | "cpu_sockets" | "cpu_threads" | "cpu_max_cores" | "cpu_max_sockets" | "cpu_max_threads"
         | "numa_nodes" => FROM_1,
+        "maxphysaddr_bits" => FROM_1,
+        "maxphysaddr_mode" => ValueFormat::OneOf(&["passthrough", "emulate"]),
         "cpu_dedicated_mask" | "cpu_realtime_mask" => ValueFormat::CpuSet,
         "cpu_policy" => ValueFormat::OneOf(&["dedicated", "shared", "mixed"]),
         "cpu_thread_policy" => ValueFormat::OneOf(&["prefer", "isolate", "require"]),

@@ -4,11 +4,21 @@ use std::collections::BTreeMap;
 
 use proto::agent::v1 as message;
 
+use crate::pci::DirectNic;
+
 /// A guest's share of its node. It is specific to the node: after a migration, the destination has another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     /// Its claims on the node's child resource providers.
     pub parts: Vec<PartClaim>,
+    /// Its NUMA nodes. Node N is backed by the part of the group `numa:N`.
+    pub numa_nodes: Vec<crate::numa::NumaNode>,
+    /// By CPU vendor, the best [model](crate::cpu_model) that all KVM nodes of that vendor can run.
+    pub cpu_models: BTreeMap<String, String>,
+    /// The CPU traits that its flavor and image require.
+    pub cpu_traits: Vec<String>,
+    /// Its NICs that are virtual functions. Each has a claim among `parts`.
+    pub direct_nics: Vec<DirectNic>,
 }
 
 /// A claim on one part of a node, such as a NUMA cell or a PCI device.
@@ -31,7 +41,13 @@ impl Assignment {
             group: claim.group.clone(),
             resources: claim.resources.clone(),
         };
-        (*self != Assignment::default()).then(|| message::Assignment { parts: self.parts.iter().map(claim).collect() })
+        (*self != Assignment::default()).then(|| message::Assignment {
+            parts: self.parts.iter().map(claim).collect(),
+            numa_nodes: self.numa_nodes.iter().map(Into::into).collect(),
+            cpu_models: self.cpu_models.clone(),
+            cpu_traits: self.cpu_traits.clone(),
+            direct_nics: self.direct_nics.iter().map(Into::into).collect(),
+        })
     }
 }
 
@@ -39,6 +55,14 @@ impl From<message::Assignment> for Assignment {
     fn from(assignment: message::Assignment) -> Assignment {
         let claim =
             |claim: message::PartClaim| PartClaim { part: claim.part, group: claim.group, resources: claim.resources };
-        Assignment { parts: assignment.parts.into_iter().map(claim).collect() }
+        // The claim of a malformed NIC is refused by `Assignment::devices`.
+        let direct_nics = assignment.direct_nics.into_iter().filter_map(|nic| nic.try_into().ok()).collect();
+        Assignment {
+            parts: assignment.parts.into_iter().map(claim).collect(),
+            numa_nodes: assignment.numa_nodes.into_iter().map(Into::into).collect(),
+            cpu_models: assignment.cpu_models,
+            cpu_traits: assignment.cpu_traits,
+            direct_nics,
+        }
     }
 }

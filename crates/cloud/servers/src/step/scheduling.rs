@@ -80,6 +80,9 @@ pub fn no_valid_host(decision: &SelectResponse, last_error: &str) -> String {
 pub fn bind(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), PlacementError> {
     check_group(reader, server, &node.name, txn)?;
     check_hints(reader, server, node)?;
+    if let Some(reason) = crate::cpu::obstacle(&server.content.hardware, &server.flavor, node) {
+        return Err(PlacementError::Unsuitable(reason));
+    }
     check_traits(reader, server, node, txn)
 }
 

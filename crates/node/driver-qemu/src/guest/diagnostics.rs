@@ -121,8 +121,9 @@ impl Guests {
     }
 
     /// [`HardwareRecord::fresh`] for a new guest. It runs QEMU, so a broken installation fails here first.
-    pub(crate) async fn fresh_hardware(&self, guest: GuestId, wanted: &Hardware) -> Result<HardwareRecord> {
-        let fresh = HardwareRecord::fresh(&self.tools, wanted, &self.processor).await;
+    pub(crate) async fn fresh_hardware(&self, spec: &driver::GuestSpec, wanted: &Hardware) -> Result<HardwareRecord> {
+        let (guest, model) = (spec.id, self.cpu_models.choose(&spec.assignment));
+        let fresh = HardwareRecord::fresh(&self.tools, wanted, &model).await;
         if let Err(error) = &fresh {
             let command_line = vec![self.tools.qemu.display().to_string(), "-machine".to_owned(), "help".to_owned()];
             self.retain_failure(guest, StartRecord { command_line, ..StartRecord::default() }, error).await;
