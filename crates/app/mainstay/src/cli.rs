@@ -21,6 +21,8 @@ mod maintenance;
 mod manual;
 mod monitoring;
 mod names;
+mod node_check;
+mod node_devices;
 mod overload;
 mod quorum;
 mod reference;
@@ -71,6 +73,8 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Operation(operation) => ask::run(&operation.ask, operation.command.into()),
         Command::Node(node) => match node.command {
             args::NodesCommand::Query(request) => ask::run(&node.ask, request.into()),
+            args::NodesCommand::Check(options) => return node_check::run(&node.ask, &options),
+            args::NodesCommand::Devices => node_devices::run(node.ask.output),
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
         Command::Upgrade(args) => upgrade::run(&args),

@@ -378,6 +378,24 @@ pub enum NodesCommand {
     Query(NodesQuery),
     #[command(flatten)]
     Maintenance(Maintenance),
+    /// List this host's PCI devices, and whether each could be offered to guests. Needs no cell.
+    Devices,
+    /// Check this host's KVM, vhost, IOMMU, huge pages and clock, then boot a guest on it and migrate it live. Exits with 1 if
+    /// a check fails.
+    Check(NodeCheck),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct NodeCheck {
+    /// Also measure CPU, disk and network in the guest and on the bare host.
+    #[arg(long)]
+    pub bench: bool,
+    /// An administrator's credentials [default: openrc in the cell's home].
+    #[arg(long, value_name = "FILE")]
+    pub openrc: Option<PathBuf>,
+    /// The name of this host's node [default: the node with an address of this host].
+    #[arg(long, value_name = "NAME")]
+    pub node: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 //! Each stage is idempotent and quick if already done; a second `up` finds a running cell and a responding server. The
 //! cell is driven only through its public API, like any client.
 
-mod api;
+pub mod api;
 pub mod bridge;
 pub mod cell_dir;
 pub mod daemons;

@@ -57,6 +57,7 @@ pub struct Api {
     token: String,
     pub project: String,
     endpoints: BTreeMap<String, String>,
+    compute_version: Option<&'static str>,
 }
 
 impl Api {
@@ -67,7 +68,11 @@ impl Api {
         let get = |name: &str| {
             variables.get(name).with_context(|| format!("{} does not set {name}", openrc.display())).map(String::as_str)
         };
-        let agent = agent(Path::new(get("OS_CACERT")?))?;
+        // An openrc that was copied to another host has its certificate beside it.
+        let named = Path::new(get("OS_CACERT")?);
+        let beside =
+            named.file_name().map(|name| openrc.with_file_name(name)).filter(|file| !named.exists() && file.exists());
+        let agent = agent(beside.as_deref().unwrap_or(named))?;
         let domain = |of: &str| match variables.get(&format!("{of}_ID")) {
             Some(id) => Ok(json!({ "id": id })),
             None => get(&format!("{of}_NAME")).map(|name| json!({ "name": name })),
@@ -90,7 +95,12 @@ impl Api {
             bail!("no token for {name} ({status}): {answer}");
         };
         let project = text_at(&answer, "/token/project/id")?;
-        Ok(Api { agent, token, project, endpoints: endpoints(&answer) })
+        Ok(Api { agent, token, project, endpoints: endpoints(&answer), compute_version: None })
+    }
+
+    /// The same client with a microversion of the compute API.
+    pub fn with_compute_version(self, version: &'static str) -> Api {
+        Api { compute_version: Some(version), ..self }
     }
 
     pub fn get(&self, service: Service, path: &str) -> anyhow::Result<Value> {
@@ -134,7 +144,10 @@ impl Api {
         let endpoint = self.endpoints.get(kind).with_context(|| format!("the catalog has no {kind} service"))?;
         let url = format!("{}{}{path}", endpoint.trim_end_matches('/'), service.prefix());
         let request = http::Request::builder().method(&method).uri(&url).header("x-auth-token", &self.token);
-        let request = request.header("accept", "application/json");
+        let mut request = request.header("accept", "application/json");
+        if let (Service::Compute, Some(version)) = (service, self.compute_version) {
+            request = request.header("openstack-api-version", format!("compute {version}"));
+        }
         let response = match body {
             Some(body) => {
                 self.agent.run(request.header("content-type", "application/json").body(serde_json::to_vec(body)?)?)
