@@ -219,6 +219,7 @@ static ROWS: &[(&str, Class)] = &[
     (OPERATION, Class::Internal),
     ("w/journal/", Class::Internal),
     ("srv/deleted/", Class::Internal),
+    ("srv/firmware-state/", Class::Internal),
     ("srv/user-data/", Class::Internal),
     ("seats/", Class::Internal), // compatibility
     ("segment/", Class::Internal),
