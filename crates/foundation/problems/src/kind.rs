@@ -72,6 +72,8 @@ kinds! {
     NodeCannotStartGuests "node-cannot-start-guests" Critical "A node fails its self-check, and is excluded from scheduling."
     NodeBuildsFailing "node-builds-failing" Warning "Builds keep failing on a node that passes its self-check."
     NodeCapabilityLost "node-capability-lost" Warning "A node has lost a capability that its servers rely on."
+    NodeSlowIo "node-slow-io" Notice "A node lacks a fast I/O path, so its guests use a slower one."
+    CpuModelLowered "cpu-model-lowered" Notice "A node lowers the CPU model of new servers."
     ServersStalled "servers-stalled" Critical "Servers are paused, or wait for their storage."
     UnknownGuest "unknown-guest" Warning "A node has a guest that the cell does not know."
     OperationsFailing "operations-failing" Warning "Operations fail and are retried."
@@ -95,6 +97,7 @@ kinds! {
     BackupFailed "backup-failed" Warning "The last backup of the cell has failed."
     FenceFileInvalid "fence-file-invalid" Warning "The file of a node's fence devices is invalid."
     OffersFileInvalid "offers-file-invalid" Warning "A node's offers file was refused, or has a doubtful entry."
+    DeviceNotOffered "device-not-offered" Warning "A node cannot offer a PCI device that its offers file names."
     BootstrapFileInvalid "bootstrap-file-invalid" Warning "The bootstrap file of a process is invalid."
     Unclassified "unclassified" Warning "A process of another release reports a problem."
 }

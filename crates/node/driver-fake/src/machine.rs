@@ -179,6 +179,16 @@ impl FakeMachine {
         self.parts.lock().peaks()
     }
 
+    /// The holder of each held PCI device, by node and address.
+    pub fn device_holders(&self) -> BTreeMap<(String, driver::pci::PciAddress), GuestId> {
+        self.devices.lock().holders.clone()
+    }
+
+    /// Describes each time that a guest was assigned the PCI device of another.
+    pub fn device_conflicts(&self) -> Vec<String> {
+        self.devices.lock().conflicts.clone()
+    }
+
     /// Runs that were started more than once. Any entry indicates a bug in the agent.
     pub fn ran_twice(&self) -> Vec<(GuestId, Run)> {
         self.inner.lock().ran_twice.clone()

@@ -5,7 +5,8 @@
 //! {
 //!   "adds": ["CUSTOM_RACK_7"],
 //!   "withholds": ["HW_CPU_X86_AVX512F"],
-//!   "parts": [{"name": "card0", "resources": {"CUSTOM_CARD": 2}, "traits": ["CUSTOM_FAST"]}]
+//!   "parts": [{"name": "card0", "resources": {"CUSTOM_CARD": 2}, "traits": ["CUSTOM_FAST"]}],
+//!   "devices": [{"alias": "gpu", "address": "0000:01:00.0"}, {"physical_network": "physnet1", "interface": "eth1"}]
 //! }
 //! ```
 //!
@@ -16,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent::{Node, OfferOverrides};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
+use driver::pci::DeviceRule;
 use placement::catalog::CatalogKind;
 use problems::ProblemKind;
 use serde::Deserialize;
@@ -34,6 +36,41 @@ struct File {
     adds: BTreeSet<String>,
     withholds: BTreeSet<String>,
     parts: Vec<Part>,
+    devices: Vec<Device>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Device {
+    alias: Option<String>,
+    address: Option<String>,
+    id: Option<String>,
+    physical_network: Option<String>,
+    interface: Option<String>,
+}
+
+impl Device {
+    fn rule(self) -> anyhow::Result<DeviceRule> {
+        let invalid = anyhow::Error::msg::<String>;
+        let alias = self.alias.map(|alias| alias.parse()).transpose().map_err(invalid)?;
+        Ok(match (alias, self.address, self.id, self.physical_network, self.interface) {
+            (Some(alias), Some(address), None, None, None) => {
+                DeviceRule::Address(alias, address.parse().map_err(invalid)?)
+            }
+            (Some(alias), None, Some(id), None, None) => DeviceRule::Id(alias, id.parse().map_err(invalid)?),
+            (None, None, None, Some(network), Some(interface)) if !network.trim().is_empty() => {
+                DeviceRule::Functions { physical_network: network.trim().into(), interface: interface.trim().into() }
+            }
+            _ => bail!("a device needs either alias and address, or alias and id, or physical_network and interface"),
+        })
+    }
+}
+
+/// The content of a valid file.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Declarations {
+    overrides: OfferOverrides,
+    devices: Vec<DeviceRule>,
 }
 
 #[derive(Deserialize)]
@@ -57,11 +94,21 @@ pub fn follow(world: &World, home: &Home, health: &rpc::Health, nodes: Vec<Arc<N
     let names: BTreeSet<String> = nodes.iter().map(|node| node.name().to_owned()).collect();
     let directory = home.path("offers");
     health.add_problem_source(ProblemKind::OffersFileInvalid, move || problems(&directory, &names));
+    let reporting = nodes.clone();
+    health.add_problem_source(ProblemKind::DeviceNotOffered, move || {
+        let of = |node: &Arc<Node>| {
+            node.device_problems().iter().map(|text| format!("{}: {text}", node.name())).collect::<Vec<_>>()
+        };
+        reporting.iter().flat_map(of).collect()
+    });
     let files: Vec<_> = nodes.into_iter().map(|node| (path(home, node.name()), node)).collect();
     let read_all = move || {
         for (file, node) in &files {
             match read(file) {
-                Ok(own) => node.offers(own),
+                Ok(Declarations { overrides, devices }) => {
+                    node.offers(overrides);
+                    node.offer_devices(devices);
+                }
                 Err(error) => {
                     tracing::warn!(
                         node = node.name(),
@@ -88,7 +135,9 @@ fn problems(directory: &Path, nodes: &BTreeSet<String>) -> Vec<String> {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
         if name.strip_suffix(".json").is_some_and(|node| nodes.contains(node)) {
             match read(&path) {
-                Ok(own) => problems.extend(unknown_names(&own).map(|name| format!("{}: {name}", path.display()))),
+                Ok(own) => {
+                    problems.extend(unknown_names(&own.overrides).map(|name| format!("{}: {name}", path.display())))
+                }
                 Err(error) => problems.push(format!("{error:#}; correct it, and send the agent SIGHUP")),
             }
             continue;
@@ -115,16 +164,16 @@ fn unknown_names(own: &OfferOverrides) -> impl Iterator<Item = String> {
     })
 }
 
-fn read(path: &Path) -> anyhow::Result<OfferOverrides> {
+fn read(path: &Path) -> anyhow::Result<Declarations> {
     let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(OfferOverrides::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Declarations::default()),
         bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
     };
     parse(&bytes).with_context(|| format!("{} is invalid", path.display()))
 }
 
-fn parse(bytes: &[u8]) -> anyhow::Result<OfferOverrides> {
-    let File { adds, withholds, parts } = serde_json::from_str(&text_file::decode(bytes)?)?;
+fn parse(bytes: &[u8]) -> anyhow::Result<Declarations> {
+    let File { adds, withholds, parts, devices } = serde_json::from_str(&text_file::decode(bytes)?)?;
     let named = adds.iter().chain(&withholds);
     let of_parts = parts.iter().flat_map(|part| part.traits.iter().chain(part.resources.keys()));
     for name in named.chain(of_parts) {
@@ -142,7 +191,9 @@ fn parse(bytes: &[u8]) -> anyhow::Result<OfferOverrides> {
         ensure!(count <= limit, "the part {name:?} has {count} resource classes, and the limit is {limit}");
     }
     let part = |part: Part| driver::Part { name: part.name, resources: part.resources, traits: part.traits };
-    Ok(OfferOverrides { adds, withholds, parts: parts.into_iter().map(part).collect() })
+    let overrides = OfferOverrides { adds, withholds, parts: parts.into_iter().map(part).collect() };
+    let rule = |(device, number): (Device, usize)| device.rule().with_context(|| format!("entry {number} of devices"));
+    Ok(Declarations { overrides, devices: devices.into_iter().zip(1..).map(rule).collect::<Result<_, _>>()? })
 }
 
 #[cfg(test)]
@@ -153,7 +204,7 @@ mod tests {
     fn invalid_file_is_rejected_entirely() {
         let read =
             parse(br#"{"adds": ["CUSTOM_RACK_7"], "parts": [{"name": "card0", "resources": {"CUSTOM_CARD": 2}}]}"#);
-        let own = read.unwrap();
+        let own = read.unwrap().overrides;
         assert_eq!((own.adds.len(), own.withholds.len(), own.parts[0].resources["CUSTOM_CARD"]), (1, 0, 2));
         for bad in [r#"{"add": []}"#, r#"{"adds": ["custom"]}"#, r#"{"parts": [{"name": ""}]}"#, "7", ""] {
             assert!(parse(bad.as_bytes()).is_err(), "{bad}");
@@ -162,7 +213,21 @@ mod tests {
             (0..=FILE_PARTS_MAX).map(|number| serde_json::json!({ "name": number.to_string() })).collect();
         let oversized = parse(serde_json::json!({ "parts": parts }).to_string().as_bytes()).unwrap_err();
         assert_eq!(oversized.to_string(), "it has 1025 parts, and the limit is 1024");
-        assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), OfferOverrides::default());
+        assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), Declarations::default());
+    }
+
+    #[test]
+    fn devices_are_named_in_one_of_three_ways() {
+        let devices = |entries: &str| parse(format!(r#"{{"devices": [{entries}]}}"#).as_bytes()).map(|it| it.devices);
+        let valid = r#"{"alias": "GPU", "address": "1:0.0"}, {"alias": "t4", "id": "10DE:1EB8"},
+            {"physical_network": "wire", "interface": "eth1"}"#;
+        let classes: Vec<_> = devices(valid).unwrap().iter().map(DeviceRule::class).collect();
+        assert_eq!(classes, ["CUSTOM_PCI_GPU", "CUSTOM_PCI_T4", "CUSTOM_VF_WIRE"]);
+        for (entry, cause) in
+            [(r#"{"alias": "a"}"#, "needs either"), (r#"{"alias": "a", "id": "1:0.0"}"#, "such as 10de")]
+        {
+            assert!(format!("{:#}", devices(entry).unwrap_err()).contains(cause), "{entry}");
+        }
     }
 
     #[test]

@@ -28,6 +28,7 @@ use crate::guest::smbios;
 
 pub(crate) use firmware::FirmwareFds;
 pub(crate) use nics::{NIC_ID_PREFIX, backend, device, is_virtio, nic_device, nic_queues};
+pub(crate) use passthrough::large_window_bytes;
 
 /// The descriptors that the child inherits. 0 is `/dev/null`; 1 and 2 are the process's log.
 pub(crate) mod fd {

@@ -95,7 +95,7 @@ impl Guests {
         }
         let key = |volume: &Volume| volume.encryption.map(|_| self.storage.keys.get(volume.id)).transpose();
         let secrets = spec.volumes.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-        let passthrough = super::passthrough::attach(self, spec, record.uid, &mut recorded).await?;
+        let passthrough = self.attach_devices(spec, record.uid, &mut recorded).await?;
         let (dir, user) = (&dir, self.root.then_some(record.uid));
         let start = Start {
             guests: self,
@@ -165,7 +165,7 @@ impl Guests {
 
     pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         self.stop(guest, None).await?;
-        super::passthrough::reserve(self, guest, &driver::Assignment::default()).await?;
+        self.reserve_devices(guest, &driver::Assignment::default()).await?;
         self.outgoing.forget(guest);
         self.firmware.forget_key(guest);
         let dir = self.layout.guest(guest);

@@ -35,7 +35,7 @@ impl Guests {
             return Err(DriverError::Refused(text.into()));
         }
         self.record(&dir, spec).await?;
-        super::passthrough::reserve(self, spec.id, &spec.assignment).await?;
+        self.reserve_devices(spec.id, &spec.assignment).await?;
         // If this does not free enough, the step that runs out of space fails.
         self.storage.ensure_free_space(space_needed(&spec.image).saturating_add(FREE_BYTES_MIN))?;
         let wanted = hardware::wanted(spec)?;

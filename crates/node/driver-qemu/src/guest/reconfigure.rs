@@ -20,7 +20,7 @@ impl Guests {
         // The guest is stopped, and may have another claim now.
         remove_synced(&dir.join(super::pinning::RECORD))?;
         // A resize changes its devices, even if it stays stopped.
-        super::passthrough::reserve(self, spec.id, &spec.assignment).await?;
+        self.reserve_devices(spec.id, &spec.assignment).await?;
         // Each rescue begins with a fresh disk.
         remove_synced(&dir.rescue_disk())?;
         match change {

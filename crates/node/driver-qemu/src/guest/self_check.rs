@@ -13,9 +13,9 @@ use qemu::{Context, Phase, Result, Running, failed, process};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
-use crate::guest::iso;
 use crate::guest::prepare::USERS_FIRST;
 use crate::guest::start::Start;
+use crate::guest::{io, iso};
 
 /// A start takes a tenth of a second, unless the node is overloaded.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -67,6 +67,7 @@ async fn start_and_quit(guests: &Guests, id: GuestId) -> Result<()> {
     std::fs::create_dir_all(dir.path()).context("cannot create a guest's directory")?;
     let mut recorded = HardwareRecord::fresh(&guests.tools, &wanted, &guests.processor).await?;
     guests.cpu_flags.assign(&mut recorded);
+    io::profile::assign(&mut recorded, &spec, &wanted, guests.boot_node())?;
     guests.storage.img.create_empty(&dir.disk(), DISK_BYTES).await?;
     std::fs::write(dir.config(), iso::build("config-2", &[])).context("cannot write a config drive")?;
     let lock = process::lock(&dir.lock()).context("cannot lock the guest")?;
@@ -80,6 +81,7 @@ async fn start_and_quit(guests: &Guests, id: GuestId) -> Result<()> {
         wanted,
         recorded,
         nic_backends: Vec::new(),
+        passthrough: Vec::new(),
         user: guests.root.then_some(USERS_FIRST),
         lock: lock.ok_or_else(|| failed!("the guest's lock is held"))?,
         time_limit: Some(TIME_LIMIT),
