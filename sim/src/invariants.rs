@@ -5,6 +5,7 @@ mod affinity;
 mod balance;
 mod content;
 mod copies;
+mod devices;
 mod group_members;
 mod guests;
 mod images;
@@ -92,6 +93,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         balance::check,
         content::check,
         copies::check,
+        devices::check,
         remote_ports::check,
         group_members::check,
         guests::check,

@@ -101,6 +101,12 @@ fn drained_volumes_keep_their_content_across_crashes() {
 }
 
 #[test]
+fn devices_are_not_leaked_by_crashes() {
+    survives(Script::Device(crate::sweep::DeviceCase::Boot), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
+    survives(Script::Device(crate::sweep::DeviceCase::Delete), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
+}
+
+#[test]
 fn changes_in_batches_survive_crashes() {
     for script in Wide::ALL.map(Script::Wide) {
         let trial = trial::run(script, 1, &[]);

@@ -6,6 +6,7 @@ mod contents;
 mod create;
 mod data;
 mod dedicated;
+mod devices;
 mod disks;
 mod firmware;
 mod many_volumes;
@@ -20,6 +21,7 @@ use contents::{has_own_image, import, snapshot};
 use create::{ServerVariant, create, create_anti_affine, create_together, create_wide, create_with};
 pub use data::Data;
 pub use dedicated::DedicatedCase;
+pub use devices::DeviceCase;
 use disks::VolumeAction;
 use driver::PostOutcome;
 pub use many_volumes::ManyVolumes;
@@ -66,6 +68,7 @@ impl Script {
             Script::Data(data) => data.prepare(cell, oracle).await,
             Script::ManyVolumes(many) => many.prepare(cell, oracle).await,
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
+            Script::Device(case) => case.prepare(cell, oracle).await,
             Script::Wide(wide) => wide.prepare(cell),
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
@@ -224,6 +227,7 @@ impl Script {
             Script::Data(data) => data.missed(cell),
             Script::ManyVolumes(many) => many.missed(cell),
             Script::Dedicated(case) => case.missed(cell),
+            Script::Device(case) => case.missed(cell),
             Script::Wide(wide) => wide.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
@@ -356,6 +360,7 @@ impl Script {
             Script::Data(data) => data.execute(cell, oracle).await,
             Script::ManyVolumes(many) => many.execute(cell, oracle).await,
             Script::Dedicated(case) => case.execute(cell, oracle).await,
+            Script::Device(case) => case.execute(cell, oracle).await,
             Script::Wide(wide) => wide.execute(cell).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,

@@ -317,6 +317,7 @@ fn port(number: usize) -> Port {
         dhcp: networks::port::Dhcp::default(),
         requested_node: String::new(),
         binding_profile: String::new(),
+        is_direct: false,
         holder,
     }
 }

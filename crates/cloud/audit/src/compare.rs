@@ -73,7 +73,7 @@ pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result
     for found in reader.all::<Port>() {
         let (port, _) = found?;
         // A stopped guest has its taps only until the host reboots.
-        let here = port.server().filter(|guest| port.node() == Some(node) && up(*guest));
+        let here = port.server().filter(|guest| port.tap_node() == Some(node) && up(*guest));
         if let (Some(guest), Some(taps)) = (here, &taps) {
             compare.check_tap(guest, port.id, taps.contains(&port.id));
         }

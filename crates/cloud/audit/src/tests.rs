@@ -95,6 +95,7 @@ fn port(id: u128, behind: PortHolder) -> Port {
         dhcp: networks::port::Dhcp::default(),
         requested_node: String::new(),
         binding_profile: String::new(),
+        is_direct: false,
         holder: behind,
     }
 }

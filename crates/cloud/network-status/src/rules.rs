@@ -62,7 +62,8 @@ impl Statuses {
                 // server names its node only after that reply.
                 let is_built = |(server, _): (Server, _)| server.node.as_ref() == Some(node);
                 Ok(self.is_alive(node)
-                    && self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true)
+                    && (port.is_direct
+                        || self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true))
                     && reader.get::<Server>(server)?.is_some_and(is_built)
                     && !servers::is_attaching(reader, port.id))
             }

@@ -330,7 +330,7 @@ impl Tracker {
     }
 
     fn track(&mut self, port: Port) -> TrackedPort {
-        let node = port.node().map(|node| self.node_name(node));
+        let node = port.tap_node().map(|node| self.node_name(node));
         self.profiles.track(port, node)
     }
 

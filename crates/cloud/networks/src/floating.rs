@@ -219,6 +219,9 @@ fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> 
     if port.holder.is_external() || matches!(port.holder, Holder::Router(_)) {
         return bad(format!("The port {} belongs to a router: a floating IP cannot be associated with it.", port.id));
     }
+    if port.is_direct {
+        return bad(format!("The port {} is of binding:vnic_type 'direct', and cannot have a floating IP.", port.id));
+    }
     let matching = port.fixed_ips.iter().filter(|fixed| wanted.fixed.is_none_or(|wanted| fixed.address == wanted));
     let mut own = matching.filter_map(|fixed| match fixed.address {
         IpAddr::V4(address) => Some((fixed.subnet, address)),

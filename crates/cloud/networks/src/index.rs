@@ -91,9 +91,9 @@ fn port_terms(port: &Port, terms: &mut Terms) {
     }
     match &port.holder {
         Holder::Free { .. } => {}
-        Holder::Server { server, node, .. } => {
+        Holder::Server { server, .. } => {
             terms.add(PortTerm::Server(*server));
-            terms.extend(node.iter().map(|node| PortTerm::At(port.network, node)));
+            terms.extend(port.tap_node().map(|node| PortTerm::At(port.network, node)));
         }
         Holder::Router(router) => {
             terms.add(PortTerm::Router(*router));

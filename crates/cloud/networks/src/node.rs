@@ -157,10 +157,10 @@ impl<'a> Describer<'a> {
         }))
     }
 
-    /// The description of a port for its guest's node. `None` if it has no guest. The caller supplies the metadata
+    /// The description of a port for its guest's node. `None` if it has no tap. The caller supplies the metadata
     /// documents.
     pub fn port(&mut self, port: &Port, metadata: Documents) -> Result<Option<PortState>, NetError> {
-        let Some(guest) = port.server() else { return Ok(None) };
+        let Some(guest) = port.server().filter(|_| !port.is_direct) else { return Ok(None) };
         let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
         // A port that is down passes nothing: filtering is on, with no rules.
         let up = port.admin_state_up && network.admin_state_up;

@@ -3,6 +3,7 @@
 mod addresses;
 mod binding;
 mod dhcp;
+mod direct;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -71,6 +72,8 @@ pub struct NewPort {
     pub requested_node: String,
     /// The binding profile set by an administrator: see [`Port::binding_profile`].
     pub binding_profile: String,
+    /// See [`Port::is_direct`].
+    pub is_direct: bool,
     /// Tags.
     pub tags: BTreeSet<String>,
 }
@@ -94,6 +97,7 @@ impl NewPort {
             device_owner: String::new(),
             requested_node: String::new(),
             binding_profile: String::new(),
+            is_direct: false,
             tags: BTreeSet::new(),
         }
     }
@@ -128,6 +132,8 @@ pub struct Change {
     pub requested_node: Option<String>,
     /// The binding profile set by an administrator.
     pub binding_profile: Option<String>,
+    /// See [`Port::is_direct`].
+    pub is_direct: Option<bool>,
 }
 
 /// Creates a port for an API request.
@@ -192,7 +198,7 @@ pub(crate) fn build(
     };
     let groups = match new.groups {
         Some(groups) => check_groups(plan, &project, port_security, groups)?,
-        None if port_security => vec![plan.default_group(&project)?],
+        None if port_security && !new.is_direct => vec![plan.default_group(&project)?],
         None => Vec::new(),
     };
     check_secured(port_security, &new.allowed_pairs)?;
@@ -213,8 +219,10 @@ pub(crate) fn build(
         dhcp: Dhcp::default().changed(new.dhcp)?,
         requested_node: new.requested_node,
         binding_profile: new.binding_profile,
+        is_direct: new.is_direct,
         holder,
     };
+    direct::check(&port, network)?;
     claim_addresses(plan, &port, &subnets, &port.fixed_ips);
     if port.fixed_ips.is_empty() {
         plan.txn.exists(network.key());
@@ -335,6 +343,9 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
         change_addresses(plan, &network, &mut port, list)?;
     }
     let port_security = change.port_security.unwrap_or(port.port_security);
+    let is_direct = change.is_direct.unwrap_or(port.is_direct);
+    direct::check_change(&port, is_direct, port_security)?;
+    port.is_direct = is_direct;
     let groups = change.groups.unwrap_or_else(|| port.groups.clone());
     let project = port.standard.project.clone();
     port.groups = check_groups(plan, &project, port_security, groups)?;
@@ -352,6 +363,10 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.requested_node = change.requested_node.unwrap_or(port.requested_node);
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
     binding::check_profile(&port.binding_profile)?;
+    direct::check(&port, &network)?;
+    if port.is_direct && !floating::of_port(plan.reader, id)?.is_empty() {
+        return Err(NetError::in_use(NetResourceKind::Port, &id, "a direct port cannot have its floating IP"));
+    }
     port.holder = match port.holder {
         Holder::Free { device_id, device_owner } => Holder::Free {
             device_id: change.device_id.unwrap_or(device_id),

@@ -140,6 +140,12 @@ pub fn ask(
     traffic: Traffic,
     apart: impl Fn(&str, &str) -> Option<String>,
 ) -> Result<Reach, NetError> {
+    if let Some(port) = [from, to].into_iter().find(|port| port.is_direct) {
+        return Err(NetError::Invalid(format!(
+            "The port {} is direct: the physical network carries its traffic.",
+            port.id
+        )));
+    }
     let (Some(here), Some(there)) = (from.node(), to.node()) else {
         let end = if from.node().is_none() { End::From } else { End::To };
         return Ok(Reach::No(Obstacle::NoServer(end)));

@@ -115,8 +115,8 @@ fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
         let fits = same.contains(&&*plain);
         return if fits { Ok(()) } else { Err(format!("servers of this cloud have {}", same.join(" or "))) };
     }
-    if known == crate::pci::ALIAS_KEY {
-        return crate::pci::parse(value).map(drop);
+    if known == crate::pci_alias::ALIAS_KEY {
+        return crate::pci_alias::parse(value).map(drop);
     }
     if known == "hw_rng:allowed" && !is_true(value) {
         return Err("every server has a random number generator".to_owned());

@@ -51,6 +51,7 @@ pub mod numa;
 pub mod operation;
 pub mod password;
 pub mod pci;
+mod pci_alias;
 pub mod placement_summary;
 mod port;
 mod power;

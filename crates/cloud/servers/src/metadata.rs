@@ -191,6 +191,7 @@ mod tests {
             dhcp: Dhcp::default(),
             requested_node: String::new(),
             binding_profile: String::new(),
+            is_direct: false,
             holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
         }
     }

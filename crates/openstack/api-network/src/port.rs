@@ -56,14 +56,14 @@ impl ApiObject for Port {
             "dns_name" => |it| it.dhcp.host_name,
             "dns_domain" => |it| it.dhcp.domain,
             "dns_assignment" => |it, context| assignments(it, context)?,
-            "binding:vnic_type" => |_| "normal",
+            "binding:vnic_type" => |it| if it.is_direct { "direct" } else { "normal" },
         ],
         &[
             Field::for_admins("binding:host_id", |it, _| Ok(json!(it.node().unwrap_or(&it.requested_node)))),
             Field::for_admins("binding:vif_type", |it, _| {
-                Ok(json!(if it.node().is_some() { "bridge" } else { "unbound" }))
+                Ok(json!(it.node().map_or("unbound", |_| if it.is_direct { "hw_veb" } else { "bridge" })))
             }),
-            Field::for_admins("binding:vif_details", |_, _| Ok(json!({}))),
+            Field::for_admins("binding:vif_details", vif_details),
             Field::for_admins("binding:profile", |it, _| {
                 Ok(serde_json::from_str(&it.binding_profile).unwrap_or_else(|_| json!({})))
             }),
@@ -97,6 +97,15 @@ pub(crate) fn shown_ips(port: &Port) -> Vec<Value> {
     let fixed =
         |it: &networks::FixedIp| json!({ "subnet_id": it.subnet.to_string(), "ip_address": it.address.to_string() });
     port.shown_ips().iter().map(fixed).collect()
+}
+
+/// The details of a bound direct port, as Neutron's SR-IOV driver shows them.
+fn vif_details(port: &Port, context: &RenderContext<'_>) -> Result<Value, NetError> {
+    if !port.is_direct || port.node().is_none() {
+        return Ok(json!({}));
+    }
+    let vlan = context.reader.get::<Network>(&port.network)?.and_then(|(network, _)| network.provider?.vlan);
+    Ok(json!({ "port_filter": false, "connectivity": "l2", "vlan": vlan.unwrap_or(0).to_string() }))
 }
 
 /// The DNS name of each address.
@@ -172,7 +181,7 @@ api::body! {
         "device_owner" => device_owner: Option<Label>,
         /// Administrators only.
         "binding:host_id" => node: Nullable<Label>,
-        /// Only `normal` is supported.
+        /// `normal`, or `direct` for an SR-IOV virtual function.
         "binding:vnic_type" => vnic_type: Option<Text<0, 255>>,
         "tags" => tags: OrEmpty<Label>,
         /// Stored unchanged; has no effect. Administrators only.
@@ -211,7 +220,7 @@ api::body! {
         "device_owner" => device_owner: Option<Label>,
         /// Administrators only.
         "binding:host_id" => node: Nullable<Label>,
-        /// Only `normal` is supported.
+        /// `normal` or `direct`. It can change only while no server has the port.
         "binding:vnic_type" => vnic_type: Option<Text<0, 255>>,
         /// Stored unchanged; has no effect. Administrators only.
         "binding:profile" => profile: Nullable<ByName<Any, 255>>,
@@ -266,10 +275,14 @@ fn profile(requested: Option<BTreeMap<String, Value>>) -> String {
     requested.filter(|profile| !profile.is_empty()).map(|profile| json!(profile).to_string()).unwrap_or_default()
 }
 
-fn check_vnic_type(requested: Option<&str>) -> Result<(), Fault> {
+fn is_direct(requested: Option<&str>) -> Result<Option<bool>, Fault> {
     match requested {
-        None | Some("normal") => Ok(()),
-        Some(_) => Err(Fault::not_implemented("This cloud supports ports of binding:vnic_type 'normal' only.")),
+        None => Ok(None),
+        Some("normal") => Ok(Some(false)),
+        Some("direct") => Ok(Some(true)),
+        Some(_) => {
+            Err(Fault::not_implemented("This cloud supports ports of binding:vnic_type 'normal' and 'direct' only."))
+        }
     }
 }
 
@@ -281,7 +294,6 @@ impl Editable for Port {
     type Change = Change;
 
     fn parse_new(new: PortCreate, _: &Requester, _: &Networks) -> Result<NewPort, Fault> {
-        check_vnic_type(new.vnic_type.as_deref())?;
         let defaults = NewPort::on(new.network);
         Ok(NewPort {
             network: new.network,
@@ -299,12 +311,12 @@ impl Editable for Port {
             device_owner: new.device_owner.unwrap_or_default(),
             requested_node: new.node.flatten().unwrap_or_default(),
             binding_profile: profile(new.profile),
+            is_direct: is_direct(new.vnic_type.as_deref())?.unwrap_or(false),
             tags: new.tags.unwrap_or_default().into_iter().collect(),
         })
     }
 
     fn parse_change(changed: PortUpdate) -> Result<Change, Fault> {
-        check_vnic_type(changed.vnic_type.as_deref())?;
         Ok(Change {
             name: changed.name,
             description: changed.description,
@@ -319,6 +331,7 @@ impl Editable for Port {
             device_owner: changed.device_owner,
             requested_node: changed.node.map(Option::unwrap_or_default),
             binding_profile: changed.profile.map(profile),
+            is_direct: is_direct(changed.vnic_type.as_deref())?,
         })
     }
 

@@ -1,6 +1,6 @@
 //! The cases, and their names.
 
-use super::{Change, Data, DedicatedCase, ManyVolumes, Wide};
+use super::{Change, Data, DedicatedCase, DeviceCase, ManyVolumes, Wide};
 
 /// A case to sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,6 +126,8 @@ pub enum Script {
     Wide(Wide),
     /// A server has dedicated CPUs.
     Dedicated(DedicatedCase),
+    /// A server has a PCI device.
+    Device(DeviceCase),
     /// A server's volumes exceed one transaction.
     ManyVolumes(ManyVolumes),
 }
@@ -136,6 +138,7 @@ impl Script {
         let all = Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change));
         let all = all.chain([Script::ManyVolumes(ManyVolumes::Live)]);
         let all = all.chain(DedicatedCase::ALL.map(Script::Dedicated));
+        let all = all.chain(DeviceCase::ALL.map(Script::Device));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -205,6 +208,7 @@ impl Script {
             Script::Data(data) => data.name(),
             Script::ManyVolumes(many) => many.name(),
             Script::Dedicated(case) => case.name(),
+            Script::Device(case) => case.name(),
             Script::Wide(wide) => wide.name(),
             Script::Boot => "boot",
             Script::BootWithoutCapacity => "boot-without-room",

@@ -240,7 +240,7 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     servers::numa::check(&flavor, &server.content.hardware).map_err(AcceptError::Invalid)?;
     let groups = server.with_flavor(&flavor).request_groups(reader);
     servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
-    servers::pci::check(reader, &flavor, &server.nics)?;
+    servers::pci::check(reader, &flavor, &server.nics).map_err(AcceptError::Invalid)?;
     Ok(flavor)
 }
 

@@ -130,6 +130,8 @@ pub struct Port {
     pub requested_node: String,
     /// The binding profile set by an administrator: a JSON object, or empty. Informational only.
     pub binding_profile: String,
+    /// Whether its NIC is an SR-IOV virtual function (`binding:vnic_type` is `direct`).
+    pub is_direct: bool,
     /// The device that it is attached to.
     pub holder: Holder,
 }
@@ -148,6 +150,11 @@ impl Port {
             Holder::Server { node, .. } => node.as_deref(),
             Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => None,
         }
+    }
+
+    /// The node that has its tap. The traffic of a direct port bypasses the node's networks.
+    pub fn tap_node(&self) -> Option<&str> {
+        self.node().filter(|_| !self.is_direct)
     }
 
     /// The server that it is attached to.
@@ -308,6 +315,7 @@ impl Record for Port {
             holder: Some(holder_out(&self.holder)),
             dhcp_options: self.dhcp.options.iter().map(option).collect(),
             binding_profile: self.binding_profile.clone(),
+            direct: self.is_direct,
         }
     }
 
@@ -339,6 +347,7 @@ impl Record for Port {
             },
             requested_node: stored.requested_node,
             binding_profile: stored.binding_profile,
+            is_direct: stored.direct,
             holder: holder_in(stored.holder)?,
         })
     }

@@ -70,7 +70,7 @@ pub(crate) fn resolve(
     let requests: Vec<PortRequest> = nics.iter().map(|nic| nic.port).collect();
     let ids: Vec<networks::GroupId> = groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
     networks::check_requests(reader, &requester, &requests, &ids)?;
-    crate::pci::check(reader, &flavor, &nics)?;
+    crate::pci::check(reader, &flavor, &nics).map_err(AcceptError::Invalid)?;
     Ok(ServerParts { flavor, content, key, groups, nics, hints: new.hints.visible_to(reader, caller)? })
 }
 

@@ -44,7 +44,9 @@ impl GuestNetworks {
     /// address from DHCP. Other guests get a config drive. Few clients try the service's IPv6 address, so that does not
     /// count.
     pub fn reaches_metadata_service(&self, ports: &[Port]) -> bool {
-        ports.iter().flat_map(|port| self.used_by(port)).any(|(subnet, _)| subnet.dhcp && subnet.cidr.addr().is_ipv4())
+        let has_dhcp = |port| self.used_by(port).any(|(subnet, _)| subnet.dhcp && subnet.cidr.addr().is_ipv4());
+        // The address of a direct port always needs configuration.
+        ports.iter().any(has_dhcp) && !ports.iter().any(|port| port.is_direct)
     }
 }
 
@@ -110,7 +112,7 @@ pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> String {
         // Only the first address of each IP version: some clients cannot handle two default routes on a NIC.
         for v4 in [true, false] {
             let Some((subnet, address)) = used.iter().find(|(_, address)| address.is_ipv4() == v4) else { continue };
-            let is_static = !(v4 && subnet.dhcp);
+            let is_static = !(v4 && subnet.dhcp) || port.is_direct;
             data.networks.push(LinkNetwork {
                 id: format!("network{}", data.networks.len()),
                 ip_address: is_static.then_some(*address),
@@ -119,19 +121,23 @@ pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> String {
                 network_id: port.network.to_string(),
                 routes: is_static.then(|| routes(subnet)),
                 services: is_static.then(|| name_servers(subnet).collect()),
-                network_type: kind(subnet),
+                network_type: match (port.is_direct, v4) {
+                    (true, true) => "ipv4",
+                    (true, false) => "ipv6",
+                    (false, _) => kind(subnet),
+                },
             });
             let new: Vec<_> = name_servers(subnet).filter(|server| !data.services.contains(server)).collect();
             data.services.extend(new);
         }
         // DHCP and router advertisements supply the MTU.
-        let has_dhcp = used.iter().any(|(subnet, _)| subnet.dhcp);
+        let has_dhcp = !port.is_direct && used.iter().any(|(subnet, _)| subnet.dhcp);
         let mtu = guest_networks.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !has_dhcp);
         data.links.push(Link {
             ethernet_mac_address: port.mac.to_string(),
             id: link,
             mtu,
-            link_type: "bridge",
+            link_type: if port.is_direct { "hw_veb" } else { "bridge" },
             vif_id,
         });
     }
@@ -229,6 +235,7 @@ mod tests {
             dhcp: networks::port::Dhcp::default(),
             requested_node: String::new(),
             binding_profile: String::new(),
+            is_direct: false,
             holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
         }
     }

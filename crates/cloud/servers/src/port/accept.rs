@@ -69,7 +69,9 @@ impl Servers {
             // The commit detects a concurrent request that chooses the same address.
             let picks = Picks::default();
             let mut plan = Plan::new(reader, cx.world(), &picks, &requester);
-            let port = networks::additional_port(&mut plan, &needs, &request)?.id;
+            let port = networks::additional_port(&mut plan, &needs, &request)?;
+            crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
+            let port = port.id;
             txn.merge(plan.finish().0);
             if matches!(request, PortRequest::Network { .. }) {
                 txn.merge(networks::claim_ports(reader, &server.project, 1)?);
@@ -94,7 +96,8 @@ impl Servers {
             let missing = || AcceptError::NotFound { kind: "Port", id: port.to_owned() };
             let id: PortId = port.parse().map_err(|_| missing())?;
             let found = reader.get::<networks::Port>(&id)?;
-            found.filter(|(port, _)| port.server() == Some(server.id.guest())).ok_or_else(missing)?;
+            let (found, _) = found.filter(|(port, _)| port.server() == Some(server.id.guest())).ok_or_else(missing)?;
+            crate::pci::refuse_hotplug(&found).map_err(AcceptError::Invalid)?;
             if is_detaching(reader, id) {
                 return Ok(());
             }
