@@ -36,6 +36,12 @@ fn live_migration_of_more_than_70_gb_completes() {
     let mut cell = Cell::of_guests_on(2);
     cell.run();
     cell.nodes_up(2);
+    // A throttled guest would converge early. With one channel, a single TLS session carries all the memory.
+    for (key, value) in
+        [("auto_converge", "false"), ("downtime_max_ms", "10"), ("timeout_seconds", "7200"), ("channels", "1")]
+    {
+        cell.operator(&["config", "set", &format!("migration.{key}"), value]);
+    }
     let admin = cell.admin();
     let image = json!({ "name": "dirty", "disk_format": "raw", "container_format": "bare" });
     let image = admin.post("/image/v2/images", &image).is(201).text("/id");

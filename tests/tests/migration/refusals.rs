@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::witness::Witness;
 
 /// The reason for which the last action on a server failed.
-fn last_failure(cell: &Cell, it: &Witness) -> String {
+pub(crate) fn last_failure(cell: &Cell, it: &Witness) -> String {
     let (admin, path) = (cell.admin(), format!("/compute/v2.1/servers/{}/os-instance-actions", it.id));
     let request = admin.get(&path).is(200).text("/instanceActions/0/request_id");
     admin.get(&format!("{path}/{request}")).is(200).body.to_string()

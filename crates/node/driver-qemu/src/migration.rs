@@ -1,4 +1,8 @@
 //! Live and cold migration of guests between nodes.
 
+mod address;
+mod ciphertext;
 pub(crate) mod incoming;
+mod mirror;
 pub(crate) mod outgoing;
+pub(crate) mod policy;

@@ -4,6 +4,8 @@
 //! guest paused. The source sends it and then logs that it has departed; after that the source never runs it, unless it
 //! is informed that the destination never will. The destination runs it only after that log record.
 
+use std::net::{IpAddr, Ipv6Addr};
+
 use proto::agent::v1 as message;
 
 use crate::ids::{NetworkId, VolumeId};
@@ -46,13 +48,19 @@ pub struct IncomingMigration {
     pub volumes: Vec<VolumeId>,
 }
 
-/// The ports at which a destination receives a guest.
+/// Where and how a destination receives a guest. The destination decides, and the source follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MigrationPorts {
     /// The port for disks.
     pub disks: u16,
     /// The port for memory.
     pub memory: u16,
+    /// The number of multifd channels; 0: no multifd.
+    pub channels: u16,
+    /// Whether encrypted volumes of a running guest are sent as ciphertext.
+    pub takes_ciphertext: bool,
+    /// The destination's address in the migration network, if one is configured.
+    pub address: Option<IpAddr>,
 }
 
 /// A migration as seen by the source.
@@ -208,14 +216,33 @@ impl TryFrom<message::guest_spec::MigrationState> for MigrationState {
 
 impl From<MigrationPorts> for message::MigrationPorts {
     fn from(reception: MigrationPorts) -> message::MigrationPorts {
-        message::MigrationPorts { disks: reception.disks.into(), memory: reception.memory.into() }
+        let address = reception.address.map_or(0, |address| match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+            IpAddr::V6(address) => address.to_bits(),
+        });
+        let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(0);
+        message::MigrationPorts {
+            disks: reception.disks.into(),
+            memory: reception.memory.into(),
+            channels: reception.channels.into(),
+            takes_ciphertext: reception.takes_ciphertext,
+            address_high: half(address >> 64),
+            address_low: half(address),
+        }
     }
 }
 
 impl TryFrom<message::MigrationPorts> for MigrationPorts {
     type Error = DecodeError;
     fn try_from(reception: message::MigrationPorts) -> Result<MigrationPorts> {
-        Ok(MigrationPorts { disks: to_u16(reception.disks)?, memory: to_u16(reception.memory)? })
+        let address = (u128::from(reception.address_high) << 64) | u128::from(reception.address_low);
+        Ok(MigrationPorts {
+            disks: to_u16(reception.disks)?,
+            memory: to_u16(reception.memory)?,
+            channels: to_u16(reception.channels)?,
+            takes_ciphertext: reception.takes_ciphertext,
+            address: (address != 0).then(|| Ipv6Addr::from_bits(address).to_canonical()),
+        })
     }
 }
 
@@ -330,5 +357,18 @@ impl From<Progress> for message::SteerMoveResponse {
     fn from(progress: Progress) -> message::SteerMoveResponse {
         let Progress { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms } = progress;
         message::SteerMoveResponse { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn migration_ports_round_trip() {
+        for address in [None, "10.9.0.7".parse().ok(), "fd00:1::7".parse().ok()] {
+            let ports = MigrationPorts { disks: 1, memory: 2, channels: 4, takes_ciphertext: true, address };
+            assert_eq!(MigrationPorts::try_from(message::MigrationPorts::from(ports)).ok(), Some(ports));
+        }
     }
 }

@@ -53,6 +53,7 @@ commands! {
     "nbd-server-stop" NbdServerStop() -> Empty;
     "query-status" QueryStatus() -> StatusInfo;
     "query-chardev" QueryChardev() -> Vec<ChardevInfo>;
+    "query-cpu-definitions" QueryCpuDefinitions() -> Vec<Value>;
     "query-cpus-fast" QueryCpusFast() -> Vec<CpuInfoFast>;
     "query-memory-size-summary" QueryMemorySizeSummary() -> MemoryInfo;
     "query-pci" QueryPci() -> Vec<PciInfo>;
@@ -97,14 +98,16 @@ commands! {
         job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, x_perf: BackupPerf
     } -> Empty;
     "blockdev-mirror" BlockdevMirror<'a> {
-        job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, copy_mode: &'a str, auto_dismiss: bool
+        job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, copy_mode: &'a str, auto_dismiss: bool,
+        on_target_error: &'a str, speed: u64, buf_size: u64,
+        #[serde(skip_serializing_if = "Option::is_none")] filter_node_name: Option<&'a str>
     } -> Empty;
     "block-job-cancel" BlockJobCancel<'a> {
         device: &'a str, #[serde(skip_serializing_if = "std::ops::Not::not")] force: bool
     } -> Empty;
     "job-cancel" JobCancel<'a> { id: &'a str } -> Empty;
     "job-dismiss" JobDismiss<'a> { id: &'a str } -> Empty;
-    "nbd-server-start" NbdServerStart<'a> { addr: SocketAddress<'a>, tls_creds: &'a str } -> Empty;
+    "nbd-server-start" NbdServerStart<'a> { addr: SocketAddress<'a>, tls_creds: &'a str, max_connections: u32 } -> Empty;
     "block-export-add" BlockExportAdd<'a> {
         r#type: &'a str, id: &'a str, node_name: &'a str, name: &'a str, writable: bool
     } -> Empty;
@@ -113,8 +116,11 @@ commands! {
     "migrate-set-capabilities" MigrateSetCapabilities<'a> { capabilities: &'a [Capability<'a>] } -> Empty;
     "migrate-set-parameters" MigrateSetParameters<'a> {
         tls_creds: &'a str, max_bandwidth: u64,
-        #[serde(skip_serializing_if = "Option::is_none")] downtime_limit: Option<u64>
+        #[serde(skip_serializing_if = "Option::is_none")] multifd_channels: Option<u16>
     } -> Empty;
+    "migrate-set-parameters" MigrateSetLimits { max_bandwidth: u64, downtime_limit: u64 } -> Empty;
+    "yank" YankMigration<'a> { instances: [YankType<'a>; 1] } -> Empty;
+    "query-blockstats" QueryNodeStats { query_nodes: bool } -> Vec<NodeStats>;
     "migrate" Migrate { uri: String } -> Empty;
     "migrate-incoming" MigrateIncoming { uri: String } -> Empty;
     "migrate-continue" MigrateContinue<'a> { state: &'a str } -> Empty;
@@ -124,13 +130,14 @@ commands! {
 record! { #[doc = "A CPU model."] #[derive(Serialize)] CpuModel<'a> { name: &'a str } }
 record! { #[doc = "A migration capability."] #[derive(Serialize)] Capability<'a> { capability: &'a str, state: bool } }
 record! { #[doc = "The tuning of a backup job."] #[derive(Serialize)] BackupPerf { max_workers: u32, max_chunk: u64 } }
+record! { #[doc = "All connections of a kind."] #[derive(Serialize)] YankType<'a> { r#type: &'a str } }
 record! { #[doc = "A connection."] #[derive(Serialize)] YankInstance<'a> { r#type: &'a str, node_name: &'a str } }
 
 replies! {
     Empty {}
     StatusInfo { running: bool, status: RunState }
     ChardevInfo { label: String }
-    CpuInfoFast { qom_path: String, thread_id: u32 }
+    CpuInfoFast { cpu_index: u32, qom_path: String, thread_id: u32 }
     CpuExpansion { model: CpuModelInfo }
     CpuModelInfo { #[serde(default)] props: Value }
     MemoryInfo { base_memory: u64 }
@@ -147,7 +154,9 @@ replies! {
     ImageInfoSpecific { data: ImageInfoSpecificData }
     ImageInfoSpecificData { payload_offset: Option<u64> }
     BlockStats { qdev: Option<String>, stats: BlockDeviceStats }
-    BlockJobInfo { device: String }
+    NodeStats { #[serde(default)] node_name: String, stats: NodeWrites }
+    NodeWrites { #[serde(rename = "wr_highest_offset")] highest_offset: u64 }
+    BlockJobInfo { device: String, io_status: String }
     JobInfo {
         id: String, status: String, error: Option<String>,
         #[serde(deserialize_with = "counter")] current_progress: u64,

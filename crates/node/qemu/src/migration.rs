@@ -2,35 +2,59 @@
 
 use std::fs::File;
 use std::net::TcpListener;
+use std::time::Duration;
 
 use driver::Power;
 
 use crate::commands::{
-    AddFd, BlockExportAdd, Capability, Cont, Getfd, MigrateSetCapabilities, MigrateSetParameters, NbdServerStart,
-    ObjectAdd, ObjectDel, QueryFdsets, RemoveFd, SocketAddress, Stop,
+    AddFd, BlockExportAdd, Capability, Cont, Getfd, MigrateSetCapabilities, MigrateSetLimits, MigrateSetParameters,
+    NbdServerStart, ObjectAdd, ObjectDel, QomList, QueryFdsets, RemoveFd, SocketAddress, Stop,
 };
+use crate::drive::Drive;
 use crate::monitor::CommandError;
 use crate::running::Running;
 use crate::tls;
 
 /// The capabilities that any migration here may enable. A process retains them from its previous migration.
-const CAPABILITIES: [&str; 4] = ["return-path", "pause-before-switchover", "auto-converge", "late-block-activate"];
+const CAPABILITIES: [&str; 5] =
+    ["return-path", "pause-before-switchover", "auto-converge", "late-block-activate", MULTIFD];
+const MULTIFD: &str = "multifd";
+/// Each disk of a migration has an NBD connection, and QEMU's default limit is 100.
+const NBD_CONNECTIONS_MAX: u32 = 512;
 /// QEMU's default limit is 128 MiB per second.
 const BYTES_PER_SECOND_MAX: u64 = 1 << 40;
 
 impl Running {
-    /// Sets up the next migration, with exactly these capabilities.
+    /// Sets up the next migration, with exactly these capabilities, and with multifd if there are `channels`.
     pub async fn set_for_migration(
         &self,
         on: &[&str],
         tls_creds: &str,
-        downtime_limit: Option<u64>,
+        channels: Option<u16>,
     ) -> Result<(), CommandError> {
-        let capabilities = &CAPABILITIES.map(|capability| Capability { capability, state: on.contains(&capability) });
+        let is_on = |capability: &str| on.contains(&capability) || (capability == MULTIFD && channels.is_some());
+        let capabilities = &CAPABILITIES.map(|capability| Capability { capability, state: is_on(capability) });
         self.execute(MigrateSetCapabilities { capabilities }).await?;
-        self.execute(MigrateSetParameters { tls_creds, max_bandwidth: BYTES_PER_SECOND_MAX, downtime_limit })
-            .await
-            .map(drop)
+        self.execute(MigrateSetParameters {
+            tls_creds,
+            max_bandwidth: BYTES_PER_SECOND_MAX,
+            multifd_channels: channels,
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Sets the allowed downtime and bandwidth of the next or the current migration.
+    pub async fn limit_migration(&self, downtime: Duration, bytes_per_second: Option<u64>) -> Result<(), CommandError> {
+        let downtime_limit = u64::try_from(downtime.as_millis()).unwrap_or(u64::MAX);
+        let max_bandwidth = bytes_per_second.unwrap_or(BYTES_PER_SECOND_MAX);
+        self.execute(MigrateSetLimits { max_bandwidth, downtime_limit }).await.map(drop)
+    }
+
+    /// The volumes that the guest has disks for.
+    pub async fn drives(&self) -> Result<Vec<Drive>, CommandError> {
+        let devices = self.execute(QomList { path: "/machine/peripheral" }).await?;
+        Ok(devices.iter().filter_map(|device| Drive::of_device(&device.name)).collect())
     }
 
     /// Adds the key in this directory to QEMU as TLS credentials named `name`.
@@ -47,7 +71,8 @@ impl Running {
         tls_creds: &str,
     ) -> Result<(), CommandError> {
         self.pass(Getfd { fdname }, listener).await?;
-        self.execute(NbdServerStart { addr: SocketAddress::Fd { str: fdname }, tls_creds }).await.map(drop)
+        let addr = SocketAddress::Fd { str: fdname };
+        self.execute(NbdServerStart { addr, tls_creds, max_connections: NBD_CONNECTIONS_MAX }).await.map(drop)
     }
 
     /// Exports a block node for writing, under the NBD export name `name`.

@@ -164,6 +164,12 @@ impl Running {
         self.process.pid
     }
 
+    /// Shuts down QEMU's TCP connections to these peers, and returns their number. Unlike QMP's `yank`, this also works
+    /// while such a connection blocks the monitor.
+    pub fn disconnect(&self, peers: &[std::net::SocketAddr]) -> std::io::Result<usize> {
+        self.process.disconnect(peers)
+    }
+
     /// Whether the process has ended.
     pub fn is_over(&self) -> bool {
         *self.phase.lock() == Phase::Over

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, StepCx, StepError, UndoableStep};
 use dispatch::CommandOutcome;
-use node_spec::{GuestSpec, IncomingMigration, MigrationState, Power};
+use node_spec::{GuestSpec, IncomingMigration, MigrationPorts, MigrationState, Power};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
@@ -49,7 +49,8 @@ impl Receive {
         // A disk is extended after the transfer; a revert transfers it with its previous size.
         let server = if records.is_revert() { records.next(state) } else { records.with_disk(state) };
         let password = super::input(cx)?.admin_password;
-        let built = cx.view.read(|reader| guest::build_as(reader, server.clone(), &password)).await?;
+        let built =
+            cx.view.read(|reader| guest::build_on(reader, &server, records.migration.consumer(), &password)).await?;
         let mut command = built.map_err(StepError::fatal)?;
         disks::add_exports(&self.0, cx, (server.id, &state.to), &mut command).await?;
         let mut spec = GuestSpec::try_from(command.spec.take().unwrap_or_default()).map_err(StepError::fatal)?;
@@ -69,7 +70,7 @@ impl Receive {
         }
         for volume in spec.volumes.iter_mut().filter(|volume| arrival.volumes.contains(&volume.id)) {
             (volume.fresh, volume.image, volume.copy_of) = (true, None, None);
-            // A running guest sends plaintext, which is encrypted again; otherwise the stored bytes are copied.
+            // A running guest's QEMU needs a LUKS header to start, even if the source's header replaces it later.
             volume.encryption.iter_mut().for_each(|encryption| encryption.encrypts_source = is_live);
         }
         (spec.placement_epoch, spec.migration_state) =
@@ -107,6 +108,9 @@ impl UndoableStep<MigrateOperationState> for Receive {
                 }
             };
             (state.disks_port, state.memory_port) = (reception.disks, reception.memory);
+            (state.channels, state.takes_ciphertext) = (reception.channels, reception.takes_ciphertext);
+            let address = MigrationPorts::try_from(reception).ok().and_then(|ports| ports.address);
+            state.migration_address = address.map(|address| address.to_string()).unwrap_or_default();
             state.endpoint = self.0.sessions.target(&state.to).map(|target| target.endpoint).unwrap_or_default();
             records = MigrationRecords::read(cx).await.map_err(as_unknown_outcome)?;
         }

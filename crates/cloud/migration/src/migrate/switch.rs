@@ -175,14 +175,21 @@ async fn send(
     state: &mut MigrateOperationState,
 ) -> Result<(), StepError> {
     let port = |port: u32| u16::try_from(port).unwrap_or(0);
+    let host = if state.migration_address.is_empty() { host_of(&state.endpoint) } else { &state.migration_address };
     let command = action(&MigrationStep::Send(Box::new(OutgoingMigration {
         placement_epoch: records.migration.placement_epoch,
         key: state.key.clone(),
         power: transfer_power(records, state),
         node: state.to.clone(),
         endpoint: state.endpoint.clone(),
-        host: host_of(&state.endpoint).to_owned(),
-        ports: MigrationPorts { disks: port(state.disks_port), memory: port(state.memory_port) },
+        host: host.to_owned(),
+        ports: MigrationPorts {
+            disks: port(state.disks_port),
+            memory: port(state.memory_port),
+            channels: port(state.channels),
+            takes_ciphertext: state.takes_ciphertext,
+            address: state.migration_address.parse().ok(),
+        },
         volumes: migrated_volumes(state),
         includes_base_image: state.content.as_ref().is_some_and(|content| content.is_flat),
         sends_pre_resize_disk: records.is_revert(),
@@ -258,7 +265,7 @@ async fn adopt(
         step::send_command(context, cx, &state.to, decline).await?
     } else {
         let next = records.next(state);
-        let described = cx.view.read(|reader| guest::build_as(reader, next.clone(), "")).await?;
+        let described = cx.view.read(|reader| guest::build_on(reader, &next, records.migration.consumer(), "")).await?;
         let adopt = action(&MigrationStep::Activate {
             placement_epoch: records.migration.placement_epoch,
             power: transfer_power(records, state),
@@ -370,7 +377,7 @@ async fn start(
                 grace_ms: step::grace_ms(),
                 ..wire::Reconfigure::default()
             };
-            step::reconfigure(context, cx, &node, (&next, ""), options).await?
+            step::reconfigure_on(context, cx, (&node, records.migration.consumer()), (&next, ""), options).await?
         }
         None if is_unchanged || is_up || !starts => return Ok(()),
         None => step::send_command(context, cx, &node, Action::Start(wire::Start {})).await?,

@@ -130,7 +130,7 @@ impl Guests {
         let negotiates = settings.can_negotiate && !incoming.key.is_empty();
         let network = settings.network.as_ref().filter(|_| negotiates);
         let address = network.map(|network| address::own_address(network, "destination")).transpose()?;
-        let channels = if negotiates && is_live { settings.channels } else { 0 };
+        let channels = if negotiates && is_live { settings.multifd_channels() } else { 0 };
         let transferred = || spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
         let write_record = |disks, memory| {
             let ciphertext = transferred().filter(|volume| negotiates && volume.encryption.is_some());

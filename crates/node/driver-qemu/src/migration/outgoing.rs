@@ -9,57 +9,66 @@
 //! memory transfer.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
 use node_storage::is_overlay;
 use qemu::accel::Accel;
 use qemu::commands::{
-    BlockJobCancel, BlockdevAdd, BlockdevDel, BlockdevMirror, JobCancel, JobDismiss, JobInfo, Migrate, MigrateCancel,
-    MigrateContinue, MigrationStats, QueryJobs, QueryMigrate, RunState, Stop, Yank,
+    BlockdevDel, JobDismiss, Migrate, MigrateCancel, MigrateContinue, MigrationStats, QueryMigrate, RunState, Stop,
+    YankMigration, YankType,
 };
 use qemu::files::{remove_synced, write_atomic};
-use qemu::{CommandError, Context, Drive, Result, Running, failed, path_not_utf8, qmp_error, refused, tls};
-use serde_json::json;
+use qemu::{CommandError, Context, Result, Running, failed, path_not_utf8, qmp_error, refused, tls};
 use world::Mono;
 
 use crate::guest::guests::Guests;
 use crate::migration::incoming::{DISK, NVRAM};
+use crate::migration::mirror::{self, MIRROR};
+use crate::migration::policy::{MigrationSettings, Transfer, Verdict};
+use crate::migration::{address, ciphertext};
 
 const SENT: &str = "sent";
-const CREDENTIALS: &str = "departure";
-/// The name prefix of a mirror job and its target block node, followed by a number.
-const MIRROR: &str = "departure-";
+pub(super) const CREDENTIALS: &str = "departure";
 /// The first QEMU release that migrates all dirty pages under TCG.
 const TCG_LIVE_MIGRATION_MIN: u64 = 9;
-/// The downtime limit in milliseconds, unless completion is forced.
-const DOWNTIME_LIMIT_MS: u64 = 300;
 /// A migration is aborted after this long without progress; sooner while the guest is paused.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-const STALL_TIMEOUT_PAUSED: Duration = Duration::from_secs(10);
-/// It is also aborted after this many memory passes: the guest dirties memory faster than it is sent, despite
-/// throttling.
-const PASSES_MAX: u64 = 30;
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT_PAUSED: Duration = Duration::from_secs(10);
 /// The polling intervals while the guest runs, and while it is paused.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const POLL_INTERVAL_PAUSED: Duration = Duration::from_millis(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL_PAUSED: Duration = Duration::from_millis(1);
 /// How long QEMU may take to finish a cancellation.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The migrations in progress, by guest: placement epoch, pending requests and progress.
+/// The migrations that this node sends.
 #[derive(Default)]
-pub(crate) struct OutgoingMigrations(parking_lot::Mutex<BTreeMap<GuestId, (u64, MigrationControl, Progress)>>);
+pub(crate) struct OutgoingMigrations {
+    /// By guest: placement epoch, pending requests and progress.
+    all: parking_lot::Mutex<BTreeMap<GuestId, (u64, MigrationControl, Progress)>>,
+    settings: OnceLock<Box<dyn Fn() -> MigrationSettings + Send + Sync>>,
+}
 
 impl OutgoingMigrations {
+    pub(crate) fn follow(&self, settings: impl Fn() -> MigrationSettings + Send + Sync + 'static) {
+        let _first_wins = self.settings.set(Box::new(settings));
+    }
+
+    /// The node's current settings.
+    pub(super) fn settings(&self) -> MigrationSettings {
+        self.settings.get().map_or_else(MigrationSettings::default, |settings| settings())
+    }
+
     pub(crate) fn control_migration(
         &self,
         guest: GuestId,
         placement_epoch: u64,
         control: MigrationControl,
     ) -> Progress {
-        let mut all = self.0.lock();
+        let mut all = self.all.lock();
         let Some((_, current, progress)) = all.get_mut(&guest).filter(|(own, ..)| *own == placement_epoch) else {
             return Progress::default();
         };
@@ -68,26 +77,30 @@ impl OutgoingMigrations {
     }
 
     /// Updates the progress and returns the pending requests; fails if an abort was requested.
-    fn update(&self, guest: GuestId, change: impl FnOnce(&mut Progress)) -> Result<MigrationControl> {
-        let mut all = self.0.lock();
+    pub(super) fn update(&self, guest: GuestId, change: impl FnOnce(&mut Progress)) -> Result<MigrationControl> {
+        let mut all = self.all.lock();
         let Some((_, control, progress)) = all.get_mut(&guest) else { return Ok(MigrationControl::default()) };
         change(progress);
         if control.abort { Err(refused!("the migration was aborted")) } else { Ok(*control) }
     }
 
     pub(crate) fn forget(&self, guest: GuestId) {
-        self.0.lock().remove(&guest);
+        self.all.lock().remove(&guest);
     }
 }
 
 /// Detects a lack of progress.
-struct StallDetector {
+pub(super) struct StallDetector {
     bytes: u64,
     since: Mono,
 }
 
 impl StallDetector {
-    fn check(&mut self, bytes: u64, now: Mono, timeout: Duration) -> Result<()> {
+    pub(super) fn new(now: Mono) -> StallDetector {
+        StallDetector { bytes: 0, since: now }
+    }
+
+    pub(super) fn check(&mut self, bytes: u64, now: Mono, timeout: Duration) -> Result<()> {
         if bytes != self.bytes {
             *self = StallDetector { bytes, since: now };
         }
@@ -99,13 +112,19 @@ impl StallDetector {
 }
 
 /// Nothing is retried during a migration: on failure the guest stays.
-fn cannot(error: CommandError) -> DriverError {
+pub(super) fn cannot(error: CommandError) -> DriverError {
     refused!("cannot send the guest: {error}")
 }
 
 impl Guests {
     pub(crate) async fn send(self: &Arc<Self>, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
-        self.outgoing.0.lock().insert(spec.id, (to.placement_epoch, MigrationControl::default(), Progress::default()));
+        self.outgoing
+            .all
+            .lock()
+            .insert(spec.id, (to.placement_epoch, MigrationControl::default(), Progress::default()));
+        if let Some(network) = self.outgoing.settings().network.filter(|_| to.ports.address.is_some()) {
+            address::own_address(&network, "source")?;
+        }
         if to.power == Power::Off {
             return self.send_files(spec, to).await;
         }
@@ -119,17 +138,21 @@ impl Guests {
         if is_this && status.is_completed() {
             return Ok(());
         }
-        if is_this || status.is_in_progress() || !mirrors(&running).await?.is_empty() {
+        if is_this || status.is_in_progress() || !mirror::jobs(&running).await?.is_empty() {
             return Err(refused!("the agent of the source host was restarted during the migration"));
         }
         clean_up(&running).await;
+        remove_branches(&running).await.map_err(cannot)?;
         let user = self.user(&dir)?;
         running
             .add_key(CREDENTIALS, tls::End::Client, tls::write_key(dir.path(), &to.key, user)?)
             .await
             .map_err(cannot)?;
-        self.mirror(&running, spec, to).await?;
-        self.send_memory(&running, spec.id, to).await
+        let sent = async {
+            mirror::synchronize(&self.outgoing, &running, spec, to).await?;
+            self.send_memory(&running, spec, to).await
+        };
+        sent.await.inspect_err(|_| disconnect(&running, to))
     }
 
     /// Copies the disks of a stopped guest.
@@ -149,9 +172,11 @@ impl Guests {
         let size = |file: &Path| std::fs::metadata(file).map_or(0, |file| file.len());
         self.outgoing.update(spec.id, |progress| progress.disk_total = files.iter().map(|it| size(&it.1)).sum())?;
         let keys = tls::credentials_in(CREDENTIALS, dir.path().to_str().ok_or_else(path_not_utf8)?);
+        let rate = self.outgoing.settings().bytes_per_second().map(|bytes| bytes.to_string());
         for (name, file, format) in &files {
             let mut words = vec!["convert", "-q", "-n", "-t", "writeback", "-f", format];
             words.extend(["--object", &keys, "--target-image-opts"]);
+            words.extend(rate.iter().flat_map(|rate| ["-r", rate.as_str()]));
             match name.as_str() {
                 // Only the overlay: the destination has the base image too.
                 DISK if !to.includes_base_image && is_overlay(spec) => words.extend(["-B", "image"]),
@@ -175,41 +200,15 @@ impl Guests {
         Ok(())
     }
 
-    /// Mirrors the disks of a running guest until each is in sync with its copy and stays so.
-    async fn mirror(&self, running: &Running, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
-        let own = spec
-            .has_disk()
-            .then(|| (DISK.to_owned(), DISK.to_owned(), if to.includes_base_image { "full" } else { "top" }));
-        let volumes = to.volumes.iter().map(|volume| (volume.to_string(), Drive(*volume).top(), "full"));
-        for (number, (name, node, sync)) in own.into_iter().chain(volumes).enumerate() {
-            let id = format!("{MIRROR}{number}");
-            let server = json!({"type": "inet", "host": to.host, "port": to.ports.disks.to_string()});
-            let target = json!({
-                "driver": "nbd", "node-name": id, "server": server, "export": name, "tls-creds": CREDENTIALS, "discard": "unmap",
-            });
-            running.execute(BlockdevAdd(target)).await.map_err(cannot)?;
-            // Guest writes wait for both disks, so a mirror converges however fast the guest writes.
-            let (job_id, copy_mode) = (id.as_str(), "write-blocking");
-            let job = BlockdevMirror { job_id, device: &node, target: job_id, sync, copy_mode, auto_dismiss: false };
-            running.execute(job).await.map_err(cannot)?;
-        }
-        let mut detector = StallDetector { bytes: 0, since: self.world.now() };
-        loop {
-            let jobs = check_jobs(mirrors(running).await?)?;
-            let sent = jobs.iter().map(|job| job.current_progress).sum();
-            let total = jobs.iter().map(|job| job.total_progress).sum();
-            self.outgoing.update(spec.id, |progress| (progress.disk_sent, progress.disk_total) = (sent, total))?;
-            if jobs.iter().all(|job| job.status == "ready") {
-                return Ok(());
-            }
-            detector.check(sent, self.world.now(), STALL_TIMEOUT)?;
-            self.world.sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    async fn send_memory(&self, running: &Running, guest: GuestId, to: &OutgoingMigration) -> Result<()> {
-        let on = ["return-path", "pause-before-switchover", "auto-converge"];
-        running.set_for_migration(&on, CREDENTIALS, Some(DOWNTIME_LIMIT_MS)).await.map_err(cannot)?;
+    async fn send_memory(&self, running: &Running, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
+        let (guest, settings, started) = (spec.id, self.outgoing.settings(), self.world.now());
+        let mut on = vec!["return-path", "pause-before-switchover"];
+        on.extend(settings.auto_converge.then_some("auto-converge"));
+        let channels = Some(to.ports.channels).filter(|channels| *channels > 0);
+        running.set_for_migration(&on, CREDENTIALS, channels).await.map_err(cannot)?;
+        let mut transfer = Transfer { memory_mib: spec.memory_mib, ..Transfer::default() };
+        let mut pace = settings.pace(transfer);
+        running.limit_migration(pace.downtime, pace.bytes_per_second).await.map_err(cannot)?;
         let misses_pages = self.kvm.accel() == Accel::Tcg && self.version.lock().0 < TCG_LIVE_MIGRATION_MIN;
         let mut events = running.monitor.events();
         let mut paused_at = None;
@@ -219,9 +218,11 @@ impl Guests {
         }
         let host = if to.host.contains(':') { format!("[{}]", to.host) } else { to.host.clone() };
         running.execute(Migrate { uri: format!("tcp:{host}:{}", to.ports.memory) }).await.map_err(cannot)?;
-        let (mut detector, mut is_ending) = (StallDetector { bytes: 0, since: self.world.now() }, false);
+        let (mut detector, mut is_ending) = (StallDetector::new(self.world.now()), false);
         loop {
-            let info = running.execute(QueryMigrate).await.map_err(cannot)?;
+            // The monitor does not answer during the switchover, which may take the allowed downtime.
+            let patience = STALL_TIMEOUT_PAUSED + if is_ending { pace.downtime } else { Duration::ZERO };
+            let info = running.monitor.execute(QueryMigrate, patience).await.map_err(cannot)?;
             let now = self.world.now();
             // QEMU reports no statistics during the setup.
             let ram =
@@ -243,48 +244,40 @@ impl Guests {
                 Some("pre-switchover") if !is_ending => {
                     control?;
                     (is_ending, paused_at) = (true, paused_at.or(Some(now)));
-                    self.end_mirrors(running).await?;
+                    mirror::complete(running).await?;
                     let marked =
                         write_atomic(&self.layout.guest(guest).join(SENT), to.placement_epoch.to_string().as_bytes());
                     marked.context("cannot record that the guest is sent")?;
                     running.execute(MigrateContinue { state: "pre-switchover" }).await.map_err(cannot)?;
                 }
                 _ if is_ending => {}
-                _ if control?.force && paused_at.is_none() => {
-                    running.execute(Stop).await.map_err(cannot)?;
-                    paused_at = Some(now);
+                _ => {
+                    transfer.is_forced |= control?.force;
+                    (transfer.elapsed, transfer.passes) = (now.since(started), ram.dirty_sync_count);
+                    let next = match self.outgoing.settings().decide(transfer) {
+                        Verdict::Abort(reason) => return Err(refused!("{reason}")),
+                        Verdict::Continue(next) => next,
+                        Verdict::Force(next) => {
+                            transfer.is_forced = true;
+                            next
+                        }
+                    };
+                    if std::mem::replace(&mut pace, next) != next {
+                        running.limit_migration(pace.downtime, pace.bytes_per_second).await.map_err(cannot)?;
+                    }
+                    if transfer.is_forced && paused_at.is_none() {
+                        running.execute(Stop).await.map_err(cannot)?;
+                        paused_at = Some(now);
+                    }
                 }
-                _ if ram.dirty_sync_count > PASSES_MAX && ram.transferred > PASSES_MAX * ram.total => {
-                    let text = "the guest dirties its memory faster than it is sent: force the migration to complete, \
-                         or stop the guest";
-                    return Err(DriverError::Refused(text.into()));
-                }
-                _ => {}
             }
-            detector.check(
-                ram.transferred,
-                now,
-                if paused_at.is_some() { STALL_TIMEOUT_PAUSED } else { STALL_TIMEOUT },
-            )?;
+            detector.check(ram.transferred, now, if paused_at.is_some() { patience } else { STALL_TIMEOUT })?;
             // QEMU emits an event when it pauses the guest.
             let _polled_anyway = self
                 .world
                 .timeout(if paused_at.is_some() { POLL_INTERVAL_PAUSED } else { POLL_INTERVAL }, events.recv())
                 .await;
         }
-    }
-
-    /// Completes the mirrors of a paused guest, once the copies have its last write.
-    async fn end_mirrors(&self, running: &Running) -> Result<()> {
-        for job in check_jobs(mirrors(running).await?)? {
-            running.execute(BlockJobCancel { device: &job.id, force: false }).await.map_err(cannot)?;
-        }
-        let mut detector = StallDetector { bytes: 0, since: self.world.now() };
-        while check_jobs(mirrors(running).await?)?.iter().any(|job| job.status != "concluded") {
-            detector.check(0, self.world.now(), STALL_TIMEOUT_PAUSED)?;
-            self.world.sleep(POLL_INTERVAL_PAUSED).await;
-        }
-        Ok(())
     }
 
     pub(crate) async fn roll_back(self: &Arc<Self>, guest: GuestId, power: Power) -> Result<()> {
@@ -296,17 +289,13 @@ impl Guests {
         }
         let cannot = |error| qmp_error("cannot cancel the migration", error);
         running.execute(MigrateCancel).await.map_err(cannot)?;
+        // The cancellation does not end multifd channels that wait for the destination.
+        let _may_have_ended = running.execute(YankMigration { instances: [YankType { r#type: "migration" }] }).await;
         let deadline = self.world.now() + CANCEL_TIMEOUT;
         loop {
-            let mut open = mirrors(&running).await?;
-            open.retain(|job| job.status != "concluded");
-            for job in &open {
-                // The destination may not answer any more.
-                let _may_be_closed = running.execute(Yank::block_node(&job.id)).await;
-                let _may_have_ended = running.execute(JobCancel { id: &job.id }).await;
-            }
+            // The migration ends first, because QEMU then resumes a guest that it has paused.
             let status = running.execute(QueryMigrate).await.map_err(cannot)?;
-            if open.is_empty() && !status.is_in_progress() {
+            if !status.is_in_progress() && mirror::cancel(&running).await.map_err(cannot)? {
                 break;
             }
             if self.world.now() > deadline {
@@ -317,31 +306,30 @@ impl Guests {
         clean_up(&running).await;
         let state = running.state().await.map_err(cannot)?;
         if state == RunState::Postmigrate || (state == RunState::Paused && power == Power::Running) {
-            return running.restore_power(power).await.map_err(cannot);
+            running.restore_power(power).await.map_err(cannot)?;
         }
-        // It runs, or is stopped for an unrelated reason.
-        Ok(())
+        // In any other state it runs, or is stopped for an unrelated reason.
+        remove_branches(&running).await.map_err(cannot)
     }
 }
 
-/// The mirror jobs of a migration, as QEMU reports them.
-async fn mirrors(running: &Running) -> Result<Vec<JobInfo>> {
-    let mut jobs = running.execute(QueryJobs).await.map_err(cannot)?;
-    jobs.retain(|job| job.id.starts_with(MIRROR));
-    Ok(jobs)
+/// Shuts down the connections of a failed migration. A destination that hangs blocks QEMU's monitor during a TLS
+/// handshake and during the switchover, and otherwise prevents the cancellation.
+fn disconnect(running: &Running, to: &OutgoingMigration) {
+    let Ok(host) = to.host.parse::<IpAddr>() else { return };
+    if let Err(error) = running.disconnect(&[to.ports.disks, to.ports.memory].map(|port| SocketAddr::new(host, port))) {
+        tracing::warn!(%error, "cannot shut down the connections of a failed migration");
+    }
 }
 
-/// Fails if any job has failed.
-fn check_jobs(jobs: Vec<JobInfo>) -> Result<Vec<JobInfo>> {
-    match jobs.iter().find_map(|job| job.error.as_ref()) {
-        Some(error) => Err(refused!("cannot send the guest's disks: {error}")),
-        None => Ok(jobs),
-    }
+/// Fails while a mirror uses a branch, or the guest's disks are inactive.
+async fn remove_branches(running: &Running) -> Result<(), CommandError> {
+    ciphertext::remove_branches(running, &running.nodes().await?).await
 }
 
 /// Removes the leftovers of a finished migration from QEMU.
 async fn clean_up(running: &Running) {
-    for job in mirrors(running).await.unwrap_or_default() {
+    for job in mirror::jobs(running).await.unwrap_or_default() {
         let _has_ended = running.execute(JobDismiss { id: &job.id }).await;
     }
     let nodes = running.nodes().await.unwrap_or_default();
