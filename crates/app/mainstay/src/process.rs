@@ -12,6 +12,7 @@ pub mod etcd_store;
 pub mod etcd_users;
 pub mod logs;
 pub mod membership;
+mod migration_settings;
 pub mod options;
 pub mod renew;
 pub mod runtime;

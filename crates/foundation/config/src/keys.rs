@@ -176,6 +176,26 @@ table! {
         choice(&["off", "error", "warn", "info", "debug", "trace"], "info"), schema 1, ANYWHERE;
     /// The keys of the clients that may read metrics over TLS. `mainstay monitoring` adds and removes them.
     METRICS_CLIENTS: ClientKeys = "metrics.clients", client_keys(16), schema 1, CELL;
+    /// Whether QEMU slows down the vCPUs of a guest that changes its memory faster than a live migration sends it.
+    MIGRATION_AUTO_CONVERGE: bool = "migration.auto_converge", boolean(true), schema 1, NODES;
+    /// The most that one migration sends per second, of disks or memory. 0: no limit. The source's value applies.
+    MIGRATION_BANDWIDTH: u64 = "migration.bandwidth_mib", integer("MiB per second", 0, 1 << 20, 0), schema 1, NODES;
+    /// The number of parallel connections (multifd) for the memory of a live migration. The destination's value applies.
+    MIGRATION_CHANNELS: u64 = "migration.channels", integer("connections", 1, 16, 4), schema 1, NODES;
+    /// The longest pause at the end of a live migration. The allowed pause starts at 300 ms, and rises to this value
+    /// while the migration does not converge. The source's value applies.
+    MIGRATION_DOWNTIME_MAX: Duration = "migration.downtime_max_ms",
+        duration(Unit::Millis, 10, 2_000_000, Duration::from_secs(2)), schema 1, NODES;
+    /// The network for migrations of servers, in which each node uses its own address: `10.9.0.0/24`. A node without
+    /// such an address refuses migrations. Empty: the addresses of the agents.
+    MIGRATION_NETWORK: Networks = "migration.network", networks(8), schema 1, NODES;
+    /// What happens at migration.timeout_seconds: "abort" leaves the server on its source, and "force" pauses it until
+    /// the rest of its memory is sent.
+    MIGRATION_TIMEOUT_ACTION: &'static str = "migration.timeout_action", choice(&["abort", "force"], "abort"), schema 1, NODES;
+    /// How long a live migration may send memory. 0: ten minutes, plus 30 seconds for each GiB of memory, or more under
+    /// a low migration.bandwidth_mib. The source's value applies.
+    MIGRATION_TIMEOUT: Duration = "migration.timeout_seconds",
+        duration(Unit::Seconds, 0, 604_800, Duration::ZERO), schema 1, NODES;
     /// Encryption of guest traffic between nodes. With "wireguard", networks do not extend to nodes that lack support
     /// for it. "off" sends plaintext: use it only on a trusted underlay network.
     NETWORK_ENCRYPTION: &'static str = "network.encryption", choice(&["wireguard", "off"], "wireguard"), schema 1, CELL;
