@@ -166,7 +166,18 @@ pub async fn reconfigure(
     (server, admin_password): (&Server, &str),
     options: wire::Reconfigure,
 ) -> Result<CommandOutcome, StepError> {
-    let described = cx.view.read(|reader| guest::build_as(reader, server.clone(), admin_password)).await?;
+    reconfigure_on(context, cx, (node, server.id.consumer()), (server, admin_password), options).await
+}
+
+/// The same on the parts of `node` that `consumer` has claimed.
+pub async fn reconfigure_on(
+    context: &Context,
+    cx: &StepCx,
+    (node, consumer): (&str, placement::ConsumerId),
+    (server, admin_password): (&Server, &str),
+    options: wire::Reconfigure,
+) -> Result<CommandOutcome, StepError> {
+    let described = cx.view.read(|reader| guest::build_on(reader, server, consumer, admin_password)).await?;
     let mut described = described.map_err(StepError::refused)?;
     disks::add_exports(context, cx, (server.id, node), &mut described).await?;
     let action = Action::Reconfigure(wire::Reconfigure { spec: described.spec.take(), ..options });

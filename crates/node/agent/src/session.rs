@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// The current coordinators: all except those that will not return.
-    fn coordinators(&self) -> Vec<Target> {
+    pub(crate) fn coordinators(&self) -> Vec<Target> {
         let listed = self.config.directory.of(Role::Coordinator);
         let lasting = listed.iter().filter(|listing| !listing.status.is_final());
         lasting.filter_map(|listing| listing.target()).collect()

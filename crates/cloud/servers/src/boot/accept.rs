@@ -137,15 +137,16 @@ impl Servers {
             // If the hints cannot be resolved yet, each server is placed individually once they can.
             let is_settled = hints.pending_server(reader)?.is_none();
             let bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
-            Ok::<_, AcceptError>((group, bounds, content.traits))
+            Ok::<_, AcceptError>((group, bounds, content.traits, content.hardware))
         });
-        let (group, bounds, traits) = found.await??;
+        let (group, bounds, traits, hardware) = found.await??;
         let hold = NewReservation {
             project: project.clone(),
             name: name.to_owned(),
             flavor: new.flavor.clone(),
             count,
             traits,
+            hardware,
             zone: new.zone.clone(),
             host: new.host.clone(),
             group,
@@ -236,6 +237,8 @@ impl Servers {
                     format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
                 return Err(AcceptError::Invalid(text));
             }
+            let groups = server.request_groups(reader);
+            crate::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
             charge(reader, &quota, &server, txn)?;
             txn.create(Server::key_of(&id), encoded);
             if server.has_user_data || server.has_files {
@@ -253,7 +256,11 @@ impl Servers {
                 ..ServerOperation::default()
             };
             let budget = boot_budget(reader, &server, cx.world().wall())?;
-            let version = if new.volumes.is_empty() { boot_version(reader, &server)? } else { BOOT_WITH_VOLUMES };
+            let version = if new.volumes.is_empty() && groups.is_empty() {
+                boot_version(reader, &server)?
+            } else {
+                BOOT_WITH_VOLUMES
+            };
             let operation = OperationRequest { version, budget, ..OperationRequest::new(BOOT, server.id, &input) };
             let operation = operation.assign(cx, reader, &self.owners)?;
             if let Some(id) = &new.reservation {

@@ -38,6 +38,11 @@ impl CpuFlags {
         let _first_wins = self.is_enabled.set(Box::new(condition));
     }
 
+    /// Whether the cell is at format 3, so that guests may get new hardware.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.get().is_some_and(|is_enabled| is_enabled())
+    }
+
     /// Takes the supported flags from QEMU's description of the model `host`. An emulated CPU does not speculate.
     pub(crate) fn detect(&self, accel: Accel, host: &Value) {
         let flags = MITIGATION_FLAGS.into_iter().filter(|flag| accel == Accel::Kvm && host[*flag] == true);
@@ -46,8 +51,7 @@ impl CpuFlags {
 
     /// The flags of a guest that boots now with a named model; `None` if they are unknown or may not be recorded.
     fn offered(&self) -> Option<BTreeSet<String>> {
-        let supported =
-            self.supported.get().filter(|_| self.is_enabled.get().is_some_and(|is_enabled| is_enabled()))?;
+        let supported = self.supported.get().filter(|_| self.is_enabled())?;
         Some(supported.iter().filter(|flag| !self.withheld.contains(*flag)).cloned().collect())
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the command line.
 
+use driver::ImageFormat;
 use qemu::process::parse_marker;
 
 use super::*;
