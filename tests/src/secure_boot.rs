@@ -1,5 +1,6 @@
 //! Images for Secure Boot: `tiny` behind Debian's shim and GRUB. They also boot with plain UEFI.
 
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -34,10 +35,16 @@ pub fn upload(admin: &Client, kernel: Kernel, properties: &Value) -> String {
     build.args(["-c", include_str!("secure_boot.sh"), "secure_boot.sh"]).arg(TINY).arg(dir.path());
     let output = build.output().expect("a shell is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let content = std::fs::read(dir.path().join(format!("{name}.qcow2"))).expect("the image was built");
+    let mut properties = properties.clone();
+    properties["hw_firmware_type"] = json!("uefi");
+    upload_file(admin, &dir.path().join(format!("{name}.qcow2")), &properties)
+}
 
-    let mut body =
-        json!({ "name": name, "disk_format": "qcow2", "container_format": "bare", "hw_firmware_type": "uefi" });
+/// Uploads a qcow2 file as an image with these properties, and returns its id.
+pub fn upload_file(admin: &Client, file: &Path, properties: &Value) -> String {
+    let content = std::fs::read(file).expect("the image was built");
+    let name = file.file_stem().map(|name| name.to_string_lossy());
+    let mut body = json!({ "name": name, "disk_format": "qcow2", "container_format": "bare" });
     properties.as_object().into_iter().flatten().for_each(|(key, value)| body[key] = value.clone());
     let id = admin.post("/image/v2/images", &body).is(201).text("/id");
     let types = [("content-type", "application/octet-stream")];

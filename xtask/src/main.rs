@@ -7,10 +7,12 @@ mod bench;
 mod cell;
 mod chaos;
 mod cloud_image;
+mod debian_vm;
 mod fuzz;
 mod go;
 mod host_image;
 mod on_debian;
+mod on_hardware;
 mod package;
 mod packages;
 mod paths;
@@ -140,6 +142,14 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Run a test program on an emulated host with KVM, vhost, an IOMMU, NUMA nodes and an SR-IOV card. Needs root.
+    OnHardware {
+        /// The program.
+        program: PathBuf,
+        /// Its arguments.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Build the guest image `tiny`, or a distribution's cloud image.
     GuestImage {
         /// Output file [default: target/guest/tiny.qcow2, debian.qcow2 or debian-networkmanager.qcow2].
@@ -196,6 +206,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
             host_image::build(release)
         }
         Verb::OnDebian { program, args } => on_debian::run(&program, &args),
+        Verb::OnHardware { program, args } => on_hardware::run(&program, &args),
         Verb::Package(wanted) => package::package(&wanted),
         Verb::GuestImage { out, cloud: true, network } => {
             packages::for_cloud_images()?;

@@ -11,7 +11,7 @@ use steps::Stages;
 
 use super::passed::PassedSuites;
 use super::{acme, built, client, count, doctests};
-use crate::{cloud_image, go, host_image, on_debian, package, packages, paths, qemu, run, servers, sim, upgrade};
+use crate::{cloud_image, debian_vm, go, host_image, package, packages, paths, qemu, run, servers, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
 pub(super) const TARGETS: &[&str] = &[
@@ -30,6 +30,7 @@ pub(super) const TARGETS: &[&str] = &[
     "buckets",
     "monitoring",
     "kernel",
+    "hardware",
     "storms",
     "replays",
     "planted",
@@ -65,6 +66,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("pools", "volumes in a Ceph pool, on hosts that are partitioned and recover", pools),
     ("buckets", "images and backups in an S3 bucket", buckets),
     ("kernel", "networks on Debian's kernel, with its WireGuard and its VLANs", on_debians_kernel),
+    ("hardware", "guests under KVM on an emulated host with vhost, an IOMMU and NUMA nodes", hardware),
     ("servers", "the store, the bus and a multi-host cell on current releases of etcd and NATS", on_current_servers),
     ("simulation", "randomised whole cells on simulated time, with fresh seeds", simulation),
     ("sweep", "fault injection into every workflow at every boundary between effects", sim::sweep),
@@ -213,8 +215,19 @@ fn on_debians_kernel() -> anyhow::Result<()> {
     packages::for_debian()?;
     super::build()?;
     let mut command = built();
-    on_debian::runner(&mut command)?;
+    debian_vm::runner(&mut command, "on-debian")?;
     count::libtest(command.args(["test", "--workspace", "--locked", "--test", "kernel"])).map(drop)
+}
+
+fn hardware() -> anyhow::Result<()> {
+    packages::for_debian()?;
+    packages::for_migrations()?;
+    super::build()?;
+    let mut command = built();
+    debian_vm::runner(&mut command, "on-hardware")?;
+    // The tests share the host's devices.
+    let only = ["test", "--workspace", "--locked", "--test", "hardware", "--", "--test-threads=1"];
+    count::libtest(command.args(only)).map(drop)
 }
 
 /// The test modules of the store on etcd.

@@ -34,6 +34,17 @@ const GUEST: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/guest.tar"));
 /// The image may not be larger than this, in bytes.
 const LIMIT: u64 = 40 << 20;
 
+/// The choice of a kernel.
+struct Variant {
+    /// The package that depends on it.
+    kernel: &'static str,
+    /// Further lines of `guest/modules`.
+    modules: &'static str,
+}
+
+const CLOUD: Variant = Variant { kernel: packages::KERNEL, modules: "" };
+const GENERIC: Variant = Variant { kernel: "linux-image-amd64", modules: "root: crc32c_generic ext4\nbase: igbvf\n" };
+
 /// Builds the image at `out`, with `*.sha256` beside it in the format of sha256sum, unless it exists and its inputs are
 /// unchanged. `progress` receives one line per step.
 ///
@@ -42,6 +53,18 @@ const LIMIT: u64 = 40 << 20;
 /// # Errors
 /// If a tool or a package is missing, or the disk is full.
 pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
+    build_with(&CLOUD, out, progress)
+}
+
+/// The same with Debian's generic kernel, and its driver for the virtual functions of `igb` cards.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_generic(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
+    build_with(&GENERIC, out, progress)
+}
+
+fn build_with(variant: &Variant, out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
     let parent = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     let parent = parent.canonicalize()?;
@@ -52,7 +75,7 @@ pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
     let guest = parent.join("guest");
     remove(&guest)?;
     tar::Archive::new(GUEST).unpack(&guest).with_context(|| format!("cannot write {}", guest.display()))?;
-    let packages = packages::resolve()?;
+    let packages = packages::resolve(variant.kernel)?;
     let inputs = stamp::of(&guest, &packages)?;
     if stamp::is_current(out, &inputs)? {
         progress(&format!("{} is up to date", out.display()));
@@ -66,7 +89,8 @@ pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
 
     progress("writing initramfs and filesystems");
     let kernel = Kernel::find(&unpacked)?;
-    let groups = modules::Groups::read(&guest.join("modules"), &kernel.modules)?;
+    let module_list = fs::read_to_string(guest.join("modules")).context("cannot read the list of modules")?;
+    let groups = modules::Groups::read(&(module_list + variant.modules), &kernel.modules)?;
     let initrd = operation_dir.join("initrd");
     fs::write(&initrd, initramfs(&guest, &unpacked, &groups)?)?;
     run("gzip", ["-9n".as_ref(), initrd.as_os_str()])?;

@@ -46,15 +46,14 @@ pub(super) struct Groups {
 
 impl Groups {
     /// Reads the module list and finds the modules below `kernel`.
-    pub(super) fn read(module_list: &Path, kernel: &Path) -> anyhow::Result<Groups> {
-        let text = fs::read_to_string(module_list).with_context(|| format!("cannot read {}", module_list.display()))?;
+    pub(super) fn read(module_list: &str, kernel: &Path) -> anyhow::Result<Groups> {
         let mut found = BTreeMap::new();
         find(kernel, &mut found)?;
         let depends = |name: &str| -> anyhow::Result<Option<Vec<String>>> {
             let Some(file) = found.get(name) else { return Ok(None) };
             Ok(Some(dependencies(&fs::read(file)?)))
         };
-        let order = plan(&text, depends)?;
+        let order = plan(module_list, depends)?;
         Ok(Groups { order, found })
     }
 

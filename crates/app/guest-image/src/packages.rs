@@ -47,12 +47,12 @@ impl Package {
     }
 }
 
-/// Looks up the candidate versions in apt's lists.
-pub(super) fn resolve() -> anyhow::Result<Vec<Package>> {
-    let meta = show(&[KERNEL])?;
+/// Looks up the candidate versions in apt's lists. The kernel is the one that `metapackage` depends on.
+pub(super) fn resolve(metapackage: &str) -> anyhow::Result<Vec<Package>> {
+    let meta = show(&[metapackage])?;
     let kernel = field(&meta, "Depends")
         .and_then(|depends| depends.split([' ', ',']).find(|word| word.starts_with("linux-image-")))
-        .with_context(|| format!("the package {KERNEL} names no kernel"))?;
+        .with_context(|| format!("the package {metapackage} names no kernel"))?;
     let names: Vec<&str> = WANTED.iter().map(|name| if *name == KERNEL { kernel } else { *name }).collect();
     let all = show(&names)?;
     let mut packages = Vec::new();

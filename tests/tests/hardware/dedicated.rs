@@ -1,0 +1,32 @@
+//! Pinned vCPUs, huge pages and NUMA nodes.
+
+use cell_tests::Guests;
+use serde_json::json;
+
+use crate::site::{self, shell};
+
+const PAGES: &str = "/sys/devices/system/node/node[01]/hugepages/hugepages-2048kB";
+
+#[test]
+fn dedicated_guest_gets_cpus_and_pages_of_both_cells() {
+    shell(&format!("for cell in {PAGES}; do echo 100 > $cell/nr_hugepages; done"));
+    let mut cell = site::cell(1);
+    cell.set_variable("MAINSTAY_DEDICATED_CPUS", "1,3".as_ref());
+    let mut guests = Guests::start(cell);
+    let specs = json!({ "hw:cpu_policy": "dedicated", "hw:mem_page_size": "large", "hw:numa_nodes": "2" });
+    let more = json!({ "flavorRef": site::flavor(&guests, "pinned", 2, &specs) });
+    let (id, address) = site::boot(&mut guests, "pinned", &more);
+
+    assert_eq!(shell(&format!("cat {PAGES}/free_hugepages")), "36\n36", "128 MiB from each cell");
+    let threads = format!("/proc/{}/task/*/status", guests.machine.process(&id));
+    let allowed = shell(&format!("sed -n 's/^Cpus_allowed_list:\\s*//p' {threads}"));
+    for cpu in ["1", "3"] {
+        assert_eq!(allowed.lines().filter(|line| *line == cpu).count(), 1, "threads on CPU {cpu}: {allowed}");
+    }
+    assert_eq!(guests.ssh_output(&address, "cat /sys/devices/system/node/node*/cpulist"), "0\n1");
+    assert_eq!(site::try_boot(&mut guests, "second", &more)["status"], "ERROR", "no dedicated CPU is left");
+
+    guests.end_empty();
+    assert_eq!(shell(&format!("cat {PAGES}/free_hugepages")), "100\n100");
+    shell(&format!("for cell in {PAGES}; do echo 0 > $cell/nr_hugepages; done"));
+}

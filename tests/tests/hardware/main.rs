@@ -1,0 +1,8 @@
+//! Guests under KVM. These tests run inside the emulated host of `cargo xtask on-hardware`, one at a time.
+
+mod check;
+mod dedicated;
+mod kvm;
+mod passthrough;
+mod security;
+mod site;

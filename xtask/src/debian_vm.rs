@@ -1,0 +1,135 @@
+//! A virtual machine with Debian's kernel that runs one program: its files, and its serial line.
+//!
+//! The VM has no init system and no external network. All its changes are discarded with it.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::{paths, run};
+
+/// The Debian packages that this needs on the host.
+pub(crate) const PACKAGES: &[&str] = &["e2fsprogs", "mmdebstrap", "qemu-system-x86"];
+
+/// Prefix of the line with the program's exit status.
+const ENDED: &str = "the program has ended with ";
+
+/// The contents of a VM.
+#[derive(Debug)]
+pub(crate) struct Recipe {
+    /// The name of its directory.
+    pub(crate) name: &'static str,
+    /// The Debian release.
+    pub(crate) release: &'static str,
+    /// The installed packages, including a kernel, separated by commas.
+    pub(crate) installed: &'static str,
+    /// The size of its root disk, as `mke2fs` reads it.
+    pub(crate) disk_size: &'static str,
+    /// Shell commands that run as the first process. The status of the last one is the result.
+    pub(crate) script: &'static str,
+}
+
+/// The files of a VM.
+pub(crate) struct DebianVm {
+    kernel: PathBuf,
+    initrd: PathBuf,
+    disk: PathBuf,
+}
+
+/// Makes cargo run its test binaries with this subcommand of xtask. The build must already be done, because it may
+/// replace this very executable.
+pub(crate) fn runner(command: &mut Command, subcommand: &str) -> anyhow::Result<()> {
+    let own = paths::target().join("debug/xtask");
+    let own = own.to_str().context("the path of the target directory is not UTF-8")?;
+    command.env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", format!("{own} {subcommand}"));
+    Ok(())
+}
+
+impl DebianVm {
+    /// Builds the VM's files, unless they were already built by the same code. That takes a minute or two.
+    pub(crate) fn ensure_built(recipe: &Recipe) -> anyhow::Result<DebianVm> {
+        let dir = paths::target().join("guest").join(recipe.name);
+        let vm = DebianVm { kernel: dir.join("vmlinuz"), initrd: dir.join("initrd"), disk: dir.join("disk") };
+        let (complete, stamp) = (dir.join("complete"), format!("{recipe:?}\n{}", include_str!("debian_vm.rs")));
+        if fs::read_to_string(&complete).is_ok_and(|stored| stored == stamp) {
+            return Ok(vm);
+        }
+        ensure!(rustix::process::geteuid().is_root(), "building a root file system requires root: run this with sudo");
+        if dir.exists() {
+            fs::remove_dir_all(&dir).with_context(|| format!("cannot clear {}", dir.display()))?;
+        }
+        fs::create_dir_all(&dir)?;
+        let root = dir.join("root");
+        run::check(
+            run::command("mmdebstrap")
+                .args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"])
+                .arg(format!("--include=initramfs-tools,zstd,kmod,{}", recipe.installed))
+                // Unpacking all drivers takes a minute under emulation.
+                .arg(
+                    "--essential-hook=mkdir -p \"$1\"/etc/initramfs-tools/conf.d; \
+                     echo MODULES=list > \"$1\"/etc/initramfs-tools/conf.d/disks; \
+                     printf '%s\\n' virtio_pci virtio_blk ext4 > \"$1\"/etc/initramfs-tools/modules",
+                )
+                .arg(recipe.release)
+                .arg(&root),
+        )?;
+        let first = root.join("first");
+        fs::write(&first, format!("#!/bin/sh\n{}echo \"{ENDED}$?\"\nwhile sleep 9; do :; done\n", recipe.script))?;
+        fs::set_permissions(&first, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        for (name, to) in [("vmlinuz-", &vm.kernel), ("initrd.img-", &vm.initrd)] {
+            let mut found = fs::read_dir(root.join("boot"))?.flatten();
+            let found = found.find(|entry| entry.file_name().to_string_lossy().starts_with(name));
+            fs::copy(found.with_context(|| format!("the kernel's package has no {name}*"))?.path(), to)?;
+        }
+        make_disk(&root, &vm.disk, recipe.disk_size)?;
+        fs::write(complete, stamp)?;
+        Ok(vm)
+    }
+
+    /// Boots the VM with `qemu`, which already describes its hardware, and prints its output. `payload` is its second
+    /// disk, and `args` are the arguments of its script.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub(crate) fn run(
+        &self,
+        mut qemu: Command,
+        kernel_options: &str,
+        payload: &Path,
+        args: &[String],
+    ) -> anyhow::Result<()> {
+        qemu.args(["-display", "none", "-nic", "none", "-no-reboot", "-serial", "stdio", "-monitor", "none"]);
+        qemu.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initrd);
+        for (disk, rest) in [(&*self.disk, "snapshot=on"), (payload, "read-only=on")] {
+            let disk = disk.to_str().context("the path of the VM's disk is not UTF-8")?.replace(',', ",,");
+            qemu.args(["-drive", &format!("file={disk},format=raw,if=virtio,{rest}")]);
+        }
+        let first = "root=/dev/vda rw init=/first console=ttyS0 quiet loglevel=1 panic=-1";
+        qemu.args(["-append", &format!("{first} {kernel_options} -- {}", args.join(" "))]);
+        let mut child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("cannot start the VM")?;
+        let serial = child.stdout.take().context("the VM has no serial line")?;
+        for line in BufReader::new(serial).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            match line.trim_end().strip_prefix(ENDED) {
+                Some(status) => {
+                    child.kill()?;
+                    child.wait()?;
+                    ensure!(status == "0", "the program in the VM ended with {status}");
+                    return Ok(());
+                }
+                None => println!("{}", line.trim_end()),
+            }
+        }
+        child.wait()?;
+        bail!("the VM exited before its program finished")
+    }
+}
+
+/// Replaces the directory `content` with a disk that has its files.
+pub(crate) fn make_disk(content: &Path, disk: &Path, size: &str) -> anyhow::Result<()> {
+    run::check(run::command("mke2fs").args(["-q", "-F", "-t", "ext4", "-d"]).arg(content).arg(disk).arg(size))?;
+    Ok(fs::remove_dir_all(content)?)
+}
