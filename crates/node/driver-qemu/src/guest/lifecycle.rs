@@ -75,6 +75,8 @@ impl Guests {
         let is_live = spec.incoming_migration().is_some_and(|incoming| incoming.power != Power::Off);
         if !is_live && !suspend::is_suspended(&dir) {
             io::profile::assign(&mut recorded, spec, &wanted, self.boot_node())?;
+        } else {
+            io::profile::adapt(&mut recorded, self.boot_node());
         }
         for volume in &spec.volumes {
             self.storage.backend(volume).check(volume).await?;

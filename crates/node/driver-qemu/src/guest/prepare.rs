@@ -39,7 +39,8 @@ impl Guests {
         // If this does not free enough, the step that runs out of space fails.
         self.storage.ensure_free_space(space_needed(&spec.image).saturating_add(FREE_BYTES_MIN))?;
         let wanted = hardware::wanted(spec)?;
-        if let Some(recorded) = spec.incoming_migration().map(incoming::hardware_of).transpose()?.flatten() {
+        if let Some(mut recorded) = spec.incoming_migration().map(incoming::hardware_of).transpose()?.flatten() {
+            crate::guest::io::profile::adapt(&mut recorded, self.boot_node());
             recorded.write(&dir)?;
         }
         // A guest with a disk and no record was created by an earlier release, and gets its record at its next start.

@@ -31,6 +31,9 @@ pub(crate) struct IoProfile {
     pub(crate) tablet: Option<TabletBus>,
     /// Whether it has [`HYPER_V_EXTENDED`].
     pub(crate) hyper_v: bool,
+    /// Whether its process has the I/O thread. A guest cannot see that, so each node sets it for itself.
+    #[serde(default)]
+    pub(crate) has_thread: bool,
 }
 
 impl HardwareRecord {
@@ -41,7 +44,7 @@ impl HardwareRecord {
 
     /// The suffix of `-device` that runs a virtio disk or SCSI controller in the I/O thread; empty if it has none.
     pub(crate) fn io_thread(&self) -> String {
-        self.io.map_or_else(String::new, |_| format!(",iothread={IO_THREAD}"))
+        self.io.filter(|io| io.has_thread).map_or_else(String::new, |_| format!(",iothread={IO_THREAD}"))
     }
 
     /// The suffix of `-cpu` with the further enlightenments; empty if it has none.

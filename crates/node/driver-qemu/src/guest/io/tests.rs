@@ -8,14 +8,14 @@ use qemu::{DiskIo, FileIo};
 use serde_json::json;
 
 use super::limits;
-use super::profile::{BootNode, assign};
+use super::profile::{BootNode, adapt, assign};
 use super::support::IoSupport;
 use crate::guest::argv::{Netdev, Plan, argv, fd};
 use crate::guest::hardware::HardwareRecord;
 use crate::tests_support::{hardware_record, plan, spec, volume};
 
 const SUPPORT: IoSupport = IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, hyper_v: Some(true) };
-const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT };
+const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT, qemu_major: 10 };
 
 fn wanted(properties: &[(&str, &str)]) -> Hardware {
     let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -49,6 +49,15 @@ fn new_guest_gets_the_fast_paths() {
         "virtio-tablet-pci,id=tablet,bus=pci.0,addr=0x1e.1,",
     ] {
         assert!(line.contains(part), "{part} is missing in {line}");
+    }
+}
+
+#[test]
+fn io_thread_follows_the_qemu_of_each_node() {
+    let (spec, mut recorded) = (spec(), booted(&spec(), &[]));
+    for (qemu_major, has_thread) in [(7, false), (9, true), (0, false)] {
+        adapt(&mut recorded, BootNode { qemu_major, ..NODE });
+        assert_eq!(argv(&plan(&spec), &mut recorded).join(" ").contains("iothread"), has_thread);
     }
 }
 
