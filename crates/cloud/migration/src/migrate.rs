@@ -31,6 +31,7 @@ use node_spec::{Power, VolumeId};
 use prost::Message;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::{MigrateOperation, MigrateOperationState};
+use proto::release::Format;
 use servers::fields::uuid;
 use servers::migration::{Migration, MigrationStage, StaleCopy};
 use servers::operation::MIGRATE;
@@ -74,6 +75,7 @@ struct MigrationRecords {
     server_revision: Revision,
     migration: Migration,
     revision: Revision,
+    is_format_3: bool,
 }
 
 impl MigrationRecords {
@@ -81,7 +83,8 @@ impl MigrationRecords {
         let (migration, revision) = migration_in(cx, reader)?;
         let found = reader.get::<Server>(&migration.server)?;
         let (server, server_revision) = found.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
-        Ok(MigrationRecords { server, server_revision, migration, revision })
+        let is_format_3 = store_format::mark::level(reader).0 > Format::PREVIOUS;
+        Ok(MigrationRecords { server, server_revision, migration, revision, is_format_3 })
     }
 
     async fn read(cx: &StepCx) -> Result<MigrationRecords, StepError> {
@@ -96,7 +99,7 @@ impl MigrationRecords {
     fn next(&self, state: &MigrateOperationState) -> Server {
         let flavor = if self.is_revert() { &self.migration.old_flavor } else { &self.migration.new_flavor };
         let server = self.with_disk(state);
-        if *flavor == server.flavor { server } else { server.with_flavor(flavor) }
+        if *flavor == server.flavor { server } else { server.with_flavor(flavor, self.is_format_3) }
     }
 
     /// The server with its disk content on the destination, and its current flavor.

@@ -53,7 +53,7 @@ impl CpuNeeds {
     }
 }
 
-fn has_format_3(reader: &Reader<'_>) -> bool {
+pub(crate) fn has_format_3(reader: &Reader<'_>) -> bool {
     store_format::mark::level(reader).0 > Format::PREVIOUS
 }
 

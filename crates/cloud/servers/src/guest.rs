@@ -163,7 +163,7 @@ fn spec(
 
 /// The hardware properties that the server's node receives.
 fn hardware(reader: &Reader<'_>, server: &Server) -> node_spec::hardware::Properties {
-    let mut properties = server.content.hardware.clone();
+    let mut properties = crate::hardware::effective(&server.content.hardware, &server.flavor.extra_specs);
     if !properties.is_empty() && store_format::mark::level(reader).0 <= Format::PREVIOUS {
         node_spec::hardware::IoRequest::omit_format_2_defaults(&mut properties);
     }

@@ -71,6 +71,10 @@ const REFUSED_PREFIXES: &[&str] = &["capabilities:", "quota:"];
 const FLAVOR_PREFIXES: &[&str] =
     &["accel:", "capabilities:", "hide_hypervisor_id", "hw:", "hw_rng:", "os:", "pci_passthrough:", "quota:"];
 
+/// The extra specs that a resize replaces. The others, such as a disk bus, may be needed to boot the server's disk.
+const RESIZABLE: &[&str] =
+    &["hide_hypervisor_id", "hw:hide_hypervisor_id", "hw:input_bus", "hw:pointer_model", "hw:vif_multiqueue_enabled"];
+
 /// The hardware of a server with these image properties and extra specs.
 ///
 /// # Errors
@@ -88,6 +92,34 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
     }
     let hardware = Hardware::from_properties(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
     Ok(hardware.properties().into_iter().chain(crate::numa::retained(properties)).collect())
+}
+
+/// Like [`of`], for a server's record: without the extra specs that a resize replaces, which [`effective`] adds. At
+/// format 2 they are included, because release 0.1.0 reads only the record's hardware.
+pub(crate) fn stored(
+    properties: &Properties,
+    extra_specs: &Properties,
+    is_format_3: bool,
+) -> Result<Properties, String> {
+    let all = of(properties, extra_specs)?;
+    if !is_format_3 || !RESIZABLE.iter().any(|key| extra_specs.contains_key(*key)) {
+        return Ok(all);
+    }
+    let mut others = extra_specs.clone();
+    others.retain(|key, _| !RESIZABLE.contains(&key.as_str()));
+    // The image's properties may be valid only with the flavor's.
+    Ok(of(properties, &others).unwrap_or(all))
+}
+
+/// The hardware of a server with this record and the extra specs of its current flavor.
+pub(crate) fn effective(record: &Properties, extra_specs: &Properties) -> Properties {
+    let own = extra_specs.iter().filter(|(key, _)| RESIZABLE.contains(&key.as_str()));
+    let own: Properties = own.map(|(key, value)| (key.clone(), value.clone())).collect();
+    if own.is_empty() {
+        return record.clone();
+    }
+    // They were validated when the flavor was accepted for this server.
+    of(record, &own).unwrap_or_else(|_| record.clone())
 }
 
 fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
@@ -186,6 +218,16 @@ mod tests {
         ];
         assert_eq!(words, texts(&wanted));
         assert_eq!(traits(&words), ["COMPUTE_FIRMWARE_UEFI", "COMPUTE_STORAGE_BUS_SCSI"]);
+    }
+
+    #[test]
+    fn resize_replaces_the_devices_of_the_old_flavor() {
+        let (image, none) = (texts(&[("hw_pointer_model", "usbtablet")]), BTreeMap::new());
+        let flavor = texts(&[("hw:hide_hypervisor_id", "true"), ("hw:input_bus", "virtio")]);
+        let (record, merged) = (stored(&image, &flavor, true).unwrap(), of(&image, &flavor).unwrap());
+        assert_eq!(effective(&record, &flavor), merged);
+        assert_eq!(effective(&stored(&record, &none, true).unwrap(), &none), image);
+        assert_eq!(stored(&image, &flavor, false), Ok(merged));
     }
 
     /// Covers the image and flavor properties in the built-in metadata definitions.

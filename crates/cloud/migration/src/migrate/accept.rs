@@ -238,7 +238,7 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     hardware::security::check_resize(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
     servers::cpu::check_resize(reader, server, &flavor).map_err(AcceptError::Invalid)?;
     servers::numa::check(&flavor, &server.content.hardware).map_err(AcceptError::Invalid)?;
-    let groups = server.with_flavor(&flavor).request_groups(reader);
+    let groups = Server { flavor: flavor.clone(), ..server.clone() }.request_groups(reader);
     servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
     servers::pci::check(reader, &flavor, &server.nics).map_err(AcceptError::Invalid)?;
     Ok(flavor)

@@ -76,7 +76,7 @@ fn commit_server(
     txn: &mut Txn,
 ) -> Result<(), StepError> {
     let (mut next, is_revert) = (records.next(state), records.is_revert());
-    let MigrationRecords { server, server_revision, mut migration, revision } = records;
+    let MigrationRecords { server, server_revision, mut migration, revision, .. } = records;
     let claims = (server.id.consumer(), migration.consumer());
     if migration.migration_type == MigrationType::Unshelve {
         let (project, user) = (server.project.to_string(), server.user.to_string());
@@ -172,7 +172,7 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
         let ended = cx.view.read(|reader| {
             let (mut txn, records) = (Txn::new(), MigrationRecords::of(cx, reader)?);
             let is_revert = records.is_revert();
-            let MigrationRecords { mut server, server_revision, migration, revision } = records;
+            let MigrationRecords { mut server, server_revision, migration, revision, .. } = records;
             if abort_reason.is_some() && migration.migration_type.has_source() {
                 step::apply_guest_state(&mut server, state.guest_state, state.run);
                 if is_revert {

@@ -101,7 +101,7 @@ fn content(
         crate::numa::check(flavor, &properties).map_err(AcceptError::Invalid)?;
         let content = Content {
             traits: needs::traits_by(&properties),
-            hardware: hardware::of(&properties, &flavor.extra_specs)
+            hardware: hardware::stored(&properties, &flavor.extra_specs, crate::cpu::has_format_3(reader))
                 .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
                 .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
@@ -147,7 +147,8 @@ pub(crate) fn image(
             "Flavor's disk is too small for requested image. Flavor disk is {disk} bytes, image is {needed} bytes."
         )));
     }
-    let hardware = hardware::of(&image.properties, &flavor.extra_specs).map_err(invalid)?;
+    let hardware =
+        hardware::stored(&image.properties, &flavor.extra_specs, crate::cpu::has_format_3(reader)).map_err(invalid)?;
     let hardware = crate::cpu::complete(reader, hardware, flavor).map_err(invalid)?;
     crate::numa::check(flavor, &image.properties).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
