@@ -222,7 +222,7 @@ pub(crate) fn build(
         is_direct: new.is_direct,
         holder,
     };
-    direct::check(&port, network)?;
+    direct::check(plan.reader, &port, network)?;
     claim_addresses(plan, &port, &subnets, &port.fixed_ips);
     if port.fixed_ips.is_empty() {
         plan.txn.exists(network.key());
@@ -363,7 +363,7 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.requested_node = change.requested_node.unwrap_or(port.requested_node);
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
     binding::check_profile(&port.binding_profile)?;
-    direct::check(&port, &network)?;
+    direct::check(plan.reader, &port, &network)?;
     if port.is_direct && !floating::of_port(plan.reader, id)?.is_empty() {
         return Err(NetError::in_use(NetResourceKind::Port, &id, "a direct port cannot have its floating IP"));
     }
