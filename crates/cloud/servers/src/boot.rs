@@ -274,6 +274,8 @@ impl Claim {
         let mut capacity = placement::claim::Manifest::new(reader);
         let claimed = reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))?;
         let was_claimed = claimed.is_some();
+        // A claim with request groups, without the volumes.
+        let mut claim_alone = None;
         match claimed {
             // It was claimed when the server was accepted, or by an earlier part.
             Some((claim, revision)) => drop(txn.unchanged(claim.key(), revision)),
@@ -287,7 +289,11 @@ impl Claim {
                     capacity.take_under(node.provider, server.resources(), claim).map_err(short)?;
                 } else {
                     let takes = capacity.divide(node.provider, &server.resources()).map_err(short)?;
-                    capacity.take(&claim(takes).with_groups(groups)).map_err(short)?;
+                    let grouped = claim(takes).with_groups(groups);
+                    capacity.take(&grouped).map_err(short)?;
+                    let mut alone = placement::claim::Manifest::new(reader);
+                    alone.take(&grouped).map_err(short)?;
+                    claim_alone = Some(alone.finish());
                 }
             }
         }
@@ -302,6 +308,8 @@ impl Claim {
             )?;
         txn.merge(capacity.finish());
         if placed {
+            // If both exceed a transaction, the volumes follow in the next part.
+            let txn = claim_alone.filter(|_| txn.operations() > self.ops_max).unwrap_or(txn);
             return Ok(Manifest {
                 txn,
                 node: node.name.clone(),
