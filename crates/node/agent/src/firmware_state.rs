@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::{DriverError, GuestId, GuestSpec, MigrationState, Op, Power, Security};
+use driver::{DiskChange, DriverError, GuestId, GuestSpec, MigrationState, Op, Power, Security};
 use parking_lot::Mutex;
 use proto::coordinator::v1::firmware_state_service_client::FirmwareStateServiceClient;
 use proto::coordinator::v1::{
@@ -88,7 +88,8 @@ impl StateSync {
             self.save_unless_refused().await?;
             self.node.firmware_saves.pacing.lock().forget(self.spec.id);
         }
-        let must_save = is_first_start || matches!(op, Op::Reconfigure(..));
+        // Other reconfigurations do not change the state, and must also succeed if it is too large to be saved.
+        let must_save = is_first_start || matches!(op, Op::Reconfigure(_, DiskChange::Rebuild(_)));
         let stops = matches!(op, Op::Stop(..) | Op::Suspend(_));
         let resumes = matches!(op, Op::Run(..) | Op::Activate(..) | Op::RollBack(..));
         ops::call(&self.node.config, &self.node.blobs, caller, op).await?;
