@@ -137,7 +137,7 @@ fn form(namespace: &str, name: &str) -> Option<ValueFormat> {
             _ => None,
         },
         "hw_video" => (name == "ram_max_mb").then_some(FROM_0),
-        "os" => (name == "secure_boot").then_some(ValueFormat::OneOf(&["disabled", "required"])),
+        "os" => (name == "secure_boot").then_some(ValueFormat::OneOf(&["disabled", "optional", "required"])),
         "pci_passthrough" => (name == "alias").then_some(ValueFormat::Devices),
         "powervm" => powervm(name),
         "quota" => quota(name),
