@@ -172,20 +172,6 @@ pub(crate) fn root_volume(reader: &Reader<'_>, server: &Server) -> Result<Option
     Ok(root.map(|root| reader.get::<VolumeRecord>(&root.volume)).transpose()?.flatten().map(|(volume, _)| volume))
 }
 
-/// Rejects an image that needs the boot volume on another bus. An attached volume does not change its bus.
-fn check_root_bus(reader: &Reader<'_>, server: &Server, content: &Content) -> Result<(), AcceptError> {
-    let wanted = bus::of_root(&content.hardware);
-    let is_changed = content.hardware.contains_key(bus::PROPERTY) && wanted != bus::of_root(&server.content.hardware);
-    match attached_to(reader, server)?.into_iter().find(|it| it.is_root && is_changed && it.bus != wanted) {
-        Some(root) => Err(AcceptError::Invalid(format!(
-            "The image has hw_disk_bus={}, but the boot volume is attached to the {} bus. Create a new server instead.",
-            wanted.word(),
-            root.bus.word()
-        ))),
-        None => Ok(()),
-    }
-}
-
 /// Puts the new disk's initial content into `input`. Returns it too if the disk is the server's own, not a volume.
 fn new_disk(
     reader: &Reader<'_>,
@@ -210,10 +196,12 @@ fn new_disk(
     if root.host().is_some_and(|host| Some(host) != server.node.as_deref()) {
         return Err(AcceptError::Conflict("The server's boot volume is on another host: migrate it there.".into()));
     }
-    let content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
+    let mut content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
     check_host(reader, server, &content)?;
-    check_root_bus(reader, server, &content)?;
     input.properties = reader.get::<Image>(&content.image)?.map(|(image, _)| image.properties).unwrap_or_default();
+    let attached = reader.get::<volumes::Attachment>(&root.id)?.map(|(it, _)| it.bus).unwrap_or_default();
+    bus::retain_root(attached, &server.content.hardware, &input.properties, &mut content.hardware)
+        .map_err(AcceptError::Invalid)?;
     input.properties.insert("image_id".to_owned(), content.image.clone());
     input.content = Some(content.to_stored());
     Ok(None)

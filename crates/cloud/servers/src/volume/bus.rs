@@ -2,6 +2,9 @@
 //!
 //! The bus is chosen when the attachment is created and is stored with it, so a guest's disks never change buses.
 
+use std::collections::BTreeMap;
+
+use node_spec::Hardware;
 use node_spec::hardware::{Bus, Properties};
 use proto::release::Format;
 use store::Reader;
@@ -20,6 +23,32 @@ pub(crate) const PROPERTY: &str = "hw_disk_bus";
 /// The bus of the root disk in these hardware properties.
 pub(crate) fn of_root(hardware: &Properties) -> Bus {
     hardware.get(PROPERTY).and_then(|value| Bus::parse(PROPERTY, value).ok()).unwrap_or_default()
+}
+
+/// Retains the bus of an `attached` boot volume in `next`, the server's hardware after a rebuild. Rejects an image that
+/// needs another bus.
+pub(crate) fn retain_root(
+    attached: Bus,
+    current: &Properties,
+    image: &BTreeMap<String, String>,
+    next: &mut Properties,
+) -> Result<(), String> {
+    // Hardware properties omit virtio, which is the default.
+    let (wanted, is_named) = (of_root(next), next.contains_key(PROPERTY) || image.contains_key(PROPERTY));
+    if is_named && wanted != attached && wanted != of_root(current) {
+        return Err(format!(
+            "The image has hw_disk_bus={}, but the boot volume is attached to the {} bus. Create a new server instead.",
+            wanted.word(),
+            attached.word()
+        ));
+    }
+    if attached == Bus::Virtio {
+        return Ok(());
+    }
+    next.insert(PROPERTY.to_owned(), attached.word().to_owned());
+    Hardware::from_properties(next)
+        .map(drop)
+        .map_err(|why| format!("The image cannot use the bus of the boot volume: {why}. Create a new server instead."))
 }
 
 /// The device name of a server's root disk.
@@ -169,6 +198,20 @@ mod tests {
     fn virtio_server_with_a_scsi_volume_continues_on_scsi() {
         let (all, _) = fill(Bus::Virtio, true, Some(Bus::Scsi));
         assert_eq!((all.len(), [0, 16, 17].map(|at| &*all[at].1)), (250, ["/dev/sda", "/dev/vdq", "/dev/sdb"]));
+    }
+
+    #[test]
+    fn rebuild_retains_the_bus_of_the_boot_volume() {
+        let one = |key: &str, value: &str| Properties::from([(key.to_owned(), value.to_owned())]);
+        let (scsi, none) = (one(PROPERTY, "scsi"), Properties::new());
+        let mut next = none.clone();
+        assert!(retain_root(Bus::Scsi, &scsi, &one(PROPERTY, "virtio"), &mut next).is_err());
+        retain_root(Bus::Scsi, &scsi, &none, &mut next).unwrap();
+        assert_eq!(next, scsi);
+        assert!(retain_root(Bus::Virtio, &none, &scsi, &mut next).is_err());
+        // Release 0.1.0 has attached the boot volume to virtio regardless of its image.
+        retain_root(Bus::Virtio, &scsi, &scsi, &mut next).unwrap();
+        assert!(retain_root(Bus::Ide, &one(PROPERTY, "ide"), &none, &mut one("hw_machine_type", "q35")).is_err());
     }
 
     #[test]
