@@ -308,6 +308,10 @@ impl Claim {
             )?;
         txn.merge(capacity.finish());
         if placed {
+            if !was_claimed {
+                // A host that only a later part rejects would be released, and then chosen again.
+                bind(reader, server, &node, &mut Txn::new())?;
+            }
             // If both exceed a transaction, the volumes follow in the next part.
             let txn = claim_alone.filter(|_| txn.operations() > self.ops_max).unwrap_or(txn);
             return Ok(Manifest {
