@@ -129,8 +129,8 @@ impl Guests {
 
     /// The properties of this node that the I/O profile of a booting guest depends on.
     pub(crate) fn boot_node(&self) -> BootNode {
-        let (support, qemu_major) = (self.io.support().unwrap_or_default(), self.version.lock().0);
-        BootNode { is_format_3: self.cpu_flags.is_enabled(), has_taps: self.net.has_taps(), support, qemu_major }
+        let support = self.io.support().unwrap_or_default();
+        BootNode { is_format_3: self.cpu_flags.is_enabled(), has_taps: self.net.has_taps(), support }
     }
 
     /// Chooses the accelerator, and determines the guest features.

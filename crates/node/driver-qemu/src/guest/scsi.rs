@@ -23,7 +23,7 @@ pub(crate) fn has_controller(recorded: &HardwareRecord) -> bool {
 /// The `-device` value of the controller. `busy`: the slots of a running guest.
 pub(crate) fn controller(recorded: &mut HardwareRecord, busy: &BTreeSet<u8>) -> String {
     let address = recorded.hotplug_address(CONTROLLER, busy);
-    format!("virtio-scsi-pci,id={CONTROLLER},{address}{}", recorded.io_thread())
+    format!("virtio-scsi-pci,id={CONTROLLER},{address}{}", recorded.volume_thread())
 }
 
 /// The `-device` value of a volume's disk. A new volume gets the lowest free unit.

@@ -155,7 +155,7 @@ impl Guests {
             true => scsi::disk(&mut recorded, volume),
             false => {
                 Drive(volume).disk(&recorded.volume_address(volume, &running.busy_slots().await?))
-                    + &recorded.io_thread()
+                    + &recorded.volume_thread()
             }
         };
         recorded.check()?;

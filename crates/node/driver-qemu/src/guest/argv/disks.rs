@@ -137,7 +137,7 @@ impl Buses {
         let before = self.used.entry(bus.word()).or_default();
         let number = *before;
         *before += 1;
-        let (is_q35, thread) = (recorded.is_q35(), recorded.io_thread());
+        let (is_q35, thread) = (recorded.is_q35(), recorded.volume_thread());
         let mut controller = |device: &str, name: &str| {
             if number == 0 {
                 line.pair("-device", format!("{device},id={name},{}", recorded.address(name)));

@@ -12,9 +12,7 @@ const SLOT: u8 = 0x1e;
 
 pub(super) fn io(recorded: &HardwareRecord, line: &mut CommandLine) {
     let Some(profile) = recorded.io else { return };
-    if profile.has_thread {
-        line.pair("-object", format!("iothread,id={IO_THREAD}"));
-    }
+    line.pair("-object", format!("iothread,id={IO_THREAD}"));
     let balloon = profile.balloon.then_some("virtio-balloon-pci,id=balloon,free-page-reporting=on");
     let tablet = profile.tablet.map(|bus| match bus {
         TabletBus::Usb => "qemu-xhci,id=input",

@@ -81,5 +81,5 @@ pub(super) fn volume(
         true => format!("{},bootindex=1", drive.disk(&recorded.root_volume_address(volume.id))),
         false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
     };
-    line.pair("-device", disk + &recorded.io_thread());
+    line.pair("-device", disk + &recorded.volume_thread());
 }

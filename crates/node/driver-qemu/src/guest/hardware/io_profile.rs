@@ -31,9 +31,9 @@ pub(crate) struct IoProfile {
     pub(crate) tablet: Option<TabletBus>,
     /// Whether it has [`HYPER_V_EXTENDED`].
     pub(crate) hyper_v: bool,
-    /// Whether its process has the I/O thread. A guest cannot see that, so each node sets it for itself.
+    /// Whether volumes and SCSI controllers use the I/O thread. A guest cannot see that, so each node sets it for itself.
     #[serde(default)]
-    pub(crate) has_thread: bool,
+    pub(crate) threaded_volumes: bool,
 }
 
 impl HardwareRecord {
@@ -42,9 +42,14 @@ impl HardwareRecord {
         self.io.map_or(1, |io| io.nic_queues.clamp(1, NIC_QUEUES_MAX))
     }
 
-    /// The suffix of `-device` that runs a virtio disk or SCSI controller in the I/O thread; empty if it has none.
+    /// The suffix of `-device` that runs a local virtio disk in the I/O thread; empty if it has none.
     pub(crate) fn io_thread(&self) -> String {
-        self.io.filter(|io| io.has_thread).map_or_else(String::new, |_| format!(",iothread={IO_THREAD}"))
+        self.io.map_or_else(String::new, |_| format!(",iothread={IO_THREAD}"))
+    }
+
+    /// The same for a volume or a SCSI controller.
+    pub(crate) fn volume_thread(&self) -> String {
+        if self.io.is_some_and(|io| io.threaded_volumes) { self.io_thread() } else { String::new() }
     }
 
     /// The suffix of `-cpu` with the further enlightenments; empty if it has none.

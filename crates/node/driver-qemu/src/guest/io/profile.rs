@@ -8,10 +8,6 @@ use super::support::IoSupport;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::hardware::io_profile::{IoProfile, NIC_QUEUES_MAX, TabletBus};
 
-/// The first QEMU release without a lock for each I/O thread. Earlier ones abort or hang if a disk in such a thread
-/// gets another block node or loses an NBD client, as in migrations.
-const IO_THREAD_QEMU_MIN: u64 = 9;
-
 /// The properties of a node that a profile depends on.
 #[derive(Clone, Copy)]
 pub(crate) struct BootNode {
@@ -19,8 +15,6 @@ pub(crate) struct BootNode {
     /// Whether NICs are backed by taps, as opposed to user-mode networking.
     pub(crate) has_taps: bool,
     pub(crate) support: IoSupport,
-    /// The major version of its QEMU; 0 while it is unknown.
-    pub(crate) qemu_major: u64,
 }
 
 /// Sets the profile of a guest that boots.
@@ -47,7 +41,7 @@ pub(crate) fn assign(recorded: &mut HardwareRecord, spec: &GuestSpec, wanted: &H
     // Huge pages and memory that is pinned for DMA cannot be returned, and dedicated memory should not be.
     let balloon = spec.assignment.parts.is_empty();
     let hyper_v = wanted.windows && node.support.hyper_v == Some(true);
-    recorded.io = Some(IoProfile { nic_queues, balloon, tablet, hyper_v, has_thread: false });
+    recorded.io = Some(IoProfile { nic_queues, balloon, tablet, hyper_v, threaded_volumes: false });
     adapt(recorded, node);
     Ok(())
 }
@@ -55,6 +49,6 @@ pub(crate) fn assign(recorded: &mut HardwareRecord, spec: &GuestSpec, wanted: &H
 /// Sets the part of a profile that depends on the node, also for a guest that continues from its memory.
 pub(crate) fn adapt(recorded: &mut HardwareRecord, node: BootNode) {
     if let Some(profile) = &mut recorded.io {
-        profile.has_thread = node.qemu_major >= IO_THREAD_QEMU_MIN;
+        profile.threaded_volumes = node.support.threaded_volumes;
     }
 }

@@ -24,6 +24,9 @@ const FILE_FD: i32 = 3;
 /// Each QEMU reserves thousands of the host's AIO events, and fails to start without them. The kernel's default of 65,536
 /// would limit the number of guests.
 const AIO_EVENTS_MIN: u64 = 1 << 20;
+/// The first QEMU release without a lock for each I/O thread. In such a thread, earlier ones abort or hang when they
+/// migrate an encrypted volume or a SCSI disk.
+const THREADED_VOLUMES_QEMU_MIN: u64 = 9;
 
 /// The fast I/O paths of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub struct IoSupport {
     pub disk_io: DiskIo,
     /// Whether its file system frees the blocks that guests discard.
     pub discard: bool,
+    /// Whether volumes and SCSI controllers can use the I/O thread, like local virtio disks.
+    pub threaded_volumes: bool,
     /// Whether KVM has the further Hyper-V enlightenments; `None` under TCG.
     pub hyper_v: Option<bool>,
 }
@@ -46,7 +51,8 @@ impl IoSupport {
             Accel::Kvm => Some(has_hyper_v(tools).await.unwrap_or(false)),
             Accel::Tcg => None,
         };
-        let Ok(file) = probe_file(dir) else { return IoSupport { vhost_net, hyper_v, ..IoSupport::default() } };
+        let threaded_volumes = tools.version().await.is_ok_and(|(major, ..)| major >= THREADED_VOLUMES_QEMU_MIN);
+        let Ok(file) = probe_file(dir) else { return IoSupport { vhost_net, threaded_volumes, hyper_v, ..IoSupport::default() } };
         let mut disk_io = DiskIo::Buffered;
         for mode in [DiskIo::IoUring, DiskIo::Native, DiskIo::Threads] {
             if (mode != DiskIo::Native || has_aio_events()) && reads(tools, &file, user, mode).await.unwrap_or(false) {
@@ -56,7 +62,7 @@ impl IoSupport {
         }
         let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         let discard = rustix::fs::fallocate(&file, punch, 0, FILE_BYTES as u64).is_ok();
-        IoSupport { vhost_net, disk_io, discard, hyper_v }
+        IoSupport { vhost_net, disk_io, discard, threaded_volumes, hyper_v }
     }
 
     /// The names of the paths that guests use.
@@ -67,6 +73,7 @@ impl IoSupport {
             (self.disk_io == DiskIo::IoUring, "io_uring"),
             (self.disk_io == DiskIo::Native, "Linux AIO"),
             (self.discard, "discard"),
+            (self.threaded_volumes, "an I/O thread for volumes"),
             (self.hyper_v == Some(true), "Hyper-V enlightenments"),
         ];
         all.into_iter().filter_map(|(is_active, name)| is_active.then_some(name)).collect()
@@ -80,6 +87,7 @@ impl IoSupport {
             (self.disk_io == DiskIo::Native, "no io_uring, so disks use Linux AIO (set kernel.io_uring_disabled=0)"),
             (self.disk_io == DiskIo::Threads, "no io_uring, so disks use threads (set kernel.io_uring_disabled=0)"),
             (!self.discard, "no discard, so disk files never shrink (use ext4 or XFS)"),
+            (!self.threaded_volumes, "no I/O thread for volumes and SCSI disks (install QEMU 9.0 or later)"),
             (self.hyper_v == Some(false), "only basic Hyper-V enlightenments for Windows (update the kernel)"),
         ];
         all.into_iter().filter_map(|(is_missing, text)| is_missing.then_some(text)).collect()

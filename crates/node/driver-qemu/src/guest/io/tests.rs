@@ -14,8 +14,8 @@ use crate::guest::argv::{Netdev, Plan, argv, fd};
 use crate::guest::hardware::HardwareRecord;
 use crate::tests_support::{hardware_record, plan, spec, volume};
 
-const SUPPORT: IoSupport = IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, hyper_v: Some(true) };
-const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT, qemu_major: 10 };
+const SUPPORT: IoSupport = IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, threaded_volumes: true, hyper_v: Some(true) };
+const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT };
 
 fn wanted(properties: &[(&str, &str)]) -> Hardware {
     let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -53,11 +53,12 @@ fn new_guest_gets_the_fast_paths() {
 }
 
 #[test]
-fn io_thread_follows_the_qemu_of_each_node() {
-    let (spec, mut recorded) = (spec(), booted(&spec(), &[]));
-    for (qemu_major, has_thread) in [(7, false), (9, true), (0, false)] {
-        adapt(&mut recorded, BootNode { qemu_major, ..NODE });
-        assert_eq!(argv(&plan(&spec), &mut recorded).join(" ").contains("iothread"), has_thread);
+fn thread_of_volumes_follows_each_node() {
+    let mut recorded = booted(&spec(), &[]);
+    for threaded_volumes in [false, true] {
+        adapt(&mut recorded, BootNode { support: IoSupport { threaded_volumes, ..SUPPORT }, ..NODE });
+        assert_eq!(recorded.volume_thread().contains("iothread"), threaded_volumes);
+        assert!(recorded.io_thread().contains("iothread"));
     }
 }
 
