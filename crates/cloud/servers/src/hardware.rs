@@ -101,7 +101,10 @@ pub(crate) fn stored(
     extra_specs: &Properties,
     is_format_3: bool,
 ) -> Result<Properties, String> {
-    let all = of(properties, extra_specs)?;
+    let mut all = of(properties, extra_specs)?;
+    if !is_format_3 {
+        node_spec::hardware::IoRequest::omit_format_2_defaults(&mut all);
+    }
     if !is_format_3 || !RESIZABLE.iter().any(|key| extra_specs.contains_key(*key)) {
         return Ok(all);
     }
