@@ -26,6 +26,9 @@ const REPLY_BYTES_MAX: usize = 32 * 1024;
 /// The kernel replies before a call returns, unless the reply is dropped for lack of memory.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_BYTES: usize = 16;
+/// Sequence numbers, which replies echo, of messages whose entry may be absent: within a write, and at its end.
+const MAY_BE_ABSENT: u32 = 1;
+const LAST_MAY_BE_ABSENT: u32 = 2;
 /// The attribute of an extended ACK that explains the error.
 const NLMSGERR_ATTR_MSG: u16 = 1;
 
@@ -34,11 +37,17 @@ pub(crate) struct Message {
     kind: u16,
     flags: u16,
     payload: Vec<u8>,
+    may_be_absent: bool,
 }
 
 impl Message {
     pub(crate) fn new(kind: u16, flags: u16, payload: Vec<u8>) -> Message {
-        Message { kind, flags, payload }
+        Message { kind, flags, payload, may_be_absent: false }
+    }
+
+    /// Makes it a success if the message's entry does not exist.
+    pub(crate) fn unless_absent(self) -> Message {
+        Message { may_be_absent: true, ..self }
     }
 
     pub(crate) fn with(mut self, kind: u16, value: &[u8]) -> Message {
@@ -54,6 +63,9 @@ impl Message {
         let mut header = NetlinkHeader::default();
         header.length = u32::try_from(self.length()).expect("a message has few attributes, of at most 64 KiB each");
         (header.message_type, header.flags) = (self.kind, NLM_F_REQUEST | self.flags);
+        if self.may_be_absent {
+            header.sequence_number = if self.flags & NLM_F_ACK == 0 { MAY_BE_ABSENT } else { LAST_MAY_BE_ABSENT };
+        }
         datagram.extend(emit(&header));
         datagram.extend(&self.payload);
     }
@@ -134,7 +146,10 @@ impl NetlinkSocket {
             let mut rest = &buffer[..length];
             while !rest.is_empty() {
                 let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                let is_absent = reply.payload().starts_with(&(-libc::ENOENT).to_ne_bytes());
                 match reply.message_type() {
+                    NLMSG_ERROR if is_absent && reply.sequence_number() == MAY_BE_ABSENT => {}
+                    NLMSG_ERROR if is_absent && reply.sequence_number() == LAST_MAY_BE_ABSENT => return Ok(replies),
                     NLMSG_ERROR => return status(reply.payload(), HEADER_BYTES).map(|()| replies),
                     NLMSG_DONE => return status(reply.payload(), 0).map(|()| replies),
                     _ => replies.push(reply.payload().to_vec()),

@@ -170,7 +170,9 @@ impl Encoder<'_> {
             }
             Change::BridgeFdb(verb, name, mac) => {
                 let header = (AddressFamily::Bridge, libc::NUD_NOARP | libc::NUD_REACHABLE, NeighbourFlags::Controller);
-                self.neighbour(*verb, name, header, *mac, Vec::new())?
+                let message = self.neighbour(*verb, name, header, *mac, Vec::new())?;
+                // After a migration to this node, the entry already belongs to the guest's tap.
+                if matches!(verb, Verb::Delete) { message.unless_absent() } else { message }
             }
         })
     }
