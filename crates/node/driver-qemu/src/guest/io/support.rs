@@ -52,7 +52,9 @@ impl IoSupport {
             Accel::Tcg => None,
         };
         let threaded_volumes = tools.version().await.is_ok_and(|(major, ..)| major >= THREADED_VOLUMES_QEMU_MIN);
-        let Ok(file) = probe_file(dir) else { return IoSupport { vhost_net, threaded_volumes, hyper_v, ..IoSupport::default() } };
+        let Ok(file) = probe_file(dir) else {
+            return IoSupport { vhost_net, threaded_volumes, hyper_v, ..IoSupport::default() };
+        };
         let mut disk_io = DiskIo::Buffered;
         for mode in [DiskIo::IoUring, DiskIo::Native, DiskIo::Threads] {
             if (mode != DiskIo::Native || has_aio_events()) && reads(tools, &file, user, mode).await.unwrap_or(false) {

@@ -14,7 +14,8 @@ use crate::guest::argv::{Netdev, Plan, argv, fd};
 use crate::guest::hardware::HardwareRecord;
 use crate::tests_support::{hardware_record, plan, spec, volume};
 
-const SUPPORT: IoSupport = IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, threaded_volumes: true, hyper_v: Some(true) };
+const SUPPORT: IoSupport =
+    IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, threaded_volumes: true, hyper_v: Some(true) };
 const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT };
 
 fn wanted(properties: &[(&str, &str)]) -> Hardware {
