@@ -46,7 +46,8 @@ const HARDWARE: &[(&str, &str)] = &[
     ("-object", "memory-backend-ram,id=m1,size=4G"),
     ("-numa", "node,memdev=m0,cpus=0-1"),
     ("-numa", "node,memdev=m1,cpus=2-3"),
-    ("-device", "intel-iommu,intremap=on,caching-mode=on"),
+    // `eim` enables x2APIC. While the memory map changes, TCG may deliver a write to a memory-mapped APIC elsewhere.
+    ("-device", "intel-iommu,intremap=on,eim=on,caching-mode=on"),
     ("-device", "pcie-root-port,id=port1,chassis=1,addr=0x10"),
     ("-netdev", "hubport,id=card,hubid=0"),
     ("-device", "igb,bus=port1,netdev=card,romfile="),

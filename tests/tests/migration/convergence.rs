@@ -12,7 +12,8 @@ fn live_migration_obeys_its_settings() {
     cell.run();
     cell.nodes_up(2);
     let set = |key: &str, value: &str| cell.operator(&["config", "set", &format!("migration.{key}"), value]);
-    set("network", "192.0.2.0/24");
+    // Reserved for examples of multicast, so no host has such an address.
+    set("network", "233.252.0.0/24");
     // The guest has tens of megabytes of memory, and changes several of them each second.
     set("bandwidth_mib", "1");
     set("timeout_seconds", "6");
@@ -26,7 +27,7 @@ fn live_migration_obeys_its_settings() {
         assert!(story.contains(reason), "{story}");
     };
     // Each change precedes the wait for a report, during which it reaches the nodes.
-    is_refused("no address in migration.network (192.0.2.0/24)");
+    is_refused("no address in migration.network (233.252.0.0/24)");
     set("network", "127.0.0.0/8");
     it.assert_same_boot(&report);
 

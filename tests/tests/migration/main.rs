@@ -6,6 +6,7 @@
 mod tenant;
 
 mod changes;
+mod check;
 mod convergence;
 mod drain;
 mod hosts;

@@ -20,7 +20,11 @@ fn sealed_secret_follows_its_server() {
     let properties = json!({ "os_secure_boot": "required", "hw_tpm_version": "2.0", "hw_tpm_model": "tpm-crb" });
     let image = secure_boot::upload(&admin, Kernel::Signed, &properties);
     let user_data = base64(tpm::user_data("disk-key").as_bytes());
-    let it = Witness::start(&admin, "it", &[("imageRef", json!(image)), ("user_data", json!(user_data))]);
+    // GRUB needs more memory than the smallest flavor has.
+    let flavor = json!({ "flavor": { "name": "uefi", "vcpus": 1, "ram": 256, "disk": 1 } });
+    let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
+    let more = [("imageRef", json!(image)), ("flavorRef", json!(flavor)), ("user_data", json!(user_data))];
+    let it = Witness::start(&admin, "it", &more);
     let console = || it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
     let unseals = || {
         let before = tpm::last_report(&console()).map(str::to_owned);

@@ -23,14 +23,14 @@ pub(crate) fn snat_connection_survives(outside: &ExternalNetwork, tenant: &Tenan
         tenant.ssh_once(server, "true").err().ok_or("it responds".to_owned())
     });
     let listener = TcpListener::bind((peer, PORT)).expect("this machine is on the external network");
-    listener.set_nonblocking(true).unwrap();
+    listener.set_nonblocking(true).expect("the listener is open");
     let (mut stream, from) = until("the server connects", WITHIN, || listener.accept().map_err(|it| it.to_string()));
     assert_eq!(from.ip().to_string(), tenant.snat_address());
-    stream.set_read_timeout(Some(WITHIN)).unwrap();
+    stream.set_read_timeout(Some(WITHIN)).expect("the stream is open");
     for host in hosts {
         tenant.migrate(server, &host.name());
         let mut echoed = [0; 5];
-        stream.write_all(b"hello").unwrap();
+        stream.write_all(b"hello").expect("the connection has survived");
         stream.read_exact(&mut echoed).unwrap_or_else(|error| panic!("on {}: {error}", host.name()));
         assert_eq!(&echoed, b"hello");
     }

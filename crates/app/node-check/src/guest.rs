@@ -116,8 +116,9 @@ fn agent(node: &Value) -> Finding {
             "restart the agent after the change",
         );
     }
-    let model = fact("cpu_models").rsplit(',').next().unwrap_or_default();
-    Finding::ok("agent", format!("{name} uses KVM, {}; its best CPU model is {model}", fact("io")))
+    let best = fact("cpu_models").rsplit(',').find(|model| !model.is_empty());
+    let model = best.map_or_else(String::new, |model| format!("; its best CPU model is {model}"));
+    Finding::ok("agent", format!("{name} uses KVM, {}{model}", fact("io")))
 }
 
 /// The highest counter on a console.
