@@ -60,5 +60,5 @@ pub use rustix::process::Signal;
 pub use split::SplitCell;
 pub use ssh::Login;
 pub use volumes::Storage;
-pub use wait::{pause, timed, unchanged, until};
+pub use wait::{extend_bounds, pause, timed, unchanged, until};
 pub use watcher::{Event, Watcher};

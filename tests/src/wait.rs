@@ -1,5 +1,6 @@
 //! Polling for conditions, with timeouts.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// The minimum and maximum polling interval: polling takes CPU time from the system under test.
@@ -9,12 +10,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const INTERVAL_DIVISOR: u32 = 50;
 const REACHED_WITHIN: Duration = Duration::from_secs(20);
 
+static BOUND_FACTOR: AtomicU32 = AtomicU32::new(1);
+
+/// Multiplies the bound of every later [`until`] in this process, for a host that is itself emulated.
+pub fn extend_bounds(factor: u32) {
+    BOUND_FACTOR.store(factor, Ordering::Relaxed);
+}
+
 /// Polls until the result is `Ok`, and returns it.
 ///
 /// # Panics
 /// If that takes longer than `bound`. The message has `description` and the last `Err`.
 pub fn until<T>(description: &str, bound: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let begun = Instant::now();
+    let (begun, bound) = (Instant::now(), bound * BOUND_FACTOR.load(Ordering::Relaxed));
     loop {
         match attempt() {
             Ok(found) => return found,

@@ -7,10 +7,11 @@ use cell_tests::{Cell, Guests, secure_boot, until};
 use serde_json::{Value, json};
 
 /// A nested guest needs about a minute to boot.
-pub(crate) const WITHIN: Duration = Duration::from_secs(400);
+pub(crate) const WITHIN: Duration = Duration::from_secs(200);
 
 /// A cell whose nodes use KVM. It does not run yet.
 pub(crate) fn cell(nodes: usize) -> Cell {
+    cell_tests::extend_bounds(3);
     let mut cell = Cell::of_guests_on(nodes);
     // The agent's own test would find this KVM too slow.
     cell.set_variable("MAINSTAY_ACCELERATION", "kvm".as_ref());
@@ -33,7 +34,8 @@ pub(crate) fn image(guests: &Guests, name: &str, properties: &Value) -> String {
 /// Waits until `find` returns something for a server's console log.
 pub(crate) fn console<T>(guests: &Guests, id: &str, find: impl Fn(&str) -> Option<T>) -> T {
     until("the console shows the line", WITHIN, || {
-        let log = guests.admin.server_action(id, &json!({ "os-getConsoleOutput": {} })).text("/output");
+        let path = format!("/compute/v2.1/servers/{id}/action");
+        let log = guests.admin.post(&path, &json!({ "os-getConsoleOutput": {} })).is(200).text("/output");
         find(&log).ok_or(log)
     })
 }

@@ -9,15 +9,17 @@ use super::{Cleanup, File, describe, open, spec, tiny, wait_for_console};
 
 /// At each change, prints the number and total GiB of the guest's SCSI disks, and the serial number of unit 40.
 const WATCHER: &[u8] = br#"#!/bin/sh
-watch() {
-    while sleep 1; do
-        sizes=$(cat /sys/block/sd*/size | awk '{ gib += $1 / 2097152 } END { print NR " disks, " gib " GiB" }')
-        now="$sizes, $(tail -c 36 /sys/class/scsi_disk/*:0:0:40/device/vpd_pg80)."
-        [ "$now" = "$before" ] || echo "$now" > /dev/ttyS0
-        before=$now
-    done
-}
-watch < /dev/null > /dev/null 2>&1 &
+cat > /var/watch <<'SCRIPT'
+while sleep 1; do
+    sizes=$(cat /sys/block/sd*/size | awk '{ gib += $1 / 2097152 } END { print NR " disks, " gib " GiB" }')
+    now="$sizes, $(tail -c 36 /sys/class/scsi_disk/*:0:0:40/device/vpd_pg80)."
+    [ "$now" = "$before" ] || echo "$now" > /dev/ttyS0
+    before=$now
+done
+SCRIPT
+echo '::once:/bin/sh /var/watch' >> /etc/inittab
+sync
+sh /var/watch < /dev/null > /dev/null 2>&1 &
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
