@@ -265,7 +265,9 @@ impl Guests {
                     if std::mem::replace(&mut pace, next) != next {
                         running.limit_migration(pace.downtime, pace.bytes_per_second).await.map_err(cannot)?;
                     }
-                    if transfer.is_forced && paused_at.is_none() {
+                    // A pause waits for the mirrors, and blocks the TLS handshakes of the setup. The destination serves
+                    // no mirror while it waits for such a channel.
+                    if transfer.is_forced && paused_at.is_none() && info.status.as_deref() == Some("active") {
                         running.execute(Stop).await.map_err(cannot)?;
                         paused_at = Some(now);
                     }
