@@ -144,6 +144,9 @@ enum Verb {
     },
     /// Run a test program on an emulated host with KVM, vhost, an IOMMU, NUMA nodes and an SR-IOV card. Needs root.
     OnHardware {
+        /// The host has Debian 12 instead of 13.
+        #[arg(long)]
+        debian_12: bool,
         /// The program.
         program: PathBuf,
         /// Its arguments.
@@ -206,7 +209,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
             host_image::build(release)
         }
         Verb::OnDebian { program, args } => on_debian::run(&program, &args),
-        Verb::OnHardware { program, args } => on_hardware::run(&program, &args),
+        Verb::OnHardware { debian_12, program, args } => on_hardware::run(&program, &args, debian_12),
         Verb::Package(wanted) => package::package(&wanted),
         Verb::GuestImage { out, cloud: true, network } => {
             packages::for_cloud_images()?;

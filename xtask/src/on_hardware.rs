@@ -33,6 +33,9 @@ ip link set lo up
 ",
 };
 
+/// The same host with Debian 12, for tests that need its QEMU.
+const DEBIAN_12: Recipe = Recipe { name: "on-hardware-12", release: "bookworm", ..RECIPE };
+
 /// Reading the emulated HPET is slow, and the emulated TSCs are in step.
 const KERNEL_OPTIONS: &str = "intel_iommu=on iommu=pt mitigations=off tsc=reliable clocksource=tsc";
 
@@ -68,9 +71,10 @@ fn add_images(content: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs the program on the host, and fails if it fails.
-pub(crate) fn run(program: &Path, args: &[String]) -> anyhow::Result<()> {
-    let vm = DebianVm::ensure_built(&RECIPE)?;
-    let dir = paths::target().join("guest").join(RECIPE.name);
+pub(crate) fn run(program: &Path, args: &[String], is_debian_12: bool) -> anyhow::Result<()> {
+    let recipe = if is_debian_12 { &DEBIAN_12 } else { &RECIPE };
+    let vm = DebianVm::ensure_built(recipe)?;
+    let dir = paths::target().join("guest").join(recipe.name);
     let (content, payload) = (dir.join("payload"), dir.join("payload.disk"));
     if content.exists() {
         fs::remove_dir_all(&content)?;

@@ -87,8 +87,8 @@ pub(crate) fn migrate_live(guests: &Guests, id: &str) {
     assert_ne!(after["OS-EXT-SRV-ATTR:host"], before, "{}", guests.cell.operator_text(&["trace", id]).1);
 }
 
-/// The number of descriptors of a guest's QEMU whose target contains `text`.
+/// The number of descriptors of a guest's processes whose target contains `text`.
 pub(crate) fn descriptors(guests: &Guests, id: &str, text: &str) -> usize {
-    let all = shell(&format!("ls -l /proc/{}/fd", guests.machine.process(id)));
-    all.lines().filter(|line| line.contains(text)).count()
+    let count = |pid| shell(&format!("ls -l /proc/{pid}/fd")).lines().filter(|line| line.contains(text)).count();
+    guests.machine.processes().remove(id).into_iter().flatten().map(count).sum()
 }

@@ -3,13 +3,19 @@
 use std::time::Duration;
 
 use cell_tests::secure_boot::{self, Kernel};
-use cell_tests::{Cell, base64, tpm, until};
-use serde_json::json;
+use cell_tests::{Cell, Client, base64, tpm, until};
+use serde_json::{Value, json};
 
 use crate::witness::Witness;
 
 /// Allows for emulated firmware on a busy machine.
 const REPORTED_WITHIN: Duration = Duration::from_secs(300);
+
+/// GRUB needs more memory than the smallest flavor has.
+fn flavor(admin: &Client) -> Value {
+    let body = json!({ "flavor": { "name": "uefi", "vcpus": 1, "ram": 256, "disk": 1 } });
+    admin.post("/compute/v2.1/flavors", &body).is(200).text("/flavor/id").into()
+}
 
 #[test]
 fn sealed_secret_follows_its_server() {
@@ -20,10 +26,7 @@ fn sealed_secret_follows_its_server() {
     let properties = json!({ "os_secure_boot": "required", "hw_tpm_version": "2.0", "hw_tpm_model": "tpm-crb" });
     let image = secure_boot::upload(&admin, Kernel::Signed, &properties);
     let user_data = base64(tpm::user_data("disk-key").as_bytes());
-    // GRUB needs more memory than the smallest flavor has.
-    let flavor = json!({ "flavor": { "name": "uefi", "vcpus": 1, "ram": 256, "disk": 1 } });
-    let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
-    let more = [("imageRef", json!(image)), ("flavorRef", json!(flavor)), ("user_data", json!(user_data))];
+    let more = [("imageRef", json!(image)), ("flavorRef", flavor(&admin)), ("user_data", json!(user_data))];
     let it = Witness::start(&admin, "it", &more);
     let console = || it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
     let unseals = || {
@@ -53,4 +56,19 @@ fn sealed_secret_follows_its_server() {
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
     cell.audits_clean(Duration::from_secs(60));
+}
+
+#[test]
+fn secure_boot_rejects_an_unsigned_kernel() {
+    let mut cell = Cell::of_guests();
+    cell.run();
+    cell.nodes_up(1);
+    let admin = cell.admin();
+    let image = secure_boot::upload(&admin, Kernel::Unsigned, &json!({ "os_secure_boot": "required" }));
+    let it = Witness::start(&admin, "it", &[("imageRef", json!(image)), ("flavorRef", flavor(&admin))]);
+    let log = until("GRUB gives up", REPORTED_WITHIN, || {
+        let log = it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
+        if log.contains(secure_boot::REJECTED) { Ok(log) } else { Err(log) }
+    });
+    assert!(log.contains("bad shim"), "{log}");
 }

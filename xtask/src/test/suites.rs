@@ -223,11 +223,14 @@ fn hardware() -> anyhow::Result<()> {
     packages::for_debian()?;
     packages::for_migrations()?;
     super::build()?;
-    let mut command = built();
-    debian_vm::runner(&mut command, "on-hardware")?;
-    // The tests share the host's devices.
-    let only = ["test", "--workspace", "--locked", "--test", "hardware", "--", "--test-threads=1"];
-    count::libtest(command.args(only)).map(drop)
+    for (runner, filter) in [("on-hardware", "--skip=debian_12::"), ("on-hardware --debian-12", "debian_12::")] {
+        let mut command = built();
+        debian_vm::runner(&mut command, runner)?;
+        // The tests share the host's devices.
+        let only = ["test", "--workspace", "--locked", "--test", "hardware", "--", "--test-threads=1", filter];
+        count::libtest(command.args(only))?;
+    }
+    Ok(())
 }
 
 /// The test modules of the store on etcd.

@@ -1,6 +1,6 @@
-//! The TPM and Secure Boot under KVM.
+//! The TPM under KVM.
 
-use cell_tests::{Guests, base64, secure_boot, tpm};
+use cell_tests::{Guests, base64, tpm};
 use serde_json::json;
 
 use crate::site::{self, descriptors};
@@ -22,18 +22,4 @@ fn tpm_secret_is_unsealed_after_a_live_migration() {
     let (after, _) = site::console(&guests, &id, |log| report(log).filter(|(_, later)| *later != count));
     assert_eq!(after, before);
     guests.end_empty();
-}
-
-#[test]
-fn secure_boot_rejects_an_unsigned_kernel() {
-    let mut guests = Guests::start(site::cell(1));
-    let flavor = site::flavor(&guests, "uefi", 1, &json!({}));
-    for (name, line) in [("unsigned", secure_boot::REJECTED), ("signed", secure_boot::ENABLED)] {
-        let image = site::image(&guests, name, &json!({ "hw_firmware_type": "uefi", "os_secure_boot": "required" }));
-        let (id, _) = site::boot(&mut guests, name, &json!({ "imageRef": image, "flavorRef": flavor }));
-        assert_eq!(descriptors(&guests, &id, "kvm-vcpu:"), 1);
-        let log = site::console(&guests, &id, |log| log.contains(line).then(|| log.to_owned()));
-        assert_eq!(log.contains("bad shim"), name == "unsigned", "{log}");
-        guests.end_empty();
-    }
 }
