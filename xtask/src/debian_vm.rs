@@ -123,8 +123,7 @@ impl DebianVm {
                 None => println!("{}", line.trim_end()),
             }
         }
-        child.wait()?;
-        bail!("the VM exited before its program finished")
+        bail!("the VM's QEMU exited before the program finished: {}", child.wait()?)
     }
 }
 

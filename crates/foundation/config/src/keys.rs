@@ -189,7 +189,7 @@ table! {
     /// The network for migrations of servers, in which each node uses its own address: `10.9.0.0/24`. A node without
     /// such an address refuses migrations. Empty: the addresses of the agents.
     MIGRATION_NETWORK: Networks = "migration.network", networks(8), schema 1, NODES;
-    /// What happens at migration.timeout_seconds: "abort" leaves the server on its source, and "force" pauses it until
+    /// The action at migration.timeout_seconds: "abort" leaves the server on its source, and "force" pauses it until
     /// the rest of its memory is sent.
     MIGRATION_TIMEOUT_ACTION: &'static str = "migration.timeout_action", choice(&["abort", "force"], "abort"), schema 1, NODES;
     /// How long a live migration may send memory. 0: ten minutes, plus 30 seconds for each GiB of memory, or more under
