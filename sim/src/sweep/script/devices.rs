@@ -81,8 +81,8 @@ impl DeviceCase {
         let (expected, change) = match self {
             DeviceCase::Boot => (1, None),
             DeviceCase::Delete => (0, None),
-            // The source retains its device for a revert.
-            DeviceCase::Cold => (2, Some(Change::Cold)),
+            // The source's guest is removed; only its claim remains for a revert.
+            DeviceCase::Cold => (1, Some(Change::Cold)),
             DeviceCase::Confirm => (1, Some(Change::Confirm)),
         };
         let (held, servers) = (cell.machine.device_holders().len(), disks::all::<Server>(cell).len());
