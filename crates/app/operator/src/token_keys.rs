@@ -79,7 +79,7 @@ impl TokenKeys {
 
     /// A client of an API process, if this process may not write the keys itself.
     fn api(&self) -> Option<TokenKeysServiceClient<Channel>> {
-        (self.role == Role::Coordinator && self.settings.format() > Format::PREVIOUS).then(|| {
+        (self.role == Role::Coordinator && self.settings.format() >= Format::V3).then(|| {
             let cx = Cx::root(&self.ring, None, self.ring.world().now() + CALL_WAIT_MAX);
             TokenKeysServiceClient::new(self.peers.channel(&Target::any(Role::Api), &cx))
         })

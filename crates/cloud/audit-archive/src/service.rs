@@ -38,7 +38,7 @@ fn read_error(error: ReadError) -> Status {
 
 impl Service {
     fn require_format(&self) -> Result<(), Status> {
-        if self.0.context.view.peek(store_format::mark::level).0 >= Format::CURRENT {
+        if self.0.context.view.peek(|reader| store_format::mark::has_format(reader, Format::V3)) {
             return Ok(());
         }
         Err(rpc::Error::no("this cell has no audit log yet: it begins with `mainstay upgrade finish`").into())

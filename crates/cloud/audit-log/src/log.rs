@@ -162,7 +162,7 @@ impl AuditLog {
     async fn write(&self, entries: &[StoredEntry]) -> Result<(), DecideError> {
         let Some(first) = entries.first().map(StoredEntry::key) else { return Ok(()) };
         let written = self.0.view.decide(|reader, txn| {
-            if store_format::mark::level(reader).0 >= Format::CURRENT && reader.entry(&first).is_none() {
+            if store_format::mark::has_format(reader, Format::V3) && reader.entry(&first).is_none() {
                 txn.absent(first.clone());
                 txn.ops.extend(entries.iter().map(|entry| store::Op::Put(entry.key(), entry.encode())));
             }

@@ -64,7 +64,7 @@ impl Recorder {
     /// The format level of the cell after `txn`, if it succeeds.
     async fn level_after(&self, txn: &Txn) -> Result<Format, CommitError> {
         if let Some(Op::Put(_, value)) = txn.ops.iter().find(|op| *op.key() == Mark::KEY) {
-            return Ok(Mark::decode(value).map_or(Format::PREVIOUS, |mark| mark.format));
+            return Ok(Mark::decode(value).map_or(Format::V2, |mark| mark.format));
         }
         let required = txn.preconditions.iter().rfind(|precondition| *precondition.key() == Mark::KEY);
         if let Some((_, format)) = self.level.lock().as_ref().filter(|(known, _)| Some(known) == required) {
@@ -184,7 +184,7 @@ fn confirm(logged: &mut LoggedEntries, recorded: Resources) {
 #[async_trait]
 impl Store for Recorder {
     async fn commit(&self, mut txn: Txn) -> Result<Revision, CommitError> {
-        if self.level_after(&txn).await? < Format::CURRENT {
+        if self.level_after(&txn).await? < Format::V3 {
             return self.store.commit(txn).await;
         }
         let origin = origin::current();

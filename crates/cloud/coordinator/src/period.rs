@@ -108,7 +108,7 @@ pub async fn rotate(world: &World, view: &View) -> Result<(), RotateError> {
 /// The same, and refuses certificates of the `retired` CAs from then on.
 pub(crate) async fn begin(world: &World, view: &View, retired: &BTreeSet<AuthorityHash>) -> Result<(), RotateError> {
     let begun = view.decide(|reader, txn| {
-        if store_format::mark::level(reader).0 <= Format::PREVIOUS {
+        if !store_format::mark::has_format(reader, Format::V3) {
             return Err(RotateError::NeedsUpgrade);
         }
         // Replacing a damaged record loses only checks of older operations.

@@ -35,7 +35,7 @@ impl From<RotationError> for tonic::Status {
 
 /// Refuses a rotation while the previous release may still run in a cell of level `format`.
 pub fn require_format(format: Format) -> Result<(), RotationError> {
-    if format > Format::PREVIOUS {
+    if format >= Format::V3 {
         return Ok(());
     }
     Err(RotationError::Refused(

@@ -83,7 +83,7 @@ impl MigrationRecords {
         let (migration, revision) = migration_in(cx, reader)?;
         let found = reader.get::<Server>(&migration.server)?;
         let (server, server_revision) = found.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
-        let is_format_3 = store_format::mark::level(reader).0 > Format::PREVIOUS;
+        let is_format_3 = store_format::mark::has_format(reader, Format::V3);
         Ok(MigrationRecords { server, server_revision, migration, revision, is_format_3 })
     }
 

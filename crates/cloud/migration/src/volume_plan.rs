@@ -63,7 +63,7 @@ fn plan_for(
     if let Some(why) = content::loss(reader, volume) {
         return stays(&format!("{why}: delete it"));
     }
-    if store_format::mark::level(reader).0 < Format::CURRENT {
+    if !store_format::mark::has_format(reader, Format::V3) {
         return stays("volumes migrate only after `mainstay upgrade finish`");
     }
     if let Some(failed) = volume.failed_migration.as_ref().filter(|failed| failed.revision >= since) {

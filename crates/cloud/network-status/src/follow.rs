@@ -72,11 +72,11 @@ impl Follower {
 
     /// Reads one stream after another from a process. It never returns.
     async fn read_all(&self, key: &str, listing: &Listing) {
-        let is_current = listing.speaks.most >= Format::CURRENT.number();
-        if !is_current {
+        let has_reports = listing.speaks.most >= Format::V3.number();
+        if !has_reports {
             self.reports.lock().lacks_reports(key);
         }
-        let Some(target) = listing.target().filter(|_| is_current) else { return std::future::pending().await };
+        let Some(target) = listing.target().filter(|_| has_reports) else { return std::future::pending().await };
         let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             if let Err(error) = self.read(key, &target, &mut backoff).await {

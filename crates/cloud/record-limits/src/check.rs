@@ -66,7 +66,7 @@ impl<'a> Check<'a> {
         };
         let surplus: Vec<Key> = self.changes.iter().filter_map(of_change).flatten().collect();
         // A rollback could not restore them, and the previous format has no audit log that would retain a copy.
-        if !surplus.is_empty() && store_format::mark::level(self.reader).0 <= Format::PREVIOUS {
+        if !surplus.is_empty() && !store_format::mark::has_format(self.reader, Format::V3) {
             return Vec::new();
         }
         surplus

@@ -11,6 +11,7 @@ use node_spec::{GuestSpec, Hardware};
 use placement::Node;
 use proto::release::Format;
 use store::Reader;
+use store_format::mark::has_format;
 
 use crate::flavor::Flavor;
 use crate::server::Server;
@@ -53,16 +54,12 @@ impl CpuNeeds {
     }
 }
 
-pub(crate) fn has_format_3(reader: &Reader<'_>) -> bool {
-    store_format::mark::level(reader).0 > Format::PREVIOUS
-}
-
 /// Validates the CPUs of a new or rebuilt server, and adds q35 to its `hardware` if it needs that and names no machine type.
 ///
 /// # Errors
 /// A message that names the cause.
 pub(crate) fn complete(reader: &Reader<'_>, hardware: Properties, flavor: &Flavor) -> Result<Properties, String> {
-    with_machine(hardware, flavor, || has_format_3(reader))
+    with_machine(hardware, flavor, || has_format(reader, Format::V3))
 }
 
 fn with_machine(
@@ -81,7 +78,7 @@ fn with_machine(
 /// # Errors
 /// A message that names the cause.
 pub fn check_resize(reader: &Reader<'_>, server: &Server, flavor: &Flavor) -> Result<(), String> {
-    validate(&server.content.hardware, flavor, || has_format_3(reader))
+    validate(&server.content.hardware, flavor, || has_format(reader, Format::V3))
 }
 
 fn validate(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> bool) -> Result<(), String> {
@@ -126,7 +123,7 @@ pub(crate) fn describe(reader: &Reader<'_>, server: &Server, spec: &mut GuestSpe
         spec.hardware.extend(request.properties());
     }
     let models = placement::cpu_model::shared(reader);
-    if models.is_empty() || !has_format_3(reader) {
+    if models.is_empty() || !has_format(reader, Format::V3) {
         return;
     }
     spec.assignment.cpu_models = models;

@@ -72,7 +72,7 @@ fn describe(
     let surroundings = GuestNetworks::of(&mut describer, &ports)?;
     let data = GuestMetadata::of(server, &ports, &user_data.files, &surroundings);
     let documents = metadata::documents(server, &ports, &data, &user_data);
-    let (documents, packed) = match store_format::mark::level(reader).0 > Format::PREVIOUS {
+    let (documents, packed) = match store_format::mark::has_format(reader, Format::V3) {
         true => (Documents::default(), documents.into_packed()),
         false => (documents, Bytes::new()),
     };
@@ -164,7 +164,7 @@ fn spec(
 /// The hardware properties that the server's node receives.
 fn hardware(reader: &Reader<'_>, server: &Server) -> node_spec::hardware::Properties {
     let mut properties = crate::hardware::effective(&server.content.hardware, &server.flavor.extra_specs);
-    if !properties.is_empty() && store_format::mark::level(reader).0 <= Format::PREVIOUS {
+    if !properties.is_empty() && !store_format::mark::has_format(reader, Format::V3) {
         node_spec::hardware::IoRequest::omit_format_2_defaults(&mut properties);
     }
     properties

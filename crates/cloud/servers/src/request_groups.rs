@@ -50,7 +50,7 @@ pub fn check(reader: &Reader<'_>, groups: &[RequestGroup]) -> Result<(), String>
     if groups.is_empty() {
         return Ok(());
     }
-    if store_format::mark::level(reader).0 < Format::CURRENT {
+    if !store_format::mark::has_format(reader, Format::V3) {
         return Err("Dedicated CPUs, huge pages, NUMA nodes and PCI devices are not available during an upgrade. An \
                     operator must run `mainstay upgrade finish` first."
             .to_owned());

@@ -62,7 +62,7 @@ impl Status {
                 *process = listed;
             }
         }
-        if format == Format::PREVIOUS {
+        if format == Format::V2 {
             add_unrecorded(reader, &mut processes)?;
         }
         for identity in removed(reader)? {

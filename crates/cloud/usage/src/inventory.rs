@@ -91,7 +91,7 @@ async fn run(world: &World, view: &View, process: &str) {
 
 /// Whether the cell's format level permits the audit log.
 pub(crate) fn has_log(reader: &Reader<'_>) -> bool {
-    store_format::mark::level(reader).0 > Format::PREVIOUS
+    store_format::mark::has_format(reader, Format::V3)
 }
 
 /// Adds the next batch to `txn`, if one is due. An unfinished inventory is completed before the next one begins.

@@ -140,7 +140,7 @@ impl UserMessage {
     pub fn add(&self, reader: &Reader<'_>, txn: &mut Txn) {
         let project = reader.get::<Project>(&self.project).ok().flatten().filter(|(project, _)| !project.deleting);
         let Some((project, revision)) = project else { return };
-        if store_format::mark::level(reader).0 <= Format::PREVIOUS {
+        if !store_format::mark::has_format(reader, Format::V3) {
             return;
         }
         txn.unchanged(project.key(), revision);

@@ -46,7 +46,7 @@ pub fn new(
     kind: &'static str,
     input: &VolumeOperation,
 ) -> Result<AssignedOperation, VolumeError> {
-    let verifies = kind == VOLUME_RESTORE && store_format::mark::level(reader).0 > Format::PREVIOUS;
+    let verifies = kind == VOLUME_RESTORE && store_format::mark::has_format(reader, Format::V3);
     let version = if verifies { RESTORE_VERIFIED } else { VERSION };
     let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input).covering(&input.source) };
     request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))

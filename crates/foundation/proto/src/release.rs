@@ -20,18 +20,23 @@ pub struct Format(u32);
 
 impl Format {
     /// The level of release 0.1.0. It is also that of every store, log and peer that states none.
-    pub const PREVIOUS: Format = Format(2);
-    /// The level of this release.
-    pub const CURRENT: Format = Format(3);
+    pub const V2: Format = Format(2);
+    /// The first level that stores, logs and peers state.
+    pub const V3: Format = Format(3);
+
+    /// The oldest level that this release supports. It changes with releases, so it must not gate a feature.
+    pub const PREVIOUS: Format = Format::V2;
+    /// The newest level that this release supports. It changes with releases, so it must not gate a feature.
+    pub const CURRENT: Format = Format::V3;
 
     /// The level that a message states. Older releases leave the number out or send a lower one.
     pub const fn new(number: u32) -> Format {
-        if number < Format::PREVIOUS.0 { Format::PREVIOUS } else { Format(number) }
+        if number < Format::V2.0 { Format::V2 } else { Format(number) }
     }
 
     /// The level that a header or a fact states, if there is one.
     pub fn from_text(text: Option<&str>) -> Format {
-        text.and_then(|text| text.parse().ok()).map_or(Format::PREVIOUS, Format::new)
+        text.and_then(|text| text.parse().ok()).map_or(Format::V2, Format::new)
     }
 
     /// Its number.
@@ -39,15 +44,15 @@ impl Format {
         self.0
     }
 
-    /// The number for a protobuf field. It is 0 for the previous level, whose messages must not contain the field.
+    /// The number for a protobuf field. It is 0 for format 2, whose messages must not contain the field.
     pub fn to_field(self) -> u32 {
-        if self > Format::PREVIOUS { self.0 } else { 0 }
+        if self >= Format::V3 { self.0 } else { 0 }
     }
 }
 
 impl Default for Format {
     fn default() -> Format {
-        Format::PREVIOUS
+        Format::V2
     }
 }
 
@@ -62,12 +67,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_level_is_the_previous_one() {
+    fn missing_level_is_format_2() {
         for text in [None, Some(""), Some("0"), Some("1"), Some("three")] {
-            assert_eq!(Format::from_text(text), Format::PREVIOUS, "{text:?}");
+            assert_eq!(Format::from_text(text), Format::V2, "{text:?}");
         }
         assert!(Format::from_text(Some("4")) > Format::CURRENT);
-        for format in [Format::PREVIOUS, Format::CURRENT] {
+        for format in [Format::V2, Format::V3] {
             assert_eq!(Format::new(format.to_field()), format);
         }
     }

@@ -90,7 +90,7 @@ impl Writer {
     pub fn begin(header: &Header) -> (Writer, Bytes) {
         let mut writer = Writer { digest: Context::new(&SHA256), entries: 0 };
         let header = stored::Header {
-            format: if header.cell_format > Format::PREVIOUS { FORMAT } else { FORMAT_WITHOUT_LEVEL },
+            format: if header.cell_format >= Format::V3 { FORMAT } else { FORMAT_WITHOUT_LEVEL },
             cell_format: header.cell_format.to_field(),
             cell: header.cell.clone(),
             revision: header.revision.as_u64(),

@@ -55,7 +55,7 @@ pub async fn copy(
         let wanted = before.next().unwrap_or(before);
         return Err(CopyError::Generation { found: generation, wanted });
     }
-    let format = Mark::of(source).await?.map_or(Format::PREVIOUS, |(mark, _)| mark.format);
+    let format = Mark::of(source).await?.map_or(Format::V2, |(mark, _)| mark.format);
     if format > Format::CURRENT {
         return Err(NotACell::TooNew { format, supported: Format::CURRENT }.into());
     }

@@ -76,7 +76,7 @@ impl Guard {
                 // A store server of release 0.1.0 counts the added precondition against the limits. While it runs, the level
                 // cannot be raised.
                 Err(CommitError::Invalid(TxnError::TooManyOperations { .. } | TxnError::TooLarge { .. }))
-                    if format == Format::PREVIOUS && txn.check().is_ok() =>
+                    if format == Format::V2 && txn.check().is_ok() =>
                 {
                     return self.store.commit_borrowed(txn).await;
                 }

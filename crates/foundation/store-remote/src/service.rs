@@ -106,8 +106,8 @@ impl StoreService for Service {
         if let Some(key) = txn.ops.iter().map(Op::key).find(|key| !(self.may_write)(peer.role, key)) {
             return Err(Status::permission_denied(format!("{peer} may not write {key}")));
         }
-        if peer_format < Format::CURRENT {
-            // The previous release does not make the format level a precondition of its commits.
+        if peer_format < Format::V3 {
+            // Release 0.1.0 does not make the format level a precondition of its commits.
             let guard = store_format::mark::precondition(&*self.store, peer_format).await;
             txn.require(guard.map_err(rpc::Error::not_now)?.0);
         }

@@ -107,7 +107,7 @@ impl Journal {
         let (log, records) = world.disk().open_log(LOG).await?;
         let history = Mutex::new(LogHistory::restored(&records, world.wall()));
         let mut states: BTreeMap<String, State> = BTreeMap::new();
-        let (mut format, mut signatures) = (Format::PREVIOUS, SignatureLog::default());
+        let (mut format, mut signatures) = (Format::V2, SignatureLog::default());
         for record in records {
             match agent_core::decode(record)? {
                 (_, Entry::Format(found)) if found > Format::CURRENT => return Err(OpenError::TooNew(found)),
@@ -157,7 +157,7 @@ impl Journal {
 
     /// Whether commands must be signed: from the moment that this process or an earlier one has seen format 3.
     pub(crate) fn requires_signatures(&self) -> bool {
-        *self.cell_format.lock() > Format::PREVIOUS
+        *self.cell_format.lock() >= Format::V3
     }
 
     /// Queues the signatures of a verified command. They share the sync of the next append, so they are durable before the
@@ -312,7 +312,7 @@ impl Journal {
     fn live(&self) -> Option<impl Iterator<Item = Bytes> + Send + use<>> {
         let states = self.states()?;
         let format = *self.format.borrow();
-        let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
+        let mut records = Vec::from_iter((format >= Format::V3).then(|| format_record(format)));
         records.append(&mut self.signatures.lock().take_retained());
         Some(records.into_iter().chain(states.into_iter().flat_map(|(name, state)| {
             state.read(State::live).into_iter().map(move |entry| agent_core::encode(&name, &entry))

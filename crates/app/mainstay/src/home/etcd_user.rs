@@ -14,7 +14,7 @@ pub struct EtcdUser {
 
 impl fmt::Display for EtcdUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.format > Format::PREVIOUS {
+        match self.format >= Format::V3 {
             true => write!(f, "{}-format-{}", self.role, self.format),
             false => write!(f, "{}", self.role),
         }

@@ -114,7 +114,7 @@ impl Home {
             write_private(&home.path("pki/quorum.crt"), quorum.authority.as_bytes())?;
         }
         let role = joined.role.parse().map_err(|error: String| anyhow!(error))?;
-        home.store_quorum_certificate(EtcdUser { role, format: Format::PREVIOUS }, &quorum.certificate)?;
+        home.store_quorum_certificate(EtcdUser { role, format: Format::V2 }, &quorum.certificate)?;
         // One from an earlier join may have expired. The process requests it when it starts.
         let _absent_or_removed = fs::remove_file(home.quorum_client_file(EtcdUser { role, format: Format::CURRENT }));
         home.save()?;
@@ -236,7 +236,7 @@ impl Home {
     /// Whether this member uses etcd with certificates from the control hosts, and has not received the one of `user` yet.
     pub fn lacks_quorum_client(&self, user: EtcdUser) -> bool {
         let has = |user| self.quorum_client_file(user).exists();
-        !self.holds_authority() && has(EtcdUser { format: Format::PREVIOUS, ..user }) && !has(user)
+        !self.holds_authority() && has(EtcdUser { format: Format::V2, ..user }) && !has(user)
     }
 
     /// Whether this member has received an etcd certificate from a CA that no longer issues.

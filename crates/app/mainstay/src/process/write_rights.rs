@@ -24,14 +24,14 @@ pub fn ranges(role: Role, format: Format) -> Vec<KeyRange> {
         Role::Api => all_but(&written_only_by(WrittenBy::Cell)),
         Role::Coordinator => {
             let mut denied = written_only_by(WrittenBy::Api);
-            denied.retain(|table| format > Format::PREVIOUS || !TOKEN_KEY_TABLES.contains(table));
+            denied.retain(|table| format >= Format::V3 || !TOKEN_KEY_TABLES.contains(table));
             all_but(&denied)
         }
         Role::Scheduler | Role::Store | Role::Liveness | Role::Names | Role::Agent | Role::Operator => Vec::new(),
     }
 }
 
-/// The rule of the embedded store's service. It applies once the upgrade is finished, since the previous release had none.
+/// The rule of the embedded store's service. It applies once the upgrade is finished, since release 0.1.0 had none.
 pub fn for_embedded_store(settings: &Arc<Settings>) -> WriteRule {
     let mut rights = Role::ALL.map(|role| (role, ranges(role, Format::CURRENT)));
     for (_, ranges) in rights.iter_mut().filter(|(role, _)| *role == Role::Api) {
@@ -41,8 +41,7 @@ pub fn for_embedded_store(settings: &Arc<Settings>) -> WriteRule {
     }
     let settings = Arc::clone(settings);
     Box::new(move |caller, key| {
-        settings.format() <= Format::PREVIOUS
-            || rights.iter().any(|(role, ranges)| *role == caller && contains(ranges, key))
+        settings.format() < Format::V3 || rights.iter().any(|(role, ranges)| *role == caller && contains(ranges, key))
     })
 }
 

@@ -188,7 +188,7 @@ impl Admitter {
     fn required_after(&self, reader: &Reader<'_>) -> Option<Revision> {
         self.required_after.get().copied().or_else(|| {
             let (format, since) = store_format::mark::level(reader);
-            (format > Format::PREVIOUS).then(|| *self.required_after.get_or_init(|| since))
+            (format >= Format::V3).then(|| *self.required_after.get_or_init(|| since))
         })
     }
 }

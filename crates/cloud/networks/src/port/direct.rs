@@ -13,7 +13,7 @@ use crate::network::Network;
 pub(super) fn check(reader: &Reader<'_>, port: &Port, network: &Network) -> Result<(), NetError> {
     let refusal = if !port.is_direct {
         return Ok(());
-    } else if store_format::mark::level(reader).0 < Format::CURRENT {
+    } else if !store_format::mark::has_format(reader, Format::V3) {
         // Release 0.1.0 would treat it as an ordinary port.
         "is not available during an upgrade. An operator must run `mainstay upgrade finish` first"
     } else if network.provider.is_none() {

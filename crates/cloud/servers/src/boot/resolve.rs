@@ -8,7 +8,9 @@ use images::{DiskFormat, Image, Viewer};
 use keypairs::KeyPair;
 use networks::{PortRequest, Requester, SecurityGroup};
 use placement::quota::EffectiveLimits;
+use proto::release::Format;
 use store::Reader;
+use store_format::mark::has_format;
 
 use super::request::{NewServer, NicRequest};
 use super::{disk_requests, files};
@@ -101,7 +103,7 @@ fn content(
         crate::numa::check(flavor, &properties).map_err(AcceptError::Invalid)?;
         let content = Content {
             traits: needs::traits_by(&properties),
-            hardware: hardware::stored(&properties, &flavor.extra_specs, crate::cpu::has_format_3(reader))
+            hardware: hardware::stored(&properties, &flavor.extra_specs, has_format(reader, Format::V3))
                 .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
                 .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
@@ -148,7 +150,7 @@ pub(crate) fn image(
         )));
     }
     let hardware =
-        hardware::stored(&image.properties, &flavor.extra_specs, crate::cpu::has_format_3(reader)).map_err(invalid)?;
+        hardware::stored(&image.properties, &flavor.extra_specs, has_format(reader, Format::V3)).map_err(invalid)?;
     let hardware = crate::cpu::complete(reader, hardware, flavor).map_err(invalid)?;
     crate::numa::check(flavor, &image.properties).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);

@@ -12,7 +12,7 @@ use crate::{hardware, needs};
 
 /// Completes the content of a new disk: decides an optional Secure Boot for the disk's lifetime, and adds the traits.
 pub(super) fn admit(reader: &Reader<'_>, sources: Sources<'_>, mut content: Content) -> Result<Content, AcceptError> {
-    let is_enabled = || store_format::mark::level(reader).0 > Format::PREVIOUS;
+    let is_enabled = || store_format::mark::has_format(reader, Format::V3);
     if let Some(hardware) = with_optional_secure_boot(sources, &content.hardware)
         && is_enabled()
         && any_node_has(reader, SECURE_BOOT_TRAIT)?

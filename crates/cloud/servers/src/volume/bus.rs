@@ -89,7 +89,7 @@ impl<'a> VolumeSlots<'a> {
     pub(crate) fn of(reader: &Reader<'_>, server: &Server, attached: &'a [Attachment]) -> VolumeSlots<'a> {
         VolumeSlots {
             root: of_root(&server.content.hardware),
-            supports_buses: store_format::mark::level(reader).0 > Format::PREVIOUS,
+            supports_buses: store_format::mark::has_format(reader, Format::V3),
             has_config_drive: server.config_drive,
             attached,
         }

@@ -126,8 +126,7 @@ impl Renewer {
                 Ok(answer) => {
                     let RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate } =
                         answer.into_inner();
-                    let for_quorum =
-                        [(Format::PREVIOUS, &*quorum_certificate), (Format::CURRENT, &*format_3_quorum_certificate)];
+                    let for_quorum = [(Format::V2, &*quorum_certificate), (Format::V3, &*format_3_quorum_certificate)];
                     let member = (self.role, self.name.as_str());
                     match self.home.store_renewed(&self.world, member, certificate, for_quorum) {
                         Ok(fresh) => return Ok(fresh),

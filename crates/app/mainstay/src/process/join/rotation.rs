@@ -17,7 +17,7 @@ pub(super) fn status(
     let damaged = |error| Status::from(rpc::Error::not_now(error));
     let listings = directory.all();
     let known = upgrade::Status::read(reader, &listings).map_err(damaged)?;
-    if known.format < Format::CURRENT {
+    if known.format < Format::V3 {
         return Err(Status::failed_precondition(format!(
             "{kind} cannot be rotated while the previous release may run: run `mainstay upgrade finish` first"
         )));

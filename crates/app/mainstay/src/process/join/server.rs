@@ -210,7 +210,7 @@ impl JoinService for JoinServer {
             driver: cell.driver.as_str().to_owned(),
             store: cell.store.to_string(),
             quorum_authority: self.0.quorum_authority(member.role)?,
-            quorum_certificate: self.0.quorum_certificate(member.role, Format::PREVIOUS, &certificate_request)?,
+            quorum_certificate: self.0.quorum_certificate(member.role, Format::V2, &certificate_request)?,
             server: format!("{}/{}", self.0.own.role, self.0.own.name),
             endpoint: self.0.own.endpoint.clone(),
             now_us: self.0.world.wall().as_micros(),
@@ -229,8 +229,8 @@ impl MembersService for JoinServer {
         self.0.desk.renew(peer.role, &peer.name, read.key_hash()).await.map_err(status)?;
         let identity = self.0.identity(peer.role, &peer.name);
         let certificate = authority.certify(&self.0.world, &identity, &read, LEAF_VALID).map_err(failed)?;
-        let quorum_certificate = self.0.quorum_certificate(peer.role, Format::PREVIOUS, &read)?;
-        let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::CURRENT, &read)?;
+        let quorum_certificate = self.0.quorum_certificate(peer.role, Format::V2, &read)?;
+        let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::V3, &read)?;
         tracing::info!(process = %identity, "a member's certificate was renewed");
         Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate }))
     }

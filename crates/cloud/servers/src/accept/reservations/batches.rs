@@ -72,7 +72,7 @@ pub(super) fn claim(
     }
     let mut record = complete.clone();
     if batch.is_full() {
-        if store_format::mark::level(reader).0 < Format::CURRENT {
+        if !store_format::mark::has_format(reader, Format::V3) {
             return Ok(ClaimOutcome::NeedsFormat);
         }
         let unclaimed: BTreeSet<_> = pending[count..].iter().map(|slot| slot.id).collect();
