@@ -108,18 +108,20 @@ fn content(
                 .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
         };
-        return super::security::admit(reader, (&properties, &flavor.extra_specs), content);
+        return super::security::admit(reader, (&properties, &flavor.extra_specs), None, content);
     }
-    image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
+    image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor, None)
 }
 
 /// The image with this id, for a server of `flavor` with its disk on `bus` (default: the image's bus).
+/// `node` is the server's node, if it has one.
 pub(crate) fn image(
     reader: &Reader<'_>,
     caller: &Caller,
     project: &ProjectId,
     (id, bus): (&str, Option<&str>),
     flavor: &Flavor,
+    node: Option<&str>,
 ) -> Result<Content, AcceptError> {
     let invalid = |text: String| AcceptError::Invalid(text);
     let missing = || invalid(format!("Image {id} could not be found."));
@@ -171,7 +173,7 @@ pub(crate) fn image(
         hardware,
         is_flat: false,
     };
-    super::security::admit(reader, (&image.properties, &flavor.extra_specs), content)
+    super::security::admit(reader, (&image.properties, &flavor.extra_specs), node, content)
 }
 
 fn nics(reader: &Reader<'_>, requester: &Requester, requested: &NicRequest) -> Result<Vec<Nic>, AcceptError> {

@@ -11,11 +11,17 @@ use crate::server::Content;
 use crate::{hardware, needs};
 
 /// Completes the content of a new disk: decides an optional Secure Boot for the disk's lifetime, and adds the traits.
-pub(super) fn admit(reader: &Reader<'_>, sources: Sources<'_>, mut content: Content) -> Result<Content, AcceptError> {
+/// `node` is the server's node, if it has one.
+pub(super) fn admit(
+    reader: &Reader<'_>,
+    sources: Sources<'_>,
+    node: Option<&str>,
+    mut content: Content,
+) -> Result<Content, AcceptError> {
     let is_enabled = || store_format::mark::has_format(reader, Format::V3);
     if let Some(hardware) = with_optional_secure_boot(sources, &content.hardware)
         && is_enabled()
-        && any_node_has(reader, SECURE_BOOT_TRAIT)?
+        && offers_secure_boot(reader, node)?
     {
         content.hardware = hardware;
     }
@@ -32,12 +38,46 @@ pub(super) fn admit(reader: &Reader<'_>, sources: Sources<'_>, mut content: Cont
     Ok(content)
 }
 
-fn any_node_has(reader: &Reader<'_>, name: &str) -> Result<bool, AcceptError> {
+/// Whether `node` supports Secure Boot; without one, whether any node does.
+fn offers_secure_boot(reader: &Reader<'_>, node: Option<&str>) -> Result<bool, AcceptError> {
+    if let Some(node) = node {
+        return Ok(needs::traits_of(reader, node)?.contains(SECURE_BOOT_TRAIT));
+    }
     for found in reader.all::<Node>() {
         let (node, _) = found?;
-        if needs::traits_of(reader, &node.name)?.iter().any(|own| own == name) {
+        if needs::traits_of(reader, &node.name)?.contains(SECURE_BOOT_TRAIT) {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use placement::{Provider, ProviderId};
+    use store::{Record, Txn, View};
+
+    use super::*;
+
+    #[test]
+    fn placed_server_depends_on_its_own_node() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), placement::indexes()).await.unwrap();
+            let mut txn = Txn::new();
+            for (name, traits) in [("plain", Vec::new()), ("secure", vec![SECURE_BOOT_TRAIT.to_owned()])] {
+                let provider = Provider { traits, ..Provider::new(ProviderId::random(&world), name) };
+                let node = Node::new(name, provider.id);
+                txn.create(provider.key(), provider.encode());
+                txn.create(node.key(), node.encode());
+            }
+            view.store().commit(txn).await.unwrap();
+            for (node, expected) in [(None, true), (Some("secure"), true), (Some("plain"), false)] {
+                let offers = view.read(|reader| offers_secure_boot(reader, node).ok()).await.unwrap();
+                assert_eq!(offers, Some(expected), "{node:?}");
+            }
+        });
+    }
 }

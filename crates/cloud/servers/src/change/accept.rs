@@ -180,7 +180,8 @@ fn new_disk(
     rebuild: &Rebuild,
     input: &mut ServerOperation,
 ) -> Result<Option<Content>, AcceptError> {
-    let of = |flavor: &Flavor| resolve::image(reader, caller, &server.project, (&rebuild.image, None), flavor);
+    let node = server.node.as_deref();
+    let of = |flavor: &Flavor| resolve::image(reader, caller, &server.project, (&rebuild.image, None), flavor, node);
     let Some(root) = root_volume(reader, server)? else {
         let content = of(&server.flavor)?;
         check_host(reader, server, &content)?;
@@ -292,5 +293,5 @@ fn rescue_content(
     let image = image.map(str::to_owned).or(own).ok_or_else(unnamed)?;
     // The rescue disk has the size of the image.
     let flavor = Flavor { disk_gib: 0, ..server.flavor.clone() };
-    resolve::image(reader, caller, &server.project, (&image, None), &flavor)
+    resolve::image(reader, caller, &server.project, (&image, None), &flavor, server.node.as_deref())
 }
