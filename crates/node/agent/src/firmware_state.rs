@@ -88,16 +88,18 @@ impl StateSync {
             self.save_unless_refused().await?;
             self.node.firmware_saves.pacing.lock().forget(self.spec.id);
         }
-        // Other reconfigurations do not change the state, and must also succeed if it is too large to be saved.
+        // Other reconfigurations must also succeed if the state is too large to be saved.
         let must_save = is_first_start || matches!(op, Op::Reconfigure(_, DiskChange::Rebuild(_)));
         let stops = matches!(op, Op::Stop(..) | Op::Suspend(_));
-        let resumes = matches!(op, Op::Run(..) | Op::Activate(..) | Op::RollBack(..));
+        // The rollback of a rebuild restores the previous variables.
+        let may_change =
+            matches!(op, Op::Run(..) | Op::Activate(..) | Op::RollBack(..) | Op::Reconfigure(_, DiskChange::Unchanged));
         ops::call(&self.node.config, &self.node.blobs, caller, op).await?;
         if must_save {
             self.save().await?;
         } else if stops {
             self.save_unless_refused().await.inspect_err(|_| changed(&self.node, self.spec.id))?;
-        } else if resumes {
+        } else if may_change {
             changed(&self.node, self.spec.id);
         }
         Ok(())

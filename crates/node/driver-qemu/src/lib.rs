@@ -262,6 +262,10 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn firmware_state(&self, guest: GuestId, key: &str) -> Result<FirmwareState> {
+        // Until its activation, an incoming guest's files may be older than the stored copy.
+        if self.guests.is_incoming(guest)? {
+            return Ok(FirmwareState::default());
+        }
         self.guests.firmware.read(guest, key).await
     }
 

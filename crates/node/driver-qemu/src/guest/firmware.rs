@@ -5,8 +5,14 @@
 //! guests/<id>/firmware/variables.luks   its UEFI variables
 //! guests/<id>/firmware/tpm/             the state directory of its swtpm, owned by the guest's user
 //! guests/<id>/firmware/tpm.lock         locked by its swtpm
+//! guests/<id>/firmware/fingerprint      identifies their key
+//! guests/<id>/firmware/rebuild          the target of its last rebuild
+//! guests/<id>/firmware/previous.luks    its variables before that rebuild
+//! guests/<id>/firmware.<fingerprint>/   the state of a key that the store has lost
 //! ```
 
+mod key_change;
+mod rebuild;
 pub(crate) mod tpm;
 mod variables;
 
@@ -38,6 +44,12 @@ const SECURE_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd";
 /// How often the files of a running guest are checked for changes. Neither QEMU nor swtpm reports them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The file of the variables, in the state directory.
+const VARIABLES: &str = "variables.luks";
+
+/// The inode and the modification time of the variables and of the TPM state, if they exist.
+pub(crate) type Stamps = [Option<(u64, i64, i64)>; 2];
+
 /// The firmware of a node's guests.
 pub(crate) struct NodeFirmware {
     world: World,
@@ -63,7 +75,33 @@ fn state_dir(dir: &GuestDir) -> PathBuf {
 }
 
 fn variables_file(dir: &GuestDir) -> PathBuf {
-    state_dir(dir).join("variables.luks")
+    state_dir(dir).join(VARIABLES)
+}
+
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).context(&format!("cannot read {}", path.display())),
+    }
+}
+
+fn state_files(dir: &GuestDir) -> [PathBuf; 2] {
+    [variables_file(dir), tpm::state_file(&state_dir(dir))]
+}
+
+pub(crate) fn stamps(dir: &GuestDir) -> Stamps {
+    state_files(dir).map(|path| path.symlink_metadata().ok().map(|it| (it.ino(), it.mtime(), it.mtime_nsec())))
+}
+
+/// Removes the parts of a stopped guest's state that were not written since `before`. Its next start restores them from
+/// the stored copy.
+pub(crate) fn discard_unchanged(dir: &GuestDir, before: &Stamps) -> Result<()> {
+    for ((path, now), before) in state_files(dir).iter().zip(stamps(dir)).zip(before) {
+        if now.is_some() && now == *before {
+            remove_synced(path)?;
+        }
+    }
+    Ok(())
 }
 
 fn has_secure_boot() -> bool {
@@ -114,7 +152,7 @@ impl NodeFirmware {
         if wanted.security.tpm.is_some() && !tpm::is_installed() {
             return Err(refused!("a TPM needs the package swtpm, which this node lacks"));
         }
-        std::fs::create_dir_all(state_dir(&dir)).context("cannot create the guest's firmware state")?;
+        key_change::ensure_dir(&state_dir(&dir), &self.key(spec.id)?)?;
         if wanted.firmware == Firmware::Uefi && !variables_file(&dir).exists() {
             let content =
                 if stored.variables.is_empty() { initial_variables(&wanted)? } else { stored.variables.clone() };
@@ -126,18 +164,34 @@ impl NodeFirmware {
         }
     }
 
-    /// Resets the variables for another operating system. The TPM stays: it may have the keys of volumes.
-    pub(crate) async fn reset_variables(&self, spec: &GuestSpec) -> Result<()> {
-        let (file, wanted) = (variables_file(&self.layout.guest(spec.id)), wanted(spec)?);
+    /// Creates the variables for another operating system, without replacing the present ones.
+    pub(crate) async fn stage_variables(&self, spec: &GuestSpec) -> Result<()> {
+        let (file, wanted) = (state_dir(&self.layout.guest(spec.id)).join(rebuild::STAGED), wanted(spec)?);
         if wanted.firmware != Firmware::Uefi || !wanted.security.has_state() {
             return remove_synced(&file);
         }
         variables::write(self, &file, &self.key(spec.id)?, &initial_variables(&wanted)?).await
     }
 
-    /// Reads a guest's state, and makes it durable on this node.
+    /// Replaces the variables with the staged ones. The TPM stays: it may have the keys of volumes.
+    pub(crate) fn commit_variables(&self, spec: &GuestSpec) -> Result<()> {
+        rebuild::commit(&state_dir(&self.layout.guest(spec.id)), &rebuild::target(spec))
+    }
+
+    /// Restores the previous variables, if `spec` rolls back a rebuild.
+    pub(crate) fn roll_back_variables(&self, spec: &GuestSpec) -> Result<()> {
+        if spec.rescue.is_some() {
+            return Ok(());
+        }
+        rebuild::roll_back(&state_dir(&self.layout.guest(spec.id)), &rebuild::target(spec))
+    }
+
+    /// Reads a guest's state, and makes it durable on this node. State that `key` cannot decrypt counts as absent.
     pub(crate) async fn read(&self, guest: GuestId, key: &str) -> Result<FirmwareState> {
         let dir = self.layout.guest(guest);
+        if key_change::has_other_key(&state_dir(&dir), key)? {
+            return Ok(FirmwareState::default());
+        }
         let variables = variables::read(self, &variables_file(&dir), key).await?;
         let tpm = qemu::files::off_thread("read a TPM's state", move || tpm::read_state(&state_dir(&dir))).await?;
         Ok(FirmwareState { variables, tpm })
@@ -206,10 +260,9 @@ async fn watch(
     let mut seen = None;
     loop {
         let is_over = running.upgrade().is_none_or(|running| running.is_over());
-        let stamp = |path: PathBuf| path.symlink_metadata().ok().map(|it| (it.ino(), it.mtime(), it.mtime_nsec()));
-        let stamps = Some([variables_file(&dir), tpm::state_file(&state_dir(&dir))].map(stamp));
-        if let Some(watcher) = watcher().filter(|_| stamps != seen) {
-            seen = stamps;
+        let now = Some(stamps(&dir));
+        if let Some(watcher) = watcher().filter(|_| now != seen) {
+            seen = now;
             watcher.firmware_state_changed(guest);
         }
         if is_over {

@@ -24,7 +24,7 @@ impl Guests {
         // Each rescue begins with a fresh disk.
         remove_synced(&dir.rescue_disk())?;
         match change {
-            DiskChange::Unchanged => Ok(()),
+            DiskChange::Unchanged => self.firmware.roll_back_variables(spec),
             DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), images).await,
             DiskChange::Grow if spec.has_disk() => self.grow_disk(spec).await,
             DiskChange::Revert if dir.pre_resize_disk().exists() => {
@@ -45,14 +45,17 @@ impl Guests {
         if let Some(image) = image {
             self.storage.images.ensure(image, images).await?;
         }
+        self.firmware.stage_variables(spec).await?;
         if let Some(root) = root {
             self.storage.at(&root.location()).remove(root.id).await?;
             self.storage.backend(root).ensure(root, images).await?;
         }
         let dir = self.layout.guest(spec.id);
-        self.firmware.reset_variables(spec).await?;
         // Another OS may need different hardware.
-        [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()].iter().try_for_each(|file| remove_synced(file))
+        for file in [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()] {
+            remove_synced(&file)?;
+        }
+        self.firmware.commit_variables(spec)
     }
 
     async fn grow_disk(&self, spec: &GuestSpec) -> Result<()> {

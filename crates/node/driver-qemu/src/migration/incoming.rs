@@ -21,6 +21,7 @@ use qemu::{CommandError, Context, Cpu, Drive, Result, Running, failed, files, qm
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::guest::firmware;
 use crate::guest::guests::Guests;
 use crate::guest::hardware;
 use crate::guest::hardware::HardwareRecord;
@@ -59,6 +60,9 @@ struct IncomingRecord {
     /// This node's address in the migration network.
     #[serde(default)]
     address: Option<IpAddr>,
+    /// The firmware state that a live migration has created from the stored copy, before the guest's own arrives.
+    #[serde(default)]
+    firmware: firmware::Stamps,
 }
 
 /// The specification that the guest's process runs with.
@@ -68,7 +72,7 @@ pub(crate) fn effective_spec(spec: &GuestSpec) -> Cow<'_, GuestSpec> {
     };
     let transferred = spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
     let volumes = transferred.map(|volume| Volume { encryption: None, ..volume.clone() }).collect();
-    let hardware = crate::guest::firmware::without_state(&spec.hardware);
+    let hardware = firmware::without_state(&spec.hardware);
     let mut receiver =
         GuestSpec { hardware, nics: Vec::new(), vcpus: 1, memory_mib: DISKS_ONLY_MIB, volumes, ..spec.clone() };
     receiver.assignment.numa_nodes.clear();
@@ -106,6 +110,10 @@ impl Guests {
         files::read(&self.layout.guest(guest).join(INCOMING_RECORD))
     }
 
+    pub(crate) fn is_incoming(&self, guest: GuestId) -> Result<bool> {
+        Ok(self.incoming_record(guest)?.is_some())
+    }
+
     pub(crate) fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts> {
         let record = self.incoming_record(guest)?.ok_or_else(|| refused!("the guest has no incoming migration"))?;
         let IncomingRecord { disks, memory, channels, address, .. } = record;
@@ -136,9 +144,10 @@ impl Guests {
             let ciphertext = transferred().filter(|volume| negotiates && volume.encryption.is_some());
             let ciphertext = ciphertext.map(|volume| volume.id.to_string()).collect();
             let hardware = if incoming.power == Power::Off { hardware_of(incoming)? } else { None };
+            let firmware = if is_live { firmware::stamps(&dir) } else { firmware::Stamps::default() };
             files::write(
                 &dir.join(INCOMING_RECORD),
-                &IncomingRecord { disks, memory, hardware, channels, ciphertext, address },
+                &IncomingRecord { disks, memory, hardware, channels, ciphertext, address, firmware },
             )
             .context("cannot record the incoming migration")
         };
@@ -191,6 +200,7 @@ impl Guests {
     pub(crate) async fn activate(self: &Arc<Self>, spec: &GuestSpec, power: Power) -> Result<()> {
         let Some(record) = self.incoming_record(spec.id)? else { return Ok(()) };
         let dir = self.layout.guest(spec.id);
+        let mut is_resumed = false;
         if let Some(running) = self.find_running(spec.id).await? {
             let replaced = spec.volumes.iter().filter(|volume| record.ciphertext.contains(&volume.id.to_string()));
             let replaced: Vec<&Volume> = replaced.collect();
@@ -201,9 +211,14 @@ impl Guests {
             if let Err(error) = &resumed {
                 tracing::warn!(guest = %spec.id, %error, "a migrated guest cannot resume, and is stopped");
             }
-            if power == Power::Off || resumed.is_err() {
+            is_resumed = power != Power::Off && resumed.is_ok();
+            if !is_resumed {
                 running.stop(None).await?;
             }
+        }
+        if !is_resumed {
+            // QEMU writes the migrated variables only when the guest resumes, and the source may have saved newer ones.
+            firmware::discard_unchanged(&dir, &record.firmware)?;
         }
         if power == Power::Off {
             // Without slots, its first start assigns them for all its NICs and volumes.
@@ -242,4 +257,38 @@ async fn resume_incoming(running: &Running, power: Power, replaced: &[&Volume]) 
     running.restore_power(power).await.map_err(cannot)?;
     running.drop_key(CREDENTIALS).await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn guest_that_cannot_resume_discards_firmware_state_that_has_not_arrived() {
+        let state = tempfile::tempdir().unwrap();
+        let world = world::os::OsHost::world(tokio::runtime::Handle::current(), state.path());
+        let guests = Arc::new(crate::tests_support::guests(&world, &state.path().join("node")));
+        let spec = crate::tests_support::spec();
+        let dir = guests.layout.guest(spec.id);
+        let (variables, tpm) = (dir.join("firmware/variables.luks"), dir.join("firmware/tpm/tpm2-00.permall"));
+        std::fs::create_dir_all(dir.join("firmware/tpm")).unwrap();
+        for file in [&variables, &tpm] {
+            files::write_atomic(file, b"stored before the migration").unwrap();
+        }
+        let record = IncomingRecord {
+            disks: 0,
+            memory: 0,
+            hardware: None,
+            channels: 0,
+            ciphertext: Vec::new(),
+            address: None,
+            firmware: firmware::stamps(&dir),
+        };
+        files::write(&dir.join(INCOMING_RECORD), &record).unwrap();
+        files::write_atomic(&tpm, b"migrated").unwrap();
+
+        guests.activate(&spec, Power::Running).await.unwrap();
+        assert!(!variables.exists() && !guests.is_incoming(spec.id).unwrap());
+        assert_eq!(std::fs::read(&tpm).unwrap(), b"migrated");
+    }
 }
