@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn guest_that_cannot_resume_discards_firmware_state_that_has_not_arrived() {
+    async fn failed_resume_discards_stale_firmware_state() {
         let state = tempfile::tempdir().unwrap();
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), state.path());
         let guests = Arc::new(crate::tests_support::guests(&world, &state.path().join("node")));
