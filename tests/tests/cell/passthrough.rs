@@ -85,6 +85,10 @@ fn direct_port_is_bound_to_a_node_with_a_function() {
     let port = direct(&network).is(201).text("/port/id");
     let mut body = admin.server("direct");
     body["server"]["networks"] = json!([{ "port": port }]);
+    let reservation = cell.operator(&["reservation", "create", "--flavor", "m1.tiny", "--count", "1", "--for", "10m"]);
+    let mut reserved = body.clone();
+    reserved["os:scheduler_hints"] = json!({ "reservation": reservation["id"] });
+    assert_refused(admin.post(SERVERS, &reserved), 400, "a reservation holds no virtual functions");
     let server = admin.post(SERVERS, &body).is(202).text("/server/id");
     admin.reaches(&server, "ACTIVE");
     let shown = admin.get(&format!("{PORTS}/{port}")).is(200);

@@ -100,6 +100,9 @@ pub fn validation_error(key: &str, value: &str) -> Option<String> {
     if key.starts_with(RESOURCES) && value.parse::<u64>().is_err() {
         return Some(format!("{key} takes a whole number, not {value:?}"));
     }
+    if let Some(error) = crate::pci::class_error(key, value) {
+        return Some(error);
+    }
     if key.starts_with(TRAIT) && value != "required" && value != "forbidden" {
         return Some(format!("{key} takes 'required' or 'forbidden', not {value:?}"));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use networks::{Network, Port, PortRequest, Provider};
-use node_spec::pci::{Alias, DEVICES_MAX, DirectNic, function_class, port_group};
+use node_spec::pci::{Alias, DEVICES_MAX, DirectNic, FUNCTION_CLASS_PREFIX, function_class, port_group};
 use placement::RequestGroup;
 use placement::catalog::CatalogKind;
 use store::{DecodeError, Reader};
@@ -63,8 +63,36 @@ pub(crate) fn direct_nics(reader: &Reader<'_>, ports: &[Port]) -> Result<Vec<Dir
     ports.iter().filter(|port| port.is_direct).map(nic).collect()
 }
 
-/// Rejects an alias that no node has ever offered, and too many devices.
+/// Why an extra spec is invalid, if it requests devices by their resource class.
+pub(crate) fn class_error(key: &str, value: &str) -> Option<String> {
+    let class = key.strip_prefix("resources:").filter(|_| value.parse::<u64>() != Ok(0))?;
+    let fix = match class.strip_prefix(Alias::CLASS_PREFIX) {
+        Some(alias) => format!("use {ALIAS_KEY}={}:{value}", alias.to_ascii_lowercase()),
+        None if class.starts_with(FUNCTION_CLASS_PREFIX) => "use a port of binding:vnic_type 'direct'".to_owned(),
+        None => return None,
+    };
+    Some(format!("The extra spec {key} would claim a PCI device without attaching it: {fix} instead."))
+}
+
+/// Rejects a flavor that requests devices by their resource class. Release 0.1.0 may have stored one.
+pub(crate) fn check_classes(flavor: &Flavor) -> Result<(), String> {
+    flavor.extra_specs.iter().find_map(|(key, value)| class_error(key, value)).map_or(Ok(()), Err)
+}
+
+/// Rejects a direct port of a server that uses a reservation.
+pub(crate) fn refuse_reservation(reader: &Reader<'_>, nics: &[Nic]) -> Result<(), String> {
+    direct_ports(reader, nics).first().map_or(Ok(()), |port| {
+        Err(format!(
+            "The port {} is of binding:vnic_type 'direct', and a reservation holds no virtual functions. Create the \
+             server without the hint 'reservation'.",
+            port.id
+        ))
+    })
+}
+
+/// Rejects an alias that no node has ever offered, a request by resource class, and too many devices.
 pub fn check(reader: &Reader<'_>, flavor: &Flavor, nics: &[Nic]) -> Result<(), String> {
+    check_classes(flavor)?;
     let groups = [flavor_groups(flavor), port_groups(reader, nics)].concat();
     request_groups::check(reader, &groups)?;
     if groups.len() > DEVICES_MAX {
@@ -99,6 +127,19 @@ pub(crate) fn refuse_hotplug(port: &Port) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn device_is_not_requested_by_its_resource_class() {
+        let check = |key: &str, value: &str| {
+            let extra_specs = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            let result = check_classes(&Flavor { extra_specs, ..Flavor::plain("1", "one", 1, 512, 1) });
+            assert_eq!(result.clone().err(), crate::needs::validation_error(key, value));
+            result
+        };
+        assert!(check("resources:CUSTOM_PCI_GPU", "2").unwrap_err().contains("use pci_passthrough:alias=gpu:2"));
+        assert!(check("resources:CUSTOM_VF_WIRE", "1").unwrap_err().contains("'direct'"));
+        assert!(check("resources:CUSTOM_PCI_GPU", "0").is_ok() && check("resources:CUSTOM_CARD", "1").is_ok());
+    }
 
     #[test]
     fn each_device_of_a_flavor_is_a_request_group() {

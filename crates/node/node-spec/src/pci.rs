@@ -144,9 +144,12 @@ impl fmt::Display for Alias {
     }
 }
 
+/// The prefix of the resource classes of virtual functions.
+pub const FUNCTION_CLASS_PREFIX: &str = "CUSTOM_VF_";
+
 /// The resource class of virtual functions on a physical network. Different networks never share a class.
 pub fn function_class(physical_network: &str) -> String {
-    physical_network.bytes().fold("CUSTOM_VF_".to_owned(), |mut class, byte| {
+    physical_network.bytes().fold(FUNCTION_CLASS_PREFIX.to_owned(), |mut class, byte| {
         if byte.is_ascii_lowercase() || byte.is_ascii_digit() {
             class.push(char::from(byte.to_ascii_uppercase()));
         } else {

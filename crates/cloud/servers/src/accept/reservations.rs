@@ -117,6 +117,7 @@ impl Servers {
         }
         let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
         crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
+        crate::pci::check_classes(&flavor).map_err(AcceptError::Invalid)?;
         let needs = self.view().read(|reader| {
             let mut needs = Needs::with_image(&flavor, &new.traits, &new.hardware);
             needs.groups.extend(crate::request_groups::of_flavor(reader, &flavor));
@@ -345,6 +346,7 @@ pub(crate) fn consume_slot(
     if reservation.project != server.project {
         return Err(not_found(id));
     }
+    crate::pci::refuse_reservation(reader, &server.nics).map_err(AcceptError::Invalid)?;
     let mut at = None;
     for (number, slot) in reservation.slots.iter().enumerate().rev() {
         if slot_matches(reader, *slot, server)? {
