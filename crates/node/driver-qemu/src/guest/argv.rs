@@ -145,7 +145,8 @@ fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLin
     // No listener: authorized clients are passed in through QMP.
     line.pair("-vnc", "none");
     line.pair("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
-    let mut machine = format!("{},usb=off,dump-guest-core=off", recorded.machine);
+    let machine = crate::guest::cpu_layout::machine_for(&recorded.machine, plan.spec.vcpus);
+    let mut machine = format!("{machine},usb=off,dump-guest-core=off");
     machine.push_str(firmware::firmware(plan, line));
     if !wanted.hpet.unwrap_or(!wanted.windows) {
         machine.push_str(",hpet=off");

@@ -12,6 +12,9 @@ use qemu::accel::Accel;
 use qemu::{Result, refused};
 use serde::{Deserialize, Serialize};
 
+/// The first version of q35 with more than 288 vCPUs.
+const LARGE_Q35: &str = "pc-q35-8.1";
+
 /// The values that differ from QEMU's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CpuLayout {
@@ -50,6 +53,16 @@ impl CpuLayout {
             None => Ok(()),
         }
     }
+}
+
+/// The machine type of a guest with `vcpus`: the `recorded` one, unless its version of q35 allows too few. The record
+/// stays, so a reverted resize returns to it, and every node derives the same type for a migration.
+pub(crate) fn machine_for(recorded: &str, vcpus: u32) -> &str {
+    let limit = || {
+        let mut version = recorded.strip_prefix("pc-q35-")?.split('.');
+        Some(q35_vcpus_max(version.next()?.parse().ok()?, version.next()?.parse().ok()?))
+    };
+    if limit().is_some_and(|limit| vcpus > limit) { LARGE_Q35 } else { recorded }
 }
 
 /// The width of this host's physical addresses.
@@ -93,6 +106,21 @@ mod tests {
             assert!(line.contains(expected), "{line}");
         }
         assert_eq!(line.find("-device "), line.find("-device intel-iommu"), "the IOMMU precedes all PCI devices");
+    }
+
+    #[test]
+    fn guest_that_outgrows_its_machine_version_runs_on_a_newer_one() {
+        for (machine, vcpus, expected) in [
+            ("pc-q35-7.2", 288, "pc-q35-7.2,"),
+            ("pc-q35-7.2", 289, "pc-q35-8.1,"),
+            ("pc-q35-10.0", 289, "pc-q35-10.0,"),
+        ] {
+            let spec = GuestSpec { vcpus, ..spec() };
+            let mut recorded = HardwareRecord { machine: machine.into(), ..hardware_record() };
+            let line = argv(&plan(&spec), &mut recorded).join(" ");
+            assert!(line.contains(expected), "{line}");
+            assert_eq!(recorded.machine, machine);
+        }
     }
 
     #[test]
