@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use proto::placement::state::v1 as stored;
 pub use scheduler_core::RequestGroup;
 use scheduler_core::groups::matching;
-use store::{DecodeError, Reader};
+use store::{DecodeError, Reader, Record, Txn};
 
-use crate::claim::{Allocations, Claim, ClaimError, Manifest};
-use crate::provider::{self, Provider, ProviderId, ResourceClass, used_key};
+use crate::claim::{Allocations, Claim, ClaimError, ConsumerId, Manifest, delta};
+use crate::provider::{self, Provider, ProviderId, ResourceClass, generation_key, used_key};
 use crate::tree;
 
 /// The share of a claim that belongs to one request group.
@@ -99,6 +99,42 @@ impl Manifest<'_> {
     }
 }
 
+/// Adds to `txn` the replacement of the groups in the claim of `consumer`. The new ones may use the same providers.
+///
+/// # Errors
+/// If they do not fit.
+pub fn replace(
+    reader: &Reader<'_>,
+    consumer: ConsumerId,
+    groups: &[GroupAllocation],
+    txn: &mut Txn,
+) -> Result<(), ClaimError> {
+    let Some((mut claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(()) };
+    let old = claim.take_groups();
+    let mut differences = BTreeMap::<ProviderId, BTreeMap<&str, i64>>::new();
+    for (group, sign) in old.iter().map(|group| (group, -1_i64)).chain(groups.iter().map(|group| (group, 1))) {
+        for (class, amount) in &group.resources {
+            *differences.entry(group.provider).or_default().entry(class.as_str()).or_default() += sign * delta(*amount);
+        }
+    }
+    for (id, mut classes) in differences {
+        classes.retain(|_, difference| *difference != 0);
+        if classes.is_empty() {
+            continue;
+        }
+        let (provider, provider_revision) = reader.get::<Provider>(&id)?.ok_or(ClaimError::NoProvider(id))?;
+        for (class, difference) in classes {
+            let capacity = (difference > 0)
+                .then(|| Manifest::new(reader).check_capacity(&provider, class, difference.unsigned_abs()));
+            txn.add(used_key(id, class), difference, capacity.transpose()?);
+        }
+        txn.unchanged(provider.key(), provider_revision).add(generation_key(id), 1, None);
+    }
+    let claim = Claim { changes: claim.changes + 1, ..claim }.with_groups(groups.to_vec());
+    txn.replace(claim.key(), revision, claim.encode());
+    Ok(())
+}
+
 /// How many of `most` claims of `groups` fit under `root`, and why one more does not.
 ///
 /// # Errors
@@ -169,11 +205,10 @@ fn shortage(reader: &Reader<'_>, root: ProviderId, group: &RequestGroup) -> Clai
 
 #[cfg(test)]
 mod tests {
-    use store::Record;
     use world::ids::uuid::Uuid;
 
     use super::*;
-    use crate::{ConsumerId, HolderId};
+    use crate::HolderId;
 
     #[test]
     fn groups_are_stored_and_separable() {

@@ -2,11 +2,13 @@
 //!
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
 //! - In a cell that was restored from a backup, the records follow servers and volumes that migrated after that backup. The
-//!   evidence is that one node has the guest or the data, and the node on record does not.
+//!   evidence is that one node has the guest or the data, and the node on record does not. Claims on PCI devices and
+//!   NUMA cells follow the node's log.
 //!
 //! Records are read before the inventories, and each commit requires them to be unchanged and without an operation. So a
 //! difference that an operation causes is never corrected. No data is removed here, and every coordinator may do the same.
 
+mod claims;
 mod follow;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,7 @@ use std::time::Duration;
 use coordinator::record::busy_key;
 use futures_util::StreamExt;
 use nodes::{NodeSessions, SessionId};
+use placement::Node;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::{InventoryGuest, TakeStockRequest};
 use rpc::Peers;
@@ -152,6 +155,10 @@ impl Reconciler {
     ) -> Result<(), DeferReason> {
         self.view.decide(decide).await.map(drop)
     }
+}
+
+fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, DeferReason> {
+    Ok(reader.get::<Node>(&node)?.ok_or_else(|| DeferReason(format!("node {node} has no record")))?.0)
 }
 
 /// The subjects of the operations that can create, migrate or erase the data of `volume`.

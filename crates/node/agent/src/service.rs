@@ -231,7 +231,10 @@ impl AgentService for Agent {
 
     async fn take_stock(&self, request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
         let driver = &self.0.config.driver;
-        let mut inventory = wire::inventory(driver.hypervisor.inventory().await.map_err(driver_status)?);
+        let on_node = driver.hypervisor.inventory().await.map_err(driver_status)?;
+        let mut inventory = wire::inventory(on_node, |guest| {
+            self.0.described(guest).map(|spec| spec.assignment.parts.clone()).unwrap_or_default()
+        });
         for pool in request.into_inner().pools {
             let found = driver.storage.volumes_in(&pool).await;
             inventory.pools.push(wire::pool_inventory(pool, found));

@@ -4,7 +4,7 @@ use agent_core::{Descriptions, GuestStatus, PowerState, RemoteUpdate, StatusRepo
 use bytes::Bytes;
 use driver::{ConsoleType, DriverError, FoundGuest, GroupId, GuestId, Inventory, ObservedState, VolumeId};
 use node_spec::message::{Result, all, bytes, decode_error, id};
-use node_spec::{GroupChange, GroupState, LocationUpdate, VersionedState};
+use node_spec::{GroupChange, GroupState, LocationUpdate, PartClaim, VersionedState};
 use prost::Message;
 use proto::agent::v1 as sent;
 use proto::coordinator::v1::NodePart;
@@ -46,14 +46,15 @@ pub(crate) fn part(part: driver::Part) -> NodePart {
     NodePart { name: part.name, resources: part.resources, traits: part.traits.into_iter().collect() }
 }
 
-pub(crate) fn inventory(inventory: Inventory) -> sent::TakeStockResponse {
+pub(crate) fn inventory(inventory: Inventory, parts_of: impl Fn(GuestId) -> Vec<PartClaim>) -> sent::TakeStockResponse {
     let guest = |found: &FoundGuest| {
         let (state, run) = match found.observed {
             ObservedState::Running(run) => (sent::GuestState::Running, run.0),
             ObservedState::Paused(run) => (sent::GuestState::Paused, run.0),
             ObservedState::Stopped => (sent::GuestState::Stopped, 0),
         };
-        sent::InventoryGuest { guest: bytes(found.guest.as_uuid()), state: state.into(), run }
+        let parts = parts_of(found.guest).into_iter().map(Into::into).collect();
+        sent::InventoryGuest { guest: bytes(found.guest.as_uuid()), state: state.into(), run, parts }
     };
     sent::TakeStockResponse {
         guests: inventory.guests.iter().map(guest).collect(),

@@ -36,18 +36,19 @@ pub struct PartClaim {
 impl Assignment {
     /// Its message; `None` if nothing is assigned.
     pub(crate) fn message(&self) -> Option<message::Assignment> {
-        let claim = |claim: &PartClaim| message::PartClaim {
-            part: claim.part.clone(),
-            group: claim.group.clone(),
-            resources: claim.resources.clone(),
-        };
         (*self != Assignment::default()).then(|| message::Assignment {
-            parts: self.parts.iter().map(claim).collect(),
+            parts: self.parts.iter().cloned().map(Into::into).collect(),
             numa_nodes: self.numa_nodes.iter().map(Into::into).collect(),
             cpu_models: self.cpu_models.clone(),
             cpu_traits: self.cpu_traits.clone(),
             direct_nics: self.direct_nics.iter().map(Into::into).collect(),
         })
+    }
+}
+
+impl From<PartClaim> for message::PartClaim {
+    fn from(claim: PartClaim) -> message::PartClaim {
+        message::PartClaim { part: claim.part, group: claim.group, resources: claim.resources }
     }
 }
 

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use coordinator::STEP_OPS_MAX;
 use coordinator::record::busy_key;
-use placement::{Claim, Node};
+use placement::Node;
 use proto::agent::v1::{GuestState, InventoryGuest};
 use store::{Reader, Record, Revision, Txn};
 use volumes::content::NOT_ON_HOST;
 use volumes::{Attachment, VolumeExport, VolumeRecord, attachment};
 use world::ids::uuid::Uuid;
 
-use super::{DeferReason, Reconciler, require_idle};
+use super::{DeferReason, Reconciler, claims, record_of, require_idle};
 use crate::migration::{BY_STALE_COPY, Migration};
 use crate::server::{Server, VmState};
 
@@ -31,6 +31,8 @@ impl Reconciler {
     /// Updates the records of the servers and volumes on `node` to name it, if their recorded host lacks them.
     pub(super) async fn follow(&self, node: &str) -> Result<(), DeferReason> {
         let first = self.inventory(node).await?;
+        let with_parts: Vec<Uuid> =
+            first.guests.iter().filter(|(_, guest)| !guest.parts.is_empty()).map(|(id, _)| *id).collect();
         let (guests, volumes): (Vec<_>, Vec<_>) =
             (first.guests.into_keys().collect(), first.volumes.into_iter().collect());
         let (found, is_pending) =
@@ -39,6 +41,7 @@ impl Reconciler {
         for (recorded, misplaced) in found {
             result = result.and(self.follow_from(&recorded, node, misplaced).await);
         }
+        result = result.and(self.correct_claims(node, &with_parts).await);
         let is_here =
             |server: Option<(Server, Revision)>| server.is_some_and(|(it, _)| it.node.as_deref() == Some(node));
         let unknown = self.sessions.unknown_guests(node).into_iter().map(|it| it.guest);
@@ -93,7 +96,7 @@ impl Reconciler {
                 let is_last = part.operations() == 0;
                 txn.merge(part).absent(busy.clone());
                 if is_last {
-                    relocate_claim(reader, server, &node, txn)?;
+                    claims::relocate(reader, server, &node, guest, txn)?;
                     let found = Server { node: Some(node.name), updated: now, ..with_reported_state(server, guest) };
                     txn.replace(server.key(), revision, found.encode());
                 } else {
@@ -138,10 +141,6 @@ fn misplaced(
     (found, is_pending)
 }
 
-fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, DeferReason> {
-    Ok(reader.get::<Node>(&node)?.ok_or_else(|| DeferReason(format!("node {node} has no record")))?.0)
-}
-
 /// Corrects the first attachment of `server` that does not match its new host.
 fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
     for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
@@ -164,15 +163,6 @@ fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut 
         }
     }
     Ok(())
-}
-
-fn relocate_claim(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
-    let (claim, _) =
-        reader.get::<Claim>(&server.id.consumer())?.ok_or_else(|| DeferReason("the server has no claim".into()))?;
-    let takes = placement::claim::divide(reader, node.provider, &claim.ungrouped())?;
-    let groups = placement::Manifest::new(reader).select(node.provider, &server.request_groups(reader))?;
-    let claim = Claim { allocations: takes, groups: Vec::new(), ..claim }.with_groups(groups);
-    Ok(placement::claim::relocate(reader, &claim, txn)?)
 }
 
 /// The server with the power state of its guest. Run numbers are per node.
