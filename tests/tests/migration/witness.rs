@@ -34,8 +34,14 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(crate) fn start(admin: &Client, name: &str, more: &[(&str, Value)]) -> Witness {
+        Witness::start_with_load(admin, name, ":", more)
+    }
+
+    /// The same, which also runs the shell command `load` during its first boot.
+    pub(crate) fn start_with_load(admin: &Client, name: &str, load: &str, more: &[(&str, Value)]) -> Witness {
         let mut body = admin.server(name);
-        body["server"]["user_data"] = json!(cell_tests::base64(WITNESS.as_bytes()));
+        let script = format!("{WITNESS}({load}) > /dev/null 2>&1 &\n");
+        body["server"]["user_data"] = json!(cell_tests::base64(script.as_bytes()));
         for (key, value) in more {
             body["server"][key] = value.clone();
         }

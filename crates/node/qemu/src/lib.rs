@@ -2,7 +2,7 @@
 //!
 //! - the process: `launch`, `process`, `cgroup`, `accel` (KVM only when proven) and its `probe`
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
-//! - sequences of commands: `block` with `drive` (pure) and `file_io`, `migration` with `tls`, `cpu`, `console`
+//! - sequences of commands: `block` with `drive` (pure) and `file_io`, `migration` with `tls`, `cpu`, `console`, `resume`
 //! - the node: `host`, `tools`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
@@ -24,6 +24,7 @@ mod monitor;
 mod probe;
 pub mod process;
 pub mod qmp;
+mod resume;
 mod running;
 pub mod stats;
 mod tail;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use driver::Power;
 
 use crate::commands::{
-    AddFd, BlockExportAdd, Capability, Cont, Getfd, MigrateSetCapabilities, MigrateSetLimits, MigrateSetParameters,
+    AddFd, BlockExportAdd, Capability, Getfd, MigrateSetCapabilities, MigrateSetLimits, MigrateSetParameters,
     NbdServerStart, ObjectAdd, ObjectDel, QomList, QueryFdsets, RemoveFd, SocketAddress, Stop,
 };
 use crate::drive::Drive;
@@ -92,7 +92,7 @@ impl Running {
     /// Puts a guest into the target power state after a migration. A guest to be paused runs for a moment, because only
     /// that makes QEMU reactivate its disks.
     pub async fn restore_power(&self, power: Power) -> Result<(), CommandError> {
-        self.execute(Cont).await?;
+        self.resume().await?;
         if power == Power::Paused {
             self.execute(Stop).await?;
         }

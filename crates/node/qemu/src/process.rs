@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -62,6 +62,14 @@ impl Process {
         Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(id, PidfdFlags::empty())?), pid })
     }
 
+    /// A copy of one of its descriptors; `None` if that is closed. Needs the permission to trace it.
+    pub(crate) fn duplicate(&self, number: RawFd) -> std::io::Result<Option<OwnedFd>> {
+        match rustix::process::pidfd_getfd(self.pidfd.as_fd(), number, PidfdGetfdFlags::empty()) {
+            Err(rustix::io::Errno::BADF) => Ok(None),
+            copy => Ok(Some(copy?)),
+        }
+    }
+
     /// Shuts down the process's TCP connections to these peers, and returns their number. Needs the permission to trace it.
     pub(crate) fn disconnect(&self, peers: &[SocketAddr]) -> std::io::Result<usize> {
         let mut closed = 0;
@@ -70,11 +78,7 @@ impl Process {
                 std::fs::read_link(entry.path()).is_ok_and(|to| to.to_string_lossy().starts_with("socket:"));
             let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
             let Some(number) = number.filter(|_| is_socket) else { continue };
-            let socket = match rustix::process::pidfd_getfd(self.pidfd.as_fd(), number, PidfdGetfdFlags::empty()) {
-                // The process has closed it meanwhile.
-                Err(rustix::io::Errno::BADF) => continue,
-                socket => TcpStream::from(socket?),
-            };
+            let Some(socket) = self.duplicate(number)?.map(TcpStream::from) else { continue };
             if socket.peer_addr().is_ok_and(|peer| peers.contains(&peer)) {
                 closed += usize::from(socket.shutdown(Shutdown::Both).is_ok());
             }

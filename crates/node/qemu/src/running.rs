@@ -1,7 +1,7 @@
 //! A running QEMU that the agent manages: its process, its monitor, and where its end is reported.
 
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -63,7 +63,8 @@ pub struct Running {
     pub plugging: tokio::sync::Mutex<()>,
     /// Held while a query for its counters is unanswered.
     pub(crate) measuring: Arc<tokio::sync::Mutex<()>>,
-    process: Process,
+    pub(crate) dir: PathBuf,
+    pub(crate) process: Process,
     phase: parking_lot::Mutex<Phase>,
     over: watch::Receiver<Option<StopCause>>,
 }
@@ -95,10 +96,12 @@ impl Running {
             powered_off: AtomicBool::new(false),
             plugging: tokio::sync::Mutex::default(),
             measuring: Arc::default(),
+            dir: dir.to_owned(),
             process,
             phase: parking_lot::Mutex::new(phase),
             over,
         });
+        running.finish_interrupted_resume();
         let weak = Arc::downgrade(&running);
         world.spawn("guest", async move {
             // This agent does not manage the guest any more: another process may, so nothing is changed.
@@ -140,7 +143,7 @@ impl Running {
         if !paused {
             // It exists only if the guest was paused while out of disk space.
             let _may_not_be_there = self.execute(ChardevRemove { id: PAUSED_MARKER }).await;
-            return self.execute(Cont).await.map(drop).map_err(cannot(Cont::NAME));
+            return self.resume().await.map_err(cannot(Cont::NAME));
         }
         self.execute(Stop).await.map_err(cannot(Stop::NAME))?;
         if self.state().await.map_err(cannot(QueryStatus::NAME))? == RunState::IoError
@@ -230,7 +233,7 @@ impl Running {
         if let Some(bound) = graceful {
             let deadline = self.world.now() + bound;
             // A paused guest cannot handle the power button.
-            let _it_may_have_ended = self.monitor.execute(Cont, COMMAND_TIMEOUT.min(bound)).await;
+            let _it_may_have_ended = self.world.timeout(COMMAND_TIMEOUT.min(bound), self.resume()).await;
             while self.world.now() < deadline {
                 let _it_may_have_ended = self.monitor.execute(SystemPowerdown, COMMAND_TIMEOUT.min(bound)).await;
                 let left = deadline.since(self.world.now());

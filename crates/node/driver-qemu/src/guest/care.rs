@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, VolumeId};
-use qemu::commands::{Cont, QueryBlock, Quit, RunState};
+use qemu::commands::{QueryBlock, Quit, RunState};
 use qemu::{Drive, Event, Running};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -136,7 +136,7 @@ impl Guests {
             self.reports.lock().report_stall(guest, running.run, Stall::Disk, why);
         }
         if is_stalled && self.storage.ensure_free_space(RESUME_FREE_BYTES).unwrap_or(false) {
-            let _retried_soon = running.execute(Cont).await;
+            let _retried_soon = running.resume().await;
         }
         is_stalled.then_some(now)
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use driver::{GuestSpec, OutgoingMigration, VolumeId};
 use node_storage::is_overlay;
 use qemu::commands::{
-    BlockJobCancel, BlockdevAdd, BlockdevMirror, Cont, JobCancel, JobInfo, QueryBlockJobs, QueryJobs, QueryNodeStats,
+    BlockJobCancel, BlockdevAdd, BlockdevMirror, JobCancel, JobInfo, QueryBlockJobs, QueryJobs, QueryNodeStats,
     QueryStatus, Stop, Yank,
 };
 use qemu::{CommandError, Drive, Result, Running, refused};
@@ -162,7 +162,7 @@ async fn start(
             running.execute(BlockdevMirror { device: &branch, filter_node_name: Some(&filter), ..job }).await?;
             ciphertext::redirect(running, Drive(*volume), &filter).await?;
             if was_running {
-                running.execute(Cont).await?;
+                running.resume().await?;
             }
             Ok(())
         }

@@ -18,8 +18,8 @@ use driver::{DriverError, GuestId, GuestSpec, MigrationControl, OutgoingMigratio
 use node_storage::is_overlay;
 use qemu::accel::Accel;
 use qemu::commands::{
-    BlockdevDel, JobDismiss, Migrate, MigrateCancel, MigrateContinue, MigrationStats, QueryMigrate, RunState, Stop,
-    YankMigration, YankType,
+    BlockdevDel, JobDismiss, Migrate, MigrateCancel, MigrateContinue, MigrationStats, QueryMigrate, QueryStatus,
+    RunState, Stop, YankMigration, YankType,
 };
 use qemu::files::{remove_synced, write_atomic};
 use qemu::{CommandError, Context, Result, Running, failed, path_not_utf8, qmp_error, refused, tls};
@@ -306,11 +306,15 @@ impl Guests {
             self.world.sleep(POLL_INTERVAL).await;
         }
         clean_up(&running).await;
+        if power == Power::Running && running.execute(QueryStatus).await.map_err(cannot)?.running {
+            // QEMU may have paused and resumed the guest by itself, and only `Running::resume` repeats a lost interrupt.
+            running.execute(Stop).await.map_err(cannot)?;
+        }
         let state = running.state().await.map_err(cannot)?;
         if state == RunState::Postmigrate || (state == RunState::Paused && power == Power::Running) {
             running.restore_power(power).await.map_err(cannot)?;
         }
-        // In any other state it runs, or is stopped for an unrelated reason.
+        // In any other state it is stopped for an unrelated reason.
         remove_branches(&running).await.map_err(cannot)
     }
 }
