@@ -1,9 +1,9 @@
-//! Secure Boot under KVM. This runs on a host with Debian 12, whose QEMU can still emulate the APIC of a KVM guest.
+//! UEFI guests under KVM. This runs on a host with Debian 12, whose QEMU can still emulate the APIC of a KVM guest.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use cell_tests::{Guests, secure_boot};
+use cell_tests::{Guests, base64, secure_boot, tpm};
 use serde_json::json;
 
 use crate::site::{self, descriptors};
@@ -15,16 +15,20 @@ case "$*" in *pflash*) set -- "$@" -machine kernel-irqchip=off ;; esac
 exec /usr/bin/qemu-system-x86_64 "$@"
 "#;
 
-#[test]
-fn secure_boot_rejects_an_unsigned_kernel() {
-    let mut cell = site::cell(1);
+fn start(nodes: usize) -> Guests {
+    let mut cell = site::cell(nodes);
     let programs = cell.dir().join("bin");
     std::fs::create_dir(&programs).unwrap();
     let qemu = programs.join("qemu-system-x86_64");
     std::fs::write(&qemu, QEMU_WITH_OWN_APIC).unwrap();
     std::fs::set_permissions(qemu, Permissions::from_mode(0o755)).unwrap();
     cell.prepend_path(&programs);
-    let mut guests = Guests::start(cell);
+    Guests::start(cell)
+}
+
+#[test]
+fn secure_boot_rejects_an_unsigned_kernel() {
+    let mut guests = start(1);
     let flavor = site::flavor(&guests, "uefi", 1, &json!({}));
     for (name, line) in [("unsigned", secure_boot::REJECTED), ("signed", secure_boot::ENABLED)] {
         let image = site::image(&guests, name, &json!({ "hw_firmware_type": "uefi", "os_secure_boot": "required" }));
@@ -34,4 +38,26 @@ fn secure_boot_rejects_an_unsigned_kernel() {
         assert_eq!(log.contains("bad shim"), name == "unsigned", "{log}");
         guests.end_empty();
     }
+}
+
+/// Not with the BIOS, which disables a TPM that answers slowly.
+#[test]
+fn tpm_secret_is_unsealed_after_a_live_migration() {
+    let mut guests = start(2);
+    let user_data = base64(tpm::user_data("disk-key").as_bytes());
+    let flavor = site::flavor(&guests, "tpm", 1, &json!({ "hw:tpm_version": "2.0" }));
+    let image = site::image(&guests, "signed", &json!({ "hw_firmware_type": "uefi", "os_secure_boot": "required" }));
+    let (id, _) =
+        site::boot(&mut guests, "sealed", &json!({ "imageRef": image, "flavorRef": flavor, "user_data": user_data }));
+    // The secret, the boot id and a count.
+    let report = |log: &str| Some(tpm::last_report(log)?.rsplit_once(' ')?).map(|(a, b)| (a.to_owned(), b.to_owned()));
+    let (before, _) = site::console(&guests, &id, report);
+    assert!(before.starts_with("disk-key "), "{before}");
+
+    site::migrate_live(&guests, &id);
+    assert_eq!(descriptors(&guests, &id, "kvm-vcpu:"), 1);
+    let (_, count) = site::console(&guests, &id, report);
+    let (after, _) = site::console(&guests, &id, |log| report(log).filter(|(_, later)| *later != count));
+    assert_eq!(after, before);
+    guests.end_empty();
 }

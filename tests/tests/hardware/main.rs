@@ -6,4 +6,3 @@ mod dedicated;
 mod kvm;
 mod passthrough;
 mod site;
-mod tpm;
