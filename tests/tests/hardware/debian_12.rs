@@ -18,10 +18,10 @@ exec /usr/bin/qemu-system-x86_64 "$@"
 fn start(nodes: usize) -> Guests {
     let mut cell = site::cell(nodes);
     let programs = cell.dir().join("bin");
-    std::fs::create_dir(&programs).unwrap();
+    std::fs::create_dir(&programs).expect("the cell's directory is writable");
     let qemu = programs.join("qemu-system-x86_64");
-    std::fs::write(&qemu, QEMU_WITH_OWN_APIC).unwrap();
-    std::fs::set_permissions(qemu, Permissions::from_mode(0o755)).unwrap();
+    std::fs::write(&qemu, QEMU_WITH_OWN_APIC).expect("the new directory is writable");
+    std::fs::set_permissions(qemu, Permissions::from_mode(0o755)).expect("the file exists");
     cell.prepend_path(&programs);
     Guests::start(cell)
 }
