@@ -81,10 +81,14 @@ pub(crate) fn idle(guests: &Guests, id: &str) -> Value {
 /// Migrates a running server to another node.
 pub(crate) fn migrate_live(guests: &Guests, id: &str) {
     let before = idle(guests, id)["OS-EXT-SRV-ATTR:host"].clone();
+    let source = guests.machine.processes().remove(id).unwrap_or_default();
     guests.admin.server_action(id, &json!({ "os-migrateLive": { "host": null, "block_migration": "auto" } })).is(202);
     let after = idle(guests, id);
     assert_eq!(after["status"], "ACTIVE", "{after}");
     assert_ne!(after["OS-EXT-SRV-ATTR:host"], before, "{}", guests.cell.operator_text(&["trace", id]).1);
+    until("the source's processes have ended", WITHIN, || {
+        source.iter().find(|pid| !cell_tests::has_ended(**pid)).map_or(Ok(()), |pid| Err(pid.to_string()))
+    });
 }
 
 /// The number of descriptors of a guest's processes whose target contains `text`.
