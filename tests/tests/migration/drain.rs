@@ -44,15 +44,17 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
     let data =
         Command::new("qemu-io").args(["-c", "write -P 0x5a 1500M 64M"]).arg(file_on(&rig, &n1, &detached)).output();
     assert!(data.expect("qemu-io").status.success());
+    let save = |rig: &Rig, volume: &String| {
+        std::fs::copy(file_on(rig, &n1, volume), dir.path().join(volume)).expect("it is on the first host");
+    };
+    // With its snapshot, the volume becomes several files.
+    [&detached, &encrypted].into_iter().for_each(|volume| save(&rig, volume));
     let snapshot = storage.snapshot(&detached);
+    std::fs::hard_link(dir.path().join(&detached), dir.path().join(&snapshot)).expect("both have the same content");
     storage.attach(&b, &exported);
     storage.attach(&a, &carried);
     tenant.wait_report(&a, "sectors: 2097152");
     tenant.wait_report(&b, "last: b ");
-    let save = |rig: &Rig, volume: &String| {
-        std::fs::copy(file_on(rig, &n1, volume), dir.path().join(volume)).expect("it is on the first host");
-    };
-    [&detached, &encrypted, &snapshot].into_iter().for_each(|volume| save(&rig, volume));
 
     let drain = ["node", "drain", &n1.name()];
     let output = rig.stdout_of(&control, &drain);

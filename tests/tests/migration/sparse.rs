@@ -1,4 +1,4 @@
-//! Large volumes with little data, plain and encrypted, stay sparse when their server migrates.
+//! Large volumes with little data, plain and encrypted, stay sparse and keep the data of all their layers when their server migrates.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -12,7 +12,8 @@ use crate::witness::Witness;
 const GIB: u64 = 10 << 10;
 const WITHIN: Duration = Duration::from_secs(200);
 
-/// At 5 TiB of each volume, the guest checks its previous count and writes the next one.
+/// At 5 TiB of each volume, the guest checks its previous count and writes the next one. It writes a marker at 4 GiB only
+/// once, so that one ends up in a lower layer.
 const COUNTER: &str = r#"#!/bin/sh
 cat > /var/counter <<'SCRIPT'
 until [ -b /dev/vdb ] && [ -b /dev/vdc ]; do sleep 1; done
@@ -21,6 +22,8 @@ while sleep 1; do
   n=$(cat /var/n 2> /dev/null || echo 0); state=equal
   for disk in vdb vdc; do
     echo 3 > /proc/sys/vm/drop_caches
+    [ $n = 0 ] && echo marker | dd of=/dev/$disk bs=4096 seek=1048576 conv=sync,fsync 2> /dev/null
+    [ "$(dd if=/dev/$disk bs=4096 skip=1048576 count=1 2> /dev/null | head -n 1)" = marker ] || touch /var/lost
     found=$(dd if=/dev/$disk bs=4096 skip=$at count=1 2> /dev/null | head -n 1)
     [ $n = 0 ] || [ "$found" = "count $n" ] || [ "$found" = "count $((n + 1))" ] || touch /var/lost
     echo "count $((n + 1))" | dd of=/dev/$disk bs=4096 seek=$at conv=sync,fsync 2> /dev/null
@@ -76,6 +79,17 @@ fn large_volumes_arrive_sparse_and_equal() {
 
     let live = json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } });
     for (action, status) in [(live, "ACTIVE"), (json!({ "migrate": null }), "VERIFY_RESIZE")] {
+        for volume in &volumes {
+            storage.delete("snapshot", &storage.snapshot(volume));
+        }
+        if status == "ACTIVE" {
+            // The next QEMU starts with the layers, and then gets another one.
+            it.run_action(&json!({ "reboot": { "type": "HARD" } }), "ACTIVE");
+            assert_equal(&it);
+            for volume in &volumes {
+                storage.delete("snapshot", &storage.snapshot(volume));
+            }
+        }
         let source = it.host();
         it.run_action(&action, status);
         assert_ne!(it.host(), source);

@@ -26,7 +26,9 @@ pub(super) async fn measure(
 ) -> anyhow::Result<Vec<Row>> {
     server.attach(volume).await?;
     server.wait_for_output("bench: filled.").await?;
-    let (mut took, mut stalls, mut usual, mut bare) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    // With its first snapshot, the volume becomes several files.
+    let bare = (0..ROUNDS).map(|_| copy(file, &dir.join("copy"))).collect::<anyhow::Result<Vec<_>>>()?;
+    let (mut took, mut stalls, mut usual) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         rustix::fs::sync();
         let before = writes(server).await?.len();
@@ -36,7 +38,6 @@ pub(super) async fn measure(
         took.push(server.snapshot(volume).await?);
         tokio::time::sleep(UNDISTURBED / 6).await;
         stalls.push(longest_pause(&writes(server).await?[undisturbed.len() - 1..]));
-        bare.push(copy(file, &dir.join("copy"))?);
     }
     let upload = json!({ "os-volume_upload_image": { "image_name": "large", "disk_format": "qcow2", "force": true } });
     let image = server.ask(Method::POST, &format!("/volume/v3/volumes/{volume}/action"), &upload).await?;

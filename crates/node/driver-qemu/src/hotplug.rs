@@ -1,5 +1,8 @@
 //! Attaching and detaching volumes and NICs, also while a guest runs.
 
+pub(crate) mod holders;
+#[cfg(test)]
+mod nfs_tests;
 mod nics;
 mod ownership;
 mod volumes;

@@ -6,6 +6,7 @@
 //! guests/<id>/disk.qcow2     its disk, an overlay on the image
 //! guests/<id>/earlier.qcow2  its disk before a resize, until that is confirmed or reverted
 //! guests/<id>/rescue.qcow2   its boot disk during a rescue
+//! guests/<id>/swap.qcow2     its swap disk; ephemeral0.qcow2 and so on: its ephemeral disks
 //! guests/<id>/memory         its memory while it is suspended
 //! guests/<id>/arriving.json  the ports of an incoming migration; sent: the epoch of an outgoing one; tls/: their key
 //! guests/<id>/config.iso     its config drive
@@ -13,6 +14,7 @@
 //! guests/<id>/nvram.fd       its UEFI variables
 //! guests/<id>/firmware/      with a TPM or Secure Boot: its encrypted variables and TPM state
 //! guests/<id>/pinning.json   its dedicated CPUs
+//! guests/<id>/quiesce.json   its recent quiesces, and whether one may have left it frozen or paused
 //! guests/<id>/lock           locked by each of its processes
 //! guests/<id>/monitor        its QMP socket
 //! guests/<id>/console.log    its serial output; older output is in console.log.1
@@ -66,9 +68,8 @@ impl Layout {
     pub(crate) fn has_disk(&self, id: GuestId) -> bool {
         let guest = self.guest(id);
         let root = || guest.record().ok().flatten()?.root?.parse().ok();
-        let has = |volume| {
-            self.storage.volume_disk(volume).exists() || matches!(self.storage.recorded_epoch(volume), Ok(Some(_)))
-        };
+        let has =
+            |volume| self.storage.has_volume(volume) || matches!(self.storage.recorded_epoch(volume), Ok(Some(_)));
         guest.disk().exists() || root().is_some_and(has)
     }
 

@@ -8,7 +8,8 @@
 //! - `guest`: records, command line, start, supervision, self-check, resource use; `layout` lists the files
 //! - `hotplug`: volumes and NICs
 //! - `migration`: the source and the destination
-//! - `console`: the serial log, interactive consoles, the guest agent
+//! - `console`: the serial log, interactive consoles, passwords; `agent_channel`: the guest agent
+//! - `quiesce`: freezing and pausing a guest while its disks are copied
 //! - `net`: the node's networks, or user-mode networking
 //! - `dedicated`: dedicated CPUs, huge pages and NUMA nodes
 //! - features of guests, for placement: `features`
@@ -16,6 +17,7 @@
 //!
 //! Out of scope: the process and QMP ([`qemu`]), volume data ([`node_storage`]), and deciding which guests run where.
 
+mod agent_channel;
 mod console;
 mod dedicated;
 mod features;
@@ -24,6 +26,7 @@ mod hotplug;
 mod layout;
 mod migration;
 mod net;
+mod quiesce;
 mod share;
 #[cfg(test)]
 mod tests_support;
@@ -34,14 +37,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use driver::FirmwareState;
 use driver::stats::{GuestStats, NodeStats};
+use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
 use driver::{
     Capacity, ConsoleSession, ConsoleType, Diagnostics, DiskChange, Driver, FoundGuest, GuestId, GuestSpec, GuestStart,
     Hypervisor, ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power,
     Progress, Run, Storage, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
-use node_storage::{Ceph, check_exported};
+use node_storage::Ceph;
 use qemu::accel::Acceleration;
 use qemu::files::remove_synced;
 use qemu::tools::Tools;
@@ -54,6 +57,7 @@ pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use guest::diagnostics::stored_starts;
 pub use guest::io::support::IoSupport;
 pub use migration::policy::{MigrationNetwork, MigrationSettings};
+pub use quiesce::watchdog::{WatchdogCommand, run_quiesce_watchdog};
 pub use share::Share;
 
 /// The networking mode of guests.
@@ -125,11 +129,19 @@ impl QemuDriver {
         Ok(QemuDriver { guests: Arc::new(guests) })
     }
 
-    /// Gives guests the node's [`MITIGATION_FLAGS`] if `condition` holds when they boot. It must not hold while the previous
-    /// release may still run or receive them.
+    /// Gives guests the node's [`MITIGATION_FLAGS`] if `condition` holds when they boot, and lets volumes share layers. It must not
+    /// hold while the previous release may still run or receive them.
     pub fn enable_cpu_flags_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
-        self.guests.cpu_flags.enable_when(condition);
+        let condition = Arc::new(condition);
+        let for_layers = Arc::clone(&condition);
+        self.guests.storage.layers.enable_when(move || for_layers());
+        self.guests.cpu_flags.enable_when(move || condition());
         self.guests.offer_best_cpu_model();
+    }
+
+    /// Sets the command of the process that releases a quiesced guest if this one dies. Without it, only the next agent does.
+    pub fn set_quiesce_watchdog(&self, command: WatchdogCommand) {
+        self.guests.quiesces.watchdog.get_or_init(|| command);
     }
 
     /// The fast I/O paths of this node; `None` while its QEMU does not run.
@@ -140,6 +152,16 @@ impl QemuDriver {
     /// Makes migrations call `settings` whenever they need a current value.
     pub fn follow_migration_settings(&self, settings: impl Fn() -> MigrationSettings + Send + Sync + 'static) {
         self.guests.outgoing.follow(settings);
+    }
+
+    /// Uses these pools from now on, and reports their state in the node's facts.
+    pub fn set_pools(&self, config: node_storage::PoolConfig) {
+        let (storage, guests) = (&self.guests.storage, Arc::downgrade(&self.guests));
+        storage.pools.configure(config, storage.ceph.as_ref(), move || {
+            if let Some(watcher) = guests.upgrade().and_then(|guests| guests.reports.lock().watcher.clone()) {
+                watcher.changed();
+            }
+        });
     }
 
     /// This driver and its networking, as the agent uses them.
@@ -223,6 +245,7 @@ impl Hypervisor for QemuDriver {
         self.guests.net.watch(&watcher);
         self.guests.reports.lock().watch(watcher);
         self.guests.storage.exports.resume_exports();
+        hotplug::holders::start_merges(&self.guests);
     }
 
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
@@ -270,7 +293,9 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<()> {
-        remove_synced(&self.guests.layout.guest(guest).pre_resize_disk())
+        let dir = self.guests.layout.guest(guest);
+        guest::local_disks::LocalDisks { storage: &self.guests.storage, dir: &dir }.confirm()?;
+        remove_synced(&dir.pre_resize_disk())
     }
 
     async fn hardware(&self, guest: GuestId) -> Result<String> {
@@ -299,6 +324,14 @@ impl Hypervisor for QemuDriver {
 
     async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<()> {
         self.guests.set_password(guest, user, password).await
+    }
+
+    async fn quiesce(&self, guest: GuestId, request: Quiesce) -> Result<()> {
+        self.guests.quiesces.begin(guest, self.guests.find_running(guest).await?, request).await
+    }
+
+    async fn unquiesce(&self, guest: GuestId, id: QuiesceId) -> Result<bool> {
+        Ok(self.guests.quiesces.end(guest, self.guests.find_running(guest).await?, id).await)
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<()> {
@@ -337,6 +370,9 @@ impl Hypervisor for QemuDriver {
 #[async_trait]
 impl Storage for QemuDriver {
     async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>> {
+        if driver::pool::is_nfs(pool) {
+            return self.guests.storage.pools.nfs_volumes(pool).await;
+        }
         self.guests.storage.ceph()?.volumes(pool).await
     }
 
@@ -355,8 +391,7 @@ impl Storage for QemuDriver {
         format: ImageFormat,
         into: &Path,
     ) -> Result<()> {
-        self.guests.storage.at(volume).export(self.guests.writer(guest), volume.volume, format, into).await?;
-        check_exported(into)
+        self.guests.storage.at(volume).export(self.guests.writer(guest), volume.volume, format, into).await
     }
 
     async fn export_unallocated(
@@ -373,6 +408,18 @@ impl Storage for QemuDriver {
         self.guests.storage.keys.insert(volume, key)
     }
 
+    async fn ensure_captured(&self, guest: Option<GuestId>, volume: &VolumeLocation, capture: CaptureId) -> Result<()> {
+        self.guests.storage.at(volume).capture(self.guests.writer(guest), volume.volume, capture).await
+    }
+
+    async fn ensure_backed_up(&self, job: &BackupJob, store: &dyn PackStore) -> Result<()> {
+        self.guests.storage.back_up(job, store).await
+    }
+
+    async fn retain_capture(&self, volume: &VolumeLocation, capture: Option<CaptureId>) -> Result<()> {
+        self.guests.storage.at(volume).retain_captures(volume.volume, capture.as_slice()).await
+    }
+
     async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<()> {
         self.guests.storage.exports.set_nbd_export(volume, export).await
     }
@@ -382,6 +429,7 @@ impl Storage for QemuDriver {
     }
 
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<()> {
+        self.guests.storage.backups.stop_readers(volume.volume).await;
         self.guests.storage.at(volume).remove(volume.volume).await
     }
 }

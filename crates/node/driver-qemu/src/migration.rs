@@ -2,6 +2,7 @@
 
 mod address;
 mod ciphertext;
+mod files;
 pub(crate) mod incoming;
 mod mirror;
 pub(crate) mod outgoing;

@@ -1,17 +1,21 @@
 //! The operations on a volume's data, and the choice of the backend that implements them.
 
+mod image_layer;
 mod local;
 mod nbd;
+mod nfs;
 mod rbd;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{Exporter, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::pool::is_nfs;
+use driver::{CaptureId, Exporter, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
 use futures_util::future::BoxFuture;
 use qemu::{Drive, Result, Running, VolumeData};
 
+use crate::capture::Captured;
 use crate::qemu_img::lost;
 use crate::remote_volume::{RemoteLocation, RemoteVolume};
 use crate::storage::NodeStorage;
@@ -30,6 +34,12 @@ pub trait Backend: Send + Sync {
 
     /// Opens the data for a QEMU that runs as `user`.
     fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData>;
+
+    /// Whether the opened file is on NFS. Its users then run in [`crate::blocking`], and QEMU bypasses the page cache, which
+    /// would be stale after a migration.
+    fn is_on_nfs(&self) -> bool {
+        false
+    }
 
     /// Extends a volume that no local guest uses to at least this size.
     async fn grow(&self, volume: VolumeId, gib: u64) -> Result<()>;
@@ -51,6 +61,21 @@ pub trait Backend: Send + Sync {
     /// Writes a point-in-time copy to `into`, for upload as an image.
     async fn export(&self, _: Writer<'_>, volume: VolumeId, _: ImageFormat, _into: &Path) -> Result<()> {
         Err(lost(volume))
+    }
+
+    /// Takes a durable, immutable, point-in-time capture of the stored bytes, unless one with this id exists.
+    async fn capture(&self, _: Writer<'_>, volume: VolumeId, _: CaptureId) -> Result<()> {
+        Err(lost(volume))
+    }
+
+    /// Opens a capture for reading, with the changes since an earlier one. It and the reading overlap any other call.
+    async fn open_capture(&self, volume: VolumeId, _: CaptureId, _since: Option<CaptureId>) -> Result<Captured> {
+        Err(lost(volume))
+    }
+
+    /// Deletes the captures of a volume, except those in `keep`. It overlaps any other call.
+    async fn retain_captures(&self, _: VolumeId, _keep: &[CaptureId]) -> Result<()> {
+        Ok(())
     }
 
     /// Removes the data, damaged or not, unless a local guest has it open.
@@ -124,7 +149,8 @@ impl NodeStorage {
             return Box::new(local::Local { storage: self });
         };
         match location {
-            RemoteLocation::Pool(pool) => Box::new(rbd::Rbd { storage: self, pool, attachment_epoch }),
+            RemoteLocation::Pool(pool) if is_nfs(&pool) => Box::new(nfs::Nfs { storage: self, pool, attachment_epoch }),
+            RemoteLocation::Pool(pool) => Box::new(rbd::Rbd::new(self, pool, attachment_epoch)),
             RemoteLocation::Export { node, host, port, key } => {
                 Box::new(nbd::Nbd { storage: self, exporter: Exporter { node, host, port, key } })
             }

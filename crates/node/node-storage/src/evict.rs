@@ -31,6 +31,7 @@ impl NodeStorage {
                 continue;
             }
             files.iter().try_for_each(std::fs::remove_file).map_err(cannot)?;
+            self.layers.wake();
             tracing::info!(image, "removed an unused image from the node's cache: its disk is full");
             if has_space().map_err(cannot)? {
                 return Ok(true);

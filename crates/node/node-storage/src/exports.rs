@@ -9,7 +9,6 @@
 //! node cannot write any more, regardless of its state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -20,19 +19,19 @@ use qemu::accel::Accel;
 use qemu::commands::{BlockExportDel, QueryBlockExports};
 use qemu::tools::Tools;
 use qemu::{
-    AttachOptions, Cgroups, Context, Drive, EXPORT_NAME, Launch, Limits, Phase, Process, Result, Running, VolumeData,
-    bind_monitor, failed, io_error, log_pipe, process, qmp_error, refused, spawn_error, tls,
+    AttachOptions, Cgroups, Context, Drive, EXPORT_NAME, Launch, Limits, Phase, Process, Result, Running, bind_monitor,
+    failed, io_error, log_pipe, process, qmp_error, refused, spawn_error, tls,
 };
 use world::World;
 
+use crate::layers::Layers;
 use crate::layout::{ExportRecord, Layout};
-use crate::qemu_img::QemuImg;
 
 /// The uids of these processes: no account or guest uses this range.
 const USERS_FIRST: u32 = 2_100_000_000;
 const USERS: u64 = 40_000_000;
-/// MiB for I/O buffers.
-const MEMORY_MIB: u64 = 256;
+/// MiB for I/O buffers, and for the L2 caches of all layers.
+const MEMORY_MIB: u64 = 640;
 /// The backoff before a failed export is retried.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
@@ -51,6 +50,7 @@ const PORTS: std::ops::Range<u16> = 10809..14809;
 pub struct Exports {
     world: World,
     layout: Layout,
+    layers: Arc<Layers>,
     tools: Tools,
     cgroups: Cgroups,
     root: bool,
@@ -63,10 +63,18 @@ pub struct Exports {
 }
 
 impl Exports {
-    pub(crate) fn new(world: &World, layout: &Layout, tools: &Tools, cgroups: &Cgroups, root: bool) -> Exports {
+    pub(crate) fn new(
+        world: &World,
+        layout: &Layout,
+        layers: &Arc<Layers>,
+        tools: &Tools,
+        cgroups: &Cgroups,
+        root: bool,
+    ) -> Exports {
         let (world, layout, tools, cgroups) = (world.clone(), layout.clone(), tools.clone(), cgroups.clone());
         let (exporters, supervised_exports, export_lock) = <_>::default();
-        Exports { world, layout, tools, cgroups, root, exporters, supervised_exports, export_lock }
+        let layers = Arc::clone(layers);
+        Exports { world, layout, layers, tools, cgroups, root, exporters, supervised_exports, export_lock }
     }
 
     /// Starts, retains or ends the export of a volume, unless a later attachment owns it.
@@ -84,7 +92,7 @@ impl Exports {
             Some(previous) if previous.key == *key => previous,
             Some(_) | None => {
                 self.end_export(volume).await?;
-                QemuImg::of(&self.tools).check_file(&self.layout.volume_disk(volume), volume).await?;
+                self.layers.check(volume).await?;
                 let port = free_port()?;
                 let record = ExportRecord {
                     attachment_epoch: export.attachment_epoch,
@@ -133,7 +141,8 @@ impl Exports {
 
     /// Extends an exported volume. The guest's QEMU sees the new size when it reconnects.
     pub(crate) async fn grow_exported(&self, exporter: &Running, volume: VolumeId, bytes: u64) -> Result<()> {
-        let drive = Drive(volume);
+        let (drive, _lock) = (Drive(volume), exporter.plugging.lock().await);
+        self.layers.settle(volume, exporter).await?;
         let (_, now) = exporter.size(drive).await?;
         if now < bytes {
             let cannot = |error| qmp_error("cannot extend the volume", error);
@@ -233,9 +242,7 @@ impl Exports {
         let running = self.start_exporter(volume).await?;
         let ready = async {
             running.wait_until_up().await?;
-            let file = File::options().read(true).write(true).open(self.layout.volume_disk(volume));
-            let file = file.context("cannot open the volume")?;
-            running.open(Drive(volume), VolumeData::File(file), AttachOptions::default()).await?;
+            running.open(Drive(volume), self.layers.open(volume)?, AttachOptions::default()).await?;
             self.listen_for(&running, volume, record).await?;
             self.add_block_export(&running, volume).await
         };
@@ -255,7 +262,8 @@ impl Exports {
     }
 
     async fn add_block_export(&self, running: &Running, volume: VolumeId) -> Result<()> {
-        let done = running.add_nbd_export(EXPORT, &Drive(volume).top(), EXPORT_NAME).await;
+        let (node, _) = running.stored(Drive(volume)).await?;
+        let done = running.add_nbd_export(EXPORT, &node, EXPORT_NAME).await;
         done.context("cannot serve the volume")
     }
 

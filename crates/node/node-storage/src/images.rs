@@ -46,6 +46,27 @@ impl FileStamp {
     }
 }
 
+/// Stores the attributes of a verified file beside it.
+pub(crate) fn record_attributes(path: &Path) -> std::io::Result<()> {
+    let stamp = serde_json::to_vec(&FileStamp::of(path)?).expect("three numbers serialize to JSON");
+    write_atomic(&path.with_extension("seen"), &stamp)
+}
+
+/// Whether a file exists, and has the attributes that were stored.
+pub(crate) fn is_unchanged(path: &Path) -> bool {
+    let recorded: Option<FileStamp> =
+        std::fs::read(path.with_extension("seen")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    recorded.is_some() && FileStamp::of(path).ok() == recorded
+}
+
+/// Refuses a hash that is not safe as a file name.
+pub(crate) fn check_hash(image: &ImageRef) -> Result<()> {
+    if image.sha256.len() != 64 || !image.sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+        return Err(refused!("{:?} is not the hash of an image", image.sha256));
+    }
+    Ok(())
+}
+
 /// The cache of one node.
 pub struct Images {
     layout: Layout,
@@ -67,11 +88,11 @@ impl Images {
 
     /// The verified file of `image`, fetched if it is not there.
     pub async fn ensure(&self, image: &ImageRef, source: &dyn ImageSource) -> Result<PathBuf> {
-        if image.sha256.len() != 64 || !image.sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-            return Err(refused!("{:?} is not the hash of an image", image.sha256));
+        check_hash(image)?;
+        if image.is_streamed_backup() {
+            return Err(refused!("a backup can only be restored to a volume"));
         }
-        let lock = Arc::clone(self.fetches.lock().entry(image.sha256.clone()).or_default());
-        let _lock = lock.lock().await;
+        let _lock = self.lock(&image.sha256).await;
         let path = self.layout.base(image);
         if self.intact(&path, image) {
             return Ok(path);
@@ -85,6 +106,12 @@ impl Images {
         result.map(|()| path)
     }
 
+    /// Locks the cache's entry with this name.
+    pub(crate) async fn lock(&self, name: &str) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = Arc::clone(self.fetches.lock().entry(name.to_owned()).or_default());
+        lock.lock_owned().await
+    }
+
     /// Locks the image with this hash against being fetched or used, unless it is locked already.
     pub fn try_lock(&self, sha256: &str) -> Option<tokio::sync::OwnedMutexGuard<()>> {
         let lock = Arc::clone(self.fetches.lock().entry(sha256.to_owned()).or_default());
@@ -92,11 +119,8 @@ impl Images {
     }
 
     fn intact(&self, path: &Path, image: &ImageRef) -> bool {
-        let recorded: Option<FileStamp> =
-            std::fs::read(path.with_extension("seen")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let now = FileStamp::of(path).ok();
         let whole = |stamp: FileStamp| needs_conversion(image) || stamp.bytes == image.size_bytes;
-        let intact = now.is_some() && now == recorded && now.is_some_and(whole);
+        let intact = is_unchanged(path) && FileStamp::of(path).is_ok_and(whole);
         if path.exists() && !intact {
             tracing::warn!(
                 image = image.sha256,
@@ -159,8 +183,7 @@ impl Images {
         self.img.check_image(part, image).await?;
         let keep = |error: std::io::Error| io_error("cannot store the image", &error);
         rename_synced(part, path).map_err(keep)?;
-        let stamp = serde_json::to_vec(&FileStamp::of(path).map_err(keep)?).expect("three numbers serialize to JSON");
-        write_atomic(&path.with_extension("seen"), &stamp).map_err(keep)
+        record_attributes(path).map_err(keep)
     }
 }
 
@@ -176,7 +199,12 @@ fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result
     let (from, fresh) = (File::open(from).map_err(cannot)?, File::create(into).map_err(cannot)?);
     let max_bytes = match image.format {
         ImageFormat::Raw | ImageFormat::Iso => image.virtual_size_bytes,
-        ImageFormat::Qcow2 | ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => u64::MAX,
+        ImageFormat::Qcow2
+        | ImageFormat::Vmdk
+        | ImageFormat::Vhd
+        | ImageFormat::Vhdx
+        | ImageFormat::Vdi
+        | ImageFormat::Backup => u64::MAX,
     };
     match unpack::unpack(&from, &fresh, max_bytes, free_bytes) {
         Ok(_) => fresh.sync_all().map_err(cannot),

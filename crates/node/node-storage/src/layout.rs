@@ -3,7 +3,9 @@
 //! ```text
 //! images/<sha256>          a verified image; <sha256>.seen has its attributes then; <sha256>.part is being fetched
 //! images/<sha256>-disk     the converted disk of an image that guests cannot boot directly, with the same two files
-//! volumes/<id>/disk.qcow2  the data of a volume, without a backing file; disk.new is being created
+//! images/<name>-<format>-layer  the bottom layer of the volumes from an image, with the same two files
+//! volumes/<id>/disk.qcow2  the data of a flat volume; disk.new is being created
+//! volumes/<id>/chain.json  the order of a layered volume's files, which are in layers/
 //! volumes/<id>/limits.json its limits at its last attachment, by Cinder's names
 //! volumes/<id>/encrypted   an empty marker of an encrypted volume
 //! volumes/<id>/read-only   an empty marker of a read-only attachment
@@ -13,7 +15,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use driver::{ImageRef, Volume, VolumeId};
@@ -67,6 +68,10 @@ impl Layout {
     pub fn root(&self) -> &Path {
         &self.root
     }
+    /// Whether a file is in the state directory, and so uses the node's own disk.
+    pub(crate) fn contains(&self, file: &Path) -> bool {
+        file.starts_with(&self.root)
+    }
     /// The directory of the image cache.
     pub fn images(&self) -> PathBuf {
         self.root.join("images")
@@ -80,10 +85,6 @@ impl Layout {
             self.images().join(&image.sha256)
         }
     }
-    /// Makes the creation or removal of a volume's directory durable.
-    pub(crate) fn sync_volumes(&self) -> std::io::Result<()> {
-        File::open(self.volumes())?.sync_all()
-    }
 
     /// The parent of the volumes' directories.
     pub fn volumes(&self) -> PathBuf {
@@ -93,7 +94,11 @@ impl Layout {
     pub fn volume(&self, id: VolumeId) -> PathBuf {
         self.volumes().join(id.to_string())
     }
-    /// The data of a volume.
+    /// Whether a volume's data is here.
+    pub fn has_volume(&self, id: VolumeId) -> bool {
+        crate::layers::has_data(&self.volume(id))
+    }
+    /// The file of a flat volume. Only [`Layers`](crate::Layers) knows whether it is the volume's data.
     pub fn volume_disk(&self, id: VolumeId) -> PathBuf {
         self.volume(id).join("disk.qcow2")
     }
@@ -140,7 +145,7 @@ impl Layout {
         if self.remote_volume(id).is_ok_and(|stored| stored.is_none()) {
             return Ok(());
         }
-        let gone = match self.volume_disk(id).exists() {
+        let gone = match self.has_volume(id) {
             // Its data has since migrated to this node.
             true => std::fs::remove_file(self.volume(id).join(REMOTE_RECORD)),
             false => std::fs::remove_dir_all(self.volume(id)),
@@ -175,7 +180,7 @@ impl Layout {
     /// The volumes whose data is here.
     pub fn all_volumes(&self) -> std::io::Result<Vec<VolumeId>> {
         let mut found: Vec<VolumeId> = ids_in(&self.volumes())?;
-        found.retain(|id| self.volume_disk(*id).exists());
+        found.retain(|id| self.has_volume(*id));
         Ok(found)
     }
 }

@@ -1,15 +1,21 @@
 //! The data on a node's disk and behind it: volumes, cached images and free space.
 //!
-//! [`NodeStorage`] selects the [`Backend`] of a volume: a local qcow2 file, an RBD image, or another node's NBD export.
+//! [`NodeStorage`] selects the [`Backend`] of a volume: local qcow2 layers, an RBD image, a file on NFS, or another
+//! node's NBD export.
 //! Data appears atomically, is never created twice, and a stale writer is fenced before a new one starts.
 //!
-//! - volumes: `backend`, `content` (steps that backends share), `encryption`, `ceph`, `exports` to other nodes
+//! - volumes: `backend`, `layers`, `content` (steps that backends share), `encryption`, `ceph`, `exports` to other nodes
+//! - backups: `capture`, `backups`, and `nbd_server` and `nbd_client`, through which they read and write
+//! - pools: `pools` (configuration and capacity), `nfs`, `blocking`
 //! - images: `images`, `convert`, `evict`
 //! - the disk: `layout`, `space`, `qemu_img`
 //!
 //! Out of scope: guests and their records.
 
 mod backend;
+mod backups;
+pub mod blocking;
+mod capture;
 mod ceph;
 mod content;
 mod convert;
@@ -18,17 +24,24 @@ mod evict;
 mod exports;
 mod images;
 mod keepalive;
+mod layers;
 mod layout;
+mod nbd_client;
+mod nbd_server;
+mod nfs;
+mod pools;
 mod qemu_img;
 mod remote_volume;
 mod space;
 mod storage;
 
 pub use backend::{Backend, Writer};
+pub use capture::{Captured, ToolDisk};
 pub use ceph::Ceph;
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
+pub use layers::{Chain, Holders, Layers, disk_bytes};
 pub use layout::Layout;
+pub use pools::{PoolConfig, Pools};
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};
-pub use space::check_exported;
 pub use storage::{ImagesInUse, NodeStorage};

@@ -10,11 +10,15 @@ use qemu::tools::Tools;
 use qemu::{Cgroups, Result};
 use world::{Mono, World};
 
+use crate::backups::Backups;
 use crate::ceph::Ceph;
+use crate::ceph::cleanup::PoolTasks;
 use crate::encryption::Keys;
 use crate::exports::Exports;
 use crate::images::Images;
+use crate::layers::{Holders, Layers};
 use crate::layout::Layout;
+use crate::pools::Pools;
 use crate::qemu_img::QemuImg;
 use crate::remote_volume::RemoteLocation;
 
@@ -35,8 +39,17 @@ pub struct NodeStorage {
     pub images: Images,
     /// The Ceph client, if this node has one.
     pub ceph: Option<Ceph>,
+    /// The configured pools.
+    pub pools: Arc<Pools>,
+    pub(crate) pool_tasks: Arc<PoolTasks>,
+    /// The running backups.
+    pub backups: Backups,
     /// The keys of encrypted volumes.
     pub keys: Keys,
+    /// The data of local volumes.
+    pub layers: Arc<Layers>,
+    /// The background merges end when this is dropped.
+    merges: std::sync::OnceLock<tokio::sync::oneshot::Sender<()>>,
     /// The NBD exports of local volumes.
     pub exports: Arc<Exports>,
     /// Whether the agent may change the host's network settings: only a node with its own networks does.
@@ -59,19 +72,41 @@ impl NodeStorage {
         images_in_use: ImagesInUse,
     ) -> std::io::Result<NodeStorage> {
         let root = rustix::process::geteuid().is_root();
+        let layers = Arc::new(Layers::new(world, layout.volumes(), tools));
         Ok(NodeStorage {
             world: world.clone(),
             layout: layout.clone(),
             img: QemuImg::of(tools),
             images: Images::open(layout, tools)?,
             ceph: None,
+            pools: Arc::new(Pools::open(world, layout)),
+            pool_tasks: PoolTasks::new(world),
+            backups: Backups::default(),
             keys: Keys::open(root),
-            exports: Arc::new(Exports::new(world, layout, tools, cgroups, root)),
+            exports: Arc::new(Exports::new(world, layout, &layers, tools, cgroups, root)),
+            layers,
+            merges: <_>::default(),
             manages_host_network,
             images_in_use,
             reserved_bytes: 0.into(),
             full_pools: <_>::default(),
         })
+    }
+
+    /// Starts the background merges of local volumes' layers, unless they run already.
+    pub fn start_merges(&self, holders: Holders) {
+        let (sender, dropped) = tokio::sync::oneshot::channel();
+        if self.merges.set(sender).is_err() {
+            return;
+        }
+        let merges = Box::pin(Arc::clone(&self.layers).maintain(holders));
+        self.world.spawn("volume merges", async move {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                () = merges => {}
+            }
+        });
     }
 
     /// The Ceph client, or the error for a node without one.
@@ -82,10 +117,10 @@ impl NodeStorage {
         })
     }
 
-    /// The first full pool among those of these attached volumes. The cluster is queried once for all callers.
+    /// The first full Ceph pool among those of these attached volumes. The cluster is queried once for all callers.
     pub async fn full_pool_of(&self, volumes: Vec<VolumeId>) -> Option<String> {
         let pool = |volume| match self.layout.remote_volume(volume).ok()??.location {
-            RemoteLocation::Pool(pool) => Some(pool),
+            RemoteLocation::Pool(pool) => Some(pool).filter(|pool| !driver::pool::is_nfs(pool)),
             RemoteLocation::Export { .. } => None,
         };
         let pools: Vec<String> = volumes.into_iter().filter_map(pool).collect();

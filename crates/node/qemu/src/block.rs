@@ -16,6 +16,7 @@ use driver::Exporter;
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::backing::{self, Backing};
 use crate::commands::{
     AddFd, AddFdToSet, BackupPerf, BlockJobCancel, BlockResize, BlockdevAdd, BlockdevBackup, BlockdevDel,
     BlockdevReopen, DeviceAdd, DeviceDel, HumanMonitorCommand, ObjectAdd, ObjectDel, PciDeviceInfo, QueryBlock,
@@ -47,6 +48,8 @@ pub enum AttachState {
 pub enum VolumeData {
     /// In this file.
     File(File),
+    /// In this file, and in the layers below it.
+    Layers(File, Backing),
     /// In a Ceph pool.
     Pool(RbdImage),
     /// On another node, exported over NBD; with the key directory.
@@ -66,6 +69,10 @@ pub struct AttachOptions {
     pub is_read_only: bool,
     /// The access to its file, if it is local; `None`: QEMU's defaults.
     pub disk_io: Option<DiskIo>,
+}
+
+fn not_open() -> driver::DriverError {
+    failed!("the guest's QEMU does not have the volume open")
 }
 
 impl Running {
@@ -114,7 +121,7 @@ impl Running {
     pub async fn open(&self, drive: Drive, data: VolumeData, options: AttachOptions) -> Result<()> {
         let AttachOptions { secret, ceph_key, limits, is_read_only, disk_io } = options;
         let file_io = match &data {
-            VolumeData::File(file) => disk_io.map(|mode| FileIo::prepare(file, mode)),
+            VolumeData::File(file) | VolumeData::Layers(file, _) => disk_io.map(|mode| FileIo::prepare(file, mode)),
             VolumeData::Pool(_) | VolumeData::Nbd(..) => None,
         };
         let filters = Filters { is_encrypted: secret.is_some(), is_limited: limits.is_some(), is_read_only };
@@ -130,6 +137,10 @@ impl Running {
             let opaque = &drive.device();
             let source = match data {
                 VolumeData::File(file) => Source::Set(self.pass(AddFd { opaque }, file).await?.fdset_id),
+                VolumeData::Layers(file, lower) => {
+                    backing::open_backing(self, drive, &lower, disk_io).await?;
+                    Source::Layers(self.pass(AddFd { opaque }, file).await?.fdset_id, lower.highest(drive))
+                }
                 VolumeData::Pool(image) => Source::Pool(image),
                 VolumeData::Nbd(exporter, keys) => {
                     let at = self.pass(AddFd { opaque }, keys).await?.fd;
@@ -162,23 +173,16 @@ impl Running {
 
     /// The name and size of the top block node of an open volume.
     pub async fn size(&self, drive: Drive) -> Result<(String, u64)> {
-        self.size_of(|_| drive.top()).await
+        let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await.context("cannot query the volume")?;
+        let top = nodes.into_iter().find(|node| node.node_name == drive.top());
+        top.map(|node| (node.node_name, node.image.virtual_size)).ok_or_else(not_open)
     }
 
     /// The name and size of the block node from which an open volume is copied. An encrypted volume is copied as
-    /// ciphertext.
+    /// ciphertext. Unlike the top node, this one reports the allocation of all layers.
     pub async fn stored(&self, drive: Drive) -> Result<(String, u64)> {
-        let [_, clear, data, _] = drive.data();
-        self.size_of(|names| if names.contains(&clear) { data } else { drive.top() }).await
-    }
-
-    async fn size_of(&self, which: impl FnOnce(&BTreeSet<String>) -> String) -> Result<(String, u64)> {
-        let cannot = |error| qmp_error("cannot query the volume", error);
-        let nodes = self.execute(QueryNamedBlockNodes { flat: true }).await.map_err(cannot)?;
-        let name = which(&nodes.iter().map(|node| node.node_name.clone()).collect());
-        let bytes = nodes.iter().find(|node| node.node_name == name).map(|node| node.image.virtual_size);
-        let bytes = bytes.ok_or_else(|| failed!("the guest's QEMU does not have the volume open"))?;
-        Ok((name, bytes))
+        let head = backing::head(self, drive).await.context("cannot query the volume")?;
+        head.map(|head| (head.node, head.bytes)).ok_or_else(not_open)
     }
 
     /// Requests the guest OS to release a device, and waits. Returns whether it did.
@@ -247,6 +251,12 @@ impl Running {
         Ok(())
     }
 
+    /// Writes the data that QEMU has cached for a volume to its storage. The guest's devices wait meanwhile.
+    pub async fn flush(&self, drive: Drive) -> Result<()> {
+        let command_line = format!("qemu-io {} flush", drive.top());
+        self.execute(HumanMonitorCommand { command_line }).await.map(drop).context("cannot flush the volume")
+    }
+
     /// Makes QEMU detect the current size of an NBD volume, by reading from it.
     pub async fn refresh_size(&self, drive: Drive) -> Result<()> {
         let command_line = format!("qemu-io {} \"read 0 512\"", drive.top());
@@ -270,16 +280,23 @@ impl Running {
         for node in nodes {
             let _may_not_be_there = self.execute(BlockdevDel { node_name: node }).await;
         }
+        let _checked_below = backing::close_layers(self, drive, &BTreeSet::new()).await;
         for object in [drive.group(), drive.credentials(), drive.secret()] {
             let _may_not_be_there = self.execute(ObjectDel { id: &object }).await;
         }
         let sets = self.execute(QueryFdsets).await.map_err(cannot)?;
         for set in sets {
             if set.fds.iter().any(|fd| fd.opaque == Some(drive.device())) {
-                self.execute(RemoveFd { fdset_id: set.fdset_id }).await.map_err(cannot)?;
+                let _may_be_gone = self.execute(RemoveFd { fdset_id: set.fdset_id }).await;
             }
         }
-        if self.nodes().await.map_err(cannot)?.contains(&drive.file()) {
+        if self
+            .nodes()
+            .await
+            .map_err(cannot)?
+            .iter()
+            .any(|node| *node == drive.file() || backing::is_layer(drive, node))
+        {
             return Err(failed!("the guest's QEMU still has the volume open"));
         }
         Ok(())
@@ -321,6 +338,7 @@ impl Running {
             // Small chunks, few at a time: a guest write waits for those in flight.
             let x_perf = BackupPerf { max_workers: 4, max_chunk: 1 << 20 };
             self.execute(BlockdevBackup { job_id: &node, device: disk, target: &node, sync: "full", x_perf }).await?;
+            self.note_copy_started();
             loop {
                 match events.recv().await {
                     Ok(Event::JobEnded(id, end)) if id == node => {

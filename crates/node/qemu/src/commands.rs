@@ -48,6 +48,9 @@ commands! {
     "quit" Quit() -> Empty;
     "stop" Stop() -> Empty;
     "cont" Cont() -> Empty;
+    "guest-ping" GuestPing() -> Empty;
+    "guest-fsfreeze-freeze" GuestFsfreezeFreeze() -> u64;
+    "guest-fsfreeze-thaw" GuestFsfreezeThaw() -> u64;
     "system_powerdown" SystemPowerdown() -> Empty;
     "migrate_cancel" MigrateCancel() -> Empty;
     "nbd-server-stop" NbdServerStop() -> Empty;
@@ -92,6 +95,7 @@ commands! {
     "query-named-block-nodes" QueryNamedBlockNodes { flat: bool } -> Vec<BlockDeviceInfo>;
     "blockdev-del" BlockdevDel<'a> { node_name: &'a str } -> Empty;
     "blockdev-reopen" BlockdevReopen { options: [Value; 1] } -> Empty;
+    "blockdev-snapshot" BlockdevSnapshot<'a> { node: &'a str, overlay: &'a str } -> Empty;
     "block_resize" BlockResize<'a> { node_name: &'a str, size: u64 } -> Empty;
     "yank" Yank<'a> { instances: [YankInstance<'a>; 1] } -> Empty;
     "blockdev-backup" BlockdevBackup<'a> {
@@ -149,7 +153,7 @@ replies! {
     FdsetInfo { fdset_id: u64, fds: Vec<FdsetFdInfo> }
     FdsetFdInfo { opaque: Option<String> }
     BlockInfo { io_status: Option<String>, inserted: Option<BlockDeviceInfo> }
-    BlockDeviceInfo { #[serde(default)] node_name: String, image: ImageInfo }
+    BlockDeviceInfo { #[serde(default)] node_name: String, #[serde(rename = "backing_file")] backing_file: Option<String>, image: ImageInfo }
     ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
     ImageInfoSpecific { data: ImageInfoSpecificData }
     ImageInfoSpecificData { payload_offset: Option<u64> }

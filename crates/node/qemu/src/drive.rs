@@ -30,7 +30,12 @@ pub(crate) const KEY: &str = "ceph-key";
 pub fn format_name(format: ImageFormat) -> &'static str {
     match format {
         ImageFormat::Raw | ImageFormat::Iso => "raw",
-        ImageFormat::Qcow2 | ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => "qcow2",
+        ImageFormat::Qcow2
+        | ImageFormat::Vmdk
+        | ImageFormat::Vhd
+        | ImageFormat::Vhdx
+        | ImageFormat::Vdi
+        | ImageFormat::Backup => "qcow2",
     }
 }
 
@@ -52,6 +57,8 @@ pub struct RbdImage {
 pub enum Source {
     /// In a file, whose descriptor is in this fd set.
     Set(u64),
+    /// In such a file, above the lower layer with this block node.
+    Layers(u64, Option<String>),
     /// In a Ceph pool.
     Pool(RbdImage),
     /// On another node, exported over NBD.
@@ -109,7 +116,7 @@ impl Drive {
         self.node("broken")
     }
 
-    fn node(self, part: &str) -> String {
+    pub(crate) fn node(self, part: &str) -> String {
         let id = self.0.to_string();
         format!("v{}-{part}", &id[..SERIAL_CHARS])
     }
@@ -156,11 +163,12 @@ impl Drive {
     /// Its block nodes, in the order in which they are added.
     pub fn layers(self, source: &Source, filters: Filters) -> Vec<Value> {
         let [_, _, data, file] = self.data();
+        let backing = if let Source::Layers(_, node) = source { node.as_deref() } else { None };
         let mut layers = match source {
-            Source::Set(set) => vec![
+            Source::Set(set) | Source::Layers(set, _) => vec![
                 json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "discard": "unmap"}),
-                // A volume has no backing file, regardless of its header.
-                json!({"driver": "qcow2", "node-name": data, "file": file, "backing": null, "discard": "unmap"}),
+                // The header never decides on the backing file.
+                json!({"driver": "qcow2", "node-name": data, "file": file, "backing": backing, "discard": "unmap"}),
             ],
             Source::Pool(RbdImage { conf, user, pool, image }) => vec![
                 json!({

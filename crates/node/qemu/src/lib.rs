@@ -2,12 +2,15 @@
 //!
 //! - the process: `launch`, `process`, `cgroup`, `accel` (KVM only when proven) and its `probe`
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
-//! - sequences of commands: `block` with `drive` (pure) and `file_io`, `migration` with `tls`, `cpu`, `console`, `resume`
+//! - sequences of commands: `block` with `drive` (pure), `backing` and `file_io`, `migration` with `tls`, `cpu`, `console`, `resume`
+//! - for quiesces: `activity` (counters), `unmanaged` (a guest without an agent)
 //! - the node: `host`, `tools`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
 
 pub mod accel;
+mod activity;
+pub mod backing;
 mod block;
 mod cgroup;
 pub mod commands;
@@ -30,6 +33,7 @@ pub mod stats;
 mod tail;
 pub mod tls;
 pub mod tools;
+pub mod unmanaged;
 
 pub use block::{AttachOptions, AttachState, VolumeData};
 pub use cgroup::{Cgroups, Limits};

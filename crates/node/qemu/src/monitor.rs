@@ -26,8 +26,9 @@ use crate::process::{Exit, Process};
 use crate::qmp;
 use crate::qmp::{Event, Line, Shutdown};
 
-/// The maximum line length. With 250 volumes, the list of block nodes or their counters has about 1 MiB.
-const LINE_BYTES_MAX: usize = 4 << 20;
+/// The maximum line length. With 250 volumes, the list of block nodes or their counters has about 1 MiB, and about
+/// 32 MiB if each has 16 layers.
+const LINE_BYTES_MAX: usize = 64 << 20;
 const COMMANDS_WAITING_MAX: usize = 16;
 const EVENTS_WAITING_MAX: usize = 64;
 const RECONNECT_AFTER: Duration = Duration::from_millis(300);
@@ -132,7 +133,7 @@ pub fn bind_monitor(path: &Path) -> std::io::Result<std::os::unix::net::UnixList
 }
 
 /// An equivalent path that fits into a socket address (108 bytes), however deep the state directory is.
-fn shortened(path: &Path) -> std::io::Result<(File, PathBuf)> {
+pub(crate) fn shortened(path: &Path) -> std::io::Result<(File, PathBuf)> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(std::io::ErrorKind::InvalidInput.into());
     };
@@ -302,13 +303,15 @@ struct Lines {
 
 impl Lines {
     async fn next(&mut self) -> Result<Vec<u8>, String> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                let mut line: Vec<u8> = self.buffer.drain(..=end).collect();
+            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                let mut line: Vec<u8> = self.buffer.drain(..=searched + end).collect();
                 line.truncate(line.trim_ascii_end().len());
                 return Ok(line);
             }
-            if self.buffer.len() > LINE_BYTES_MAX {
+            searched = self.buffer.len();
+            if searched > LINE_BYTES_MAX {
                 return Err("QEMU's monitor sent an overlong line".into());
             }
             match self.read.read_buf(&mut self.buffer).await {

@@ -64,6 +64,8 @@ pub(crate) enum Netdev {
 pub(crate) enum VolumeBackend {
     /// In a file, inherited at this descriptor.
     File(i32),
+    /// In such a file, above lower layers.
+    Layers(i32, qemu::backing::InheritedBacking),
     /// In a Ceph pool.
     Pool(RbdImage),
     /// On another node, exported over NBD. The key directory is inherited at this descriptor.
@@ -80,6 +82,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) config_drive: bool,
     /// One for each of the guest's NICs, in order.
     pub(crate) netdevs: Vec<Netdev>,
+    /// The descriptors of its ephemeral and swap disks, in order.
+    pub(crate) local_disks: Vec<i32>,
     /// The data of its volumes, in order.
     pub(crate) volumes: Vec<VolumeBackend>,
     /// The key descriptors of its volumes, in order. Volumes past the end of the list are unencrypted.
@@ -103,7 +107,9 @@ pub(crate) struct Plan<'a> {
 pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String> {
     let mut line = CommandLine(Vec::new());
     machine(plan, recorded, &mut line);
-    if plan.key.is_some() || !plan.spec.assignment.numa_nodes.is_empty() || plan.awaits_memory {
+    // The ownership of volumes in pools is confirmed first.
+    let is_on_nfs = plan.spec.volumes.iter().any(driver::Volume::is_on_nfs);
+    if plan.key.is_some() || is_on_nfs || !plan.spec.assignment.numa_nodes.is_empty() || plan.awaits_memory {
         line.flag("-S");
     }
     if plan.awaits_memory {

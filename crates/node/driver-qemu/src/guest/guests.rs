@@ -17,7 +17,7 @@ use crate::guest::cpu_layout;
 use crate::guest::cpu_models::{CpuModels, RunnableModels};
 use crate::guest::firmware;
 use crate::guest::full_pools;
-use crate::guest::hardware::DEFAULT_CPU_MODEL;
+use crate::guest::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
 use crate::guest::io::NodeIo;
 use crate::guest::io::profile::BootNode;
 use crate::guest::io::support::IoSupport;
@@ -26,6 +26,7 @@ use crate::guest::reports::Reports;
 use crate::layout::{GuestDir, Layout};
 use crate::migration::outgoing::OutgoingMigrations;
 use crate::net::Net;
+use crate::quiesce::Quiesces;
 use crate::share::Share;
 use crate::{Config, features};
 
@@ -49,6 +50,7 @@ pub(crate) struct Guests {
     /// The release of QEMU; zeros while it is unknown.
     pub(crate) version: parking_lot::Mutex<(u64, u64, u64)>,
     pub(crate) outgoing: OutgoingMigrations,
+    pub(crate) quiesces: Quiesces,
     pub(crate) root: bool,
 
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
@@ -75,6 +77,7 @@ impl Guests {
         let (cgroups, guests) = (Cgroups::detect(config.share.name.as_deref()), layout.clone());
         let in_use = Box::new(move || guests.images_in_use());
         Ok(Guests {
+            quiesces: Quiesces::new(&world, &layout),
             firmware: firmware::NodeFirmware::new(&world, &layout, &config.tools.qemu_img),
             storage: NodeStorage::open(
                 &world,
@@ -121,6 +124,7 @@ impl Guests {
             support.facts(facts);
         }
         facts.extend(self.storage.ceph.as_ref().map(|ceph| (CEPH.to_owned(), ceph.release.clone())));
+        facts.extend(self.storage.pools.facts());
         facts.insert(ENCRYPTION.into(), "luks".into());
         let confined =
             if self.root { "a user of its own for each guest" } else { "the agent's user for all guests (not root)" };
@@ -186,7 +190,7 @@ impl Guests {
                 tracing::warn!(%guest, %error, "a stopped guest's swtpm still runs");
             }
             let observed = match running {
-                Some(running) => running.observe().await,
+                Some(running) => self.quiesces.observe(guest, &running).await,
                 None => ObservedState::Stopped,
             };
             found.push(FoundGuest { guest, observed });
@@ -222,6 +226,7 @@ impl Guests {
             Some((process, run)) => {
                 let running = self.track(guest, &dir, process, run, Phase::Up)?;
                 self.vacate_dedicated_cpus(&dir, &running);
+                self.quiesces.recover(guest, &running);
                 Ok(Some(running))
             }
             None => Ok(None),
@@ -235,6 +240,10 @@ impl Guests {
 
     pub(crate) fn tracked(&self, guest: GuestId) -> Option<Arc<Running>> {
         self.running.lock().get(&guest).filter(|running| !running.is_over()).map(Arc::clone)
+    }
+
+    pub(crate) fn all_tracked(&self) -> Vec<(GuestId, Arc<Running>)> {
+        self.running.lock().iter().map(|(guest, running)| (*guest, Arc::clone(running))).collect()
     }
 
     pub(crate) fn track(
@@ -262,6 +271,9 @@ impl Guests {
             }
         };
         let running = Running::attach(&self.world, dir.path(), process, run, phase, out_of_memory, ended)?;
+        if let Some(mode) = HardwareRecord::read(dir).ok().flatten().and_then(|recorded| self.io.disk_io(&recorded)) {
+            running.disk_io.get_or_init(|| mode);
+        }
         let (weak, events) = (Arc::downgrade(&running), running.monitor.events());
         self.world.spawn("guest care", care(Arc::downgrade(self), guest, weak, events));
         if self.storage.ceph.is_some() {

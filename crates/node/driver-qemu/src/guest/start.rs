@@ -15,8 +15,8 @@ use crate::guest::argv::{FirmwareFds, Netdev, Plan, VolumeBackend, fd};
 use crate::guest::firmware::{FirmwareFiles, tpm};
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
-use crate::guest::io::limits;
-use crate::guest::{argv, suspend};
+use crate::guest::io::{NFS_IO, limits};
+use crate::guest::{argv, local_disks, suspend};
 use crate::layout::GuestDir;
 use crate::net::NicBackend;
 
@@ -93,6 +93,11 @@ impl Start<'_> {
         for volume in &spec.volumes {
             let (data, stored) = match storage.backend(volume).open(volume.id, self.user)? {
                 VolumeData::File(file) => (file, VolumeBackend::File(next)),
+                VolumeData::Layers(file, lower) => {
+                    let mode = self.guests.io.disk_io(&self.recorded);
+                    let lower = lower.inherit(qemu::Drive(volume.id), mode, &mut descriptors, &mut next);
+                    (file, VolumeBackend::Layers(next, lower))
+                }
                 VolumeData::Nbd(exporter, keys) => (keys, VolumeBackend::Nbd(exporter, next)),
                 VolumeData::Pool(image) => {
                     volumes.push(VolumeBackend::Pool(image));
@@ -125,6 +130,12 @@ impl Start<'_> {
             // The rescue disk must be the first disk, and this start's slots are not recorded.
             self.recorded.slots.clear();
         }
+        let mut local_fds = Vec::new();
+        for disk in &spec.local_disks {
+            descriptors.push((open(&local_disks::path(self.dir, disk), true)?, next));
+            local_fds.push(next);
+            next += 1;
+        }
         let key = match &self.ceph_key {
             Some(key) => {
                 descriptors.push((in_memory(key).context("cannot pass a key to QEMU")?, next));
@@ -132,7 +143,8 @@ impl Start<'_> {
             }
             None => None,
         };
-        let file_io = file_io(self.guests.io.disk_io(&self.recorded), &descriptors, &volumes);
+        let mut file_io = file_io(self.guests.io.disk_io(&self.recorded), &descriptors, &volumes, &local_fds);
+        file_io.extend(nfs_file_io(spec, &descriptors, &volumes));
         let plan = Plan {
             file_io,
             spec,
@@ -141,6 +153,7 @@ impl Start<'_> {
             accel,
             config_drive,
             netdevs,
+            local_disks: local_fds,
             volumes,
             secrets,
             firmware,
@@ -190,11 +203,31 @@ impl Start<'_> {
 
 /// Prepares the descriptors of the guest's disk and local volumes. Base images stay in the page cache, where guests share
 /// them.
-fn file_io(mode: Option<DiskIo>, descriptors: &[(OwnedFd, i32)], volumes: &[VolumeBackend]) -> BTreeMap<i32, FileIo> {
+fn file_io(
+    mode: Option<DiskIo>,
+    descriptors: &[(OwnedFd, i32)],
+    volumes: &[VolumeBackend],
+    local: &[i32],
+) -> BTreeMap<i32, FileIo> {
     let Some(mode) = mode else { return BTreeMap::new() };
-    let is_volume = |number| volumes.iter().any(|volume| matches!(volume, VolumeBackend::File(at) if *at == number));
-    let disks = descriptors.iter().filter(|(_, number)| *number == fd::DISK || is_volume(*number));
+    let is_volume = |number| {
+        volumes
+            .iter()
+            .any(|volume| matches!(volume, VolumeBackend::File(at) | VolumeBackend::Layers(at, _) if *at == number))
+    };
+    let disks =
+        descriptors.iter().filter(|(_, number)| *number == fd::DISK || local.contains(number) || is_volume(*number));
     disks.map(|(file, number)| (*number, FileIo::prepare(file, mode))).collect()
+}
+
+/// The same for its volumes on NFS, whose access does not depend on the guest's I/O profile.
+fn nfs_file_io(spec: &GuestSpec, descriptors: &[(OwnedFd, i32)], volumes: &[VolumeBackend]) -> BTreeMap<i32, FileIo> {
+    let is_on_nfs = |number: i32| {
+        let mut all = spec.volumes.iter().zip(volumes);
+        all.any(|(volume, data)| volume.is_on_nfs() && matches!(data, VolumeBackend::File(at) if *at == number))
+    };
+    let files = descriptors.iter().filter(|(_, number)| is_on_nfs(*number));
+    files.map(|(file, number)| (*number, FileIo::prepare(file, NFS_IO))).collect()
 }
 
 /// Adds the firmware's files to QEMU's descriptors, the optional ones from `next` on. Also returns the socket for swtpm.

@@ -39,6 +39,9 @@ impl Guests {
         let Some(running) = self.find_running(guest).await? else {
             return if is_suspended(&dir) { Ok(()) } else { Err(refused!("the guest does not run")) };
         };
+        let _unquiesced = self.quiesces.exclude_thawed(guest, &running).await?;
+        // No merge may change its block nodes while QEMU deactivates them.
+        let _lock = running.plugging.lock().await;
         if !is_suspended(&dir) {
             let size = running.execute(QueryMemorySizeSummary).await.context("cannot suspend the guest")?;
             let _space = self.storage.reserve("the server's memory", size.base_memory)?;

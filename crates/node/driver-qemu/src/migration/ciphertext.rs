@@ -14,15 +14,21 @@ use std::collections::BTreeSet;
 
 use driver::Volume;
 use qemu::commands::{BlockdevAdd, BlockdevDel, BlockdevReopen};
-use qemu::{CommandError, Drive, Filters, Running};
+use qemu::{CommandError, Drive, Filters, Running, backing};
 use serde_json::json;
 
 /// The node below a volume's top while its LUKS node is replaced. It has no size, so all I/O fails.
 const PLACEHOLDER: &str = "arrival-placeholder";
 
+/// The block node with a volume's ciphertext: its top layer.
+async fn data_node(running: &Running, drive: Drive) -> Result<String, CommandError> {
+    let head = backing::head(running, drive).await?;
+    head.map(|head| head.node).ok_or_else(|| CommandError::Refused(format!("the volume {} is not open", drive.0)))
+}
+
 /// Adds the branch of a volume, and returns its name.
 pub(super) async fn add_branch(running: &Running, drive: Drive) -> Result<String, CommandError> {
-    let ([_, _, data, _], branch) = (drive.data(), drive.branch());
+    let (data, branch) = (data_node(running, drive).await?, drive.branch());
     running
         .execute(BlockdevAdd(json!({"driver": "raw", "node-name": branch, "file": data, "discard": "unmap"})))
         .await?;
@@ -40,8 +46,7 @@ pub(super) async fn remove_branches(running: &Running, nodes: &BTreeSet<String>)
         return Ok(());
     }
     for drive in running.drives().await?.into_iter().filter(|drive| nodes.contains(&drive.branch())) {
-        let [_, _, data, _] = drive.data();
-        redirect(running, drive, &data).await?;
+        redirect(running, drive, &data_node(running, drive).await?).await?;
         running.execute(BlockdevDel { node_name: &drive.branch() }).await?;
     }
     Ok(())

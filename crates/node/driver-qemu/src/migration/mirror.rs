@@ -1,7 +1,8 @@
 //! Mirrors the disks of a running guest to the destination's NBD exports.
 //!
 //! The destination's disks are new and read as zeros, so only allocated data is copied (`sync: top`). A mirror with
-//! `sync: full` would first zero the whole target.
+//! `sync: full` would first zero the whole target. Of a layered volume, that is only the top layer: the others
+//! are [sent before](super::files).
 //!
 //! A mirror must end only while the guest is paused. QEMU frees the job's bitmap before it drains the guest's writes,
 //! which then corrupt its heap. So a failing target only stops a job, and [`cancel`] pauses the guest.
@@ -59,7 +60,8 @@ fn disks(spec: &GuestSpec, to: &OutgoingMigration) -> Vec<(String, Content)> {
             false => (id.to_string(), Content::Allocated(Drive(*id).top())),
         }
     });
-    spec.has_disk().then(|| (DISK.to_owned(), own)).into_iter().chain(volumes).collect()
+    let local = spec.local_disks.iter().map(|disk| (disk.name(), Content::Allocated(disk.name())));
+    spec.has_disk().then(|| (DISK.to_owned(), own)).into_iter().chain(local).chain(volumes).collect()
 }
 
 /// The resources of a guest's mirrors.

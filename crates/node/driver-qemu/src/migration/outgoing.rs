@@ -22,14 +22,15 @@ use qemu::commands::{
     RunState, Stop, YankMigration, YankType,
 };
 use qemu::files::{remove_synced, write_atomic};
-use qemu::{CommandError, Context, Result, Running, failed, path_not_utf8, qmp_error, refused, tls};
+use qemu::{CommandError, Context, Result, Running, failed, qmp_error, refused, tls};
 use world::Mono;
 
 use crate::guest::guests::Guests;
+use crate::guest::local_disks;
 use crate::migration::incoming::{DISK, NVRAM};
 use crate::migration::mirror::{self, MIRROR};
 use crate::migration::policy::{MigrationSettings, Transfer, Verdict};
-use crate::migration::{address, ciphertext};
+use crate::migration::{address, ciphertext, files};
 
 const SENT: &str = "sent";
 pub(super) const CREDENTIALS: &str = "departure";
@@ -130,6 +131,7 @@ impl Guests {
         }
         let running = self.find_running(spec.id).await?;
         let running = running.ok_or_else(|| refused!("the guest is no longer running"))?;
+        let _unquiesced = self.quiesces.exclude_thawed(spec.id, &running).await?;
         let _lock = running.plugging.lock().await;
         let dir = self.layout.guest(spec.id);
         let status = running.execute(QueryMigrate).await.map_err(cannot)?;
@@ -149,6 +151,7 @@ impl Guests {
             .await
             .map_err(cannot)?;
         let sent = async {
+            files::send_lower_layers(self, &running, spec, to).await?;
             mirror::synchronize(&self.outgoing, &running, spec, to).await?;
             self.send_memory(&running, spec, to).await
         };
@@ -163,39 +166,30 @@ impl Guests {
         let disk =
             if to.sends_pre_resize_disk && dir.pre_resize_disk().exists() { dir.pre_resize_disk() } else { dir.disk() };
         files.extend(spec.has_disk().then(|| (DISK.to_owned(), disk, "qcow2")));
+        files.extend(local_disks::files_to_send(&dir, spec, to).into_iter().map(|(name, file)| (name, file, "qcow2")));
         files.extend(dir.nvram().exists().then(|| (NVRAM.to_owned(), dir.nvram(), "raw")));
+        let mut volumes = Vec::new();
         for volume in &to.volumes {
-            let disk = self.storage.layout.volume_disk(*volume);
-            self.storage.img.check_file(&disk, *volume).await?;
-            files.push((volume.to_string(), disk, "qcow2"));
+            volumes.push((volume.to_string(), self.storage.layers.read(*volume).await?));
         }
         let size = |file: &Path| std::fs::metadata(file).map_or(0, |file| file.len());
-        self.outgoing.update(spec.id, |progress| progress.disk_total = files.iter().map(|it| size(&it.1)).sum())?;
-        let keys = tls::credentials_in(CREDENTIALS, dir.path().to_str().ok_or_else(path_not_utf8)?);
-        let rate = self.outgoing.settings().bytes_per_second().map(|bytes| bytes.to_string());
+        let sizes = files.iter().map(|it| size(&it.1)).chain(volumes.iter().map(|(_, chain)| chain.used_bytes()));
+        let total = sizes.sum();
+        self.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
         for (name, file, format) in &files {
-            let mut words = vec!["convert", "-q", "-n", "-t", "writeback", "-f", format];
-            words.extend(["--object", &keys, "--target-image-opts"]);
-            words.extend(rate.iter().flat_map(|rate| ["-r", rate.as_str()]));
+            let mut words = vec!["-f", format];
             match name.as_str() {
                 // Only the overlay: the destination has the base image too.
                 DISK if !to.includes_base_image && is_overlay(spec) => words.extend(["-B", "image"]),
                 NVRAM => {}
                 _ => words.push("--target-is-zero"),
             }
-            let (host, port) = (&to.host, to.ports.disks);
-            let target = format!(
-                "driver=nbd,server.type=inet,server.host={host},server.port={port},server.keep-alive=on,export={name},tls-creds={CREDENTIALS}"
-            );
-            let paths = [file.as_path(), Path::new(&target)];
-            let mut copy = std::pin::pin!(self.storage.img.image_tool("cannot send the guest's disks", &words, &paths));
-            loop {
-                match self.world.timeout(POLL_INTERVAL, copy.as_mut()).await {
-                    Ok(copied) => break copied.map(drop)?,
-                    Err(_) => drop(self.outgoing.update(spec.id, |_| {})?),
-                }
-            }
+            files::copy(self, (spec, to), file, &words, name).await?;
             self.outgoing.update(spec.id, |progress| progress.disk_sent += size(file))?;
+        }
+        for (name, chain) in &volumes {
+            files::copy(self, (spec, to), &chain.source(), &["-f", "qcow2", "--target-is-zero"], name).await?;
+            self.outgoing.update(spec.id, |progress| progress.disk_sent += chain.used_bytes())?;
         }
         Ok(())
     }

@@ -1,28 +1,26 @@
-//! Volumes on this node's disk: one qcow2 file each, which appears atomically, by a rename.
+//! Volumes on this node's disk, as qcow2 [layers](crate::layers). Their data appears atomically.
 //!
-//! A volume created from an image has a full copy of it, unlike a guest's root disk, which is an overlay on the cached
-//! image. A volume outlives its guests, and often the image's record in the cloud: a damaged or lost cache file could
-//! then not be fetched again, and the volume would be lost with it. The copy runs in the same confinement as
-//! conversions.
+//! From format 3 on, snapshots, clones and volumes from an image share layers with their source, and take constant time.
+//! Before that, or if layers cannot be shared, they are full copies: a QEMU that has the source open makes the copy with
+//! copy-before-write, and otherwise the agent ensures that nothing else touches the source meanwhile.
 //!
-//! Data is never created a second time. Before a volume is attached, its file is checked: QEMU would read zeros from a
-//! truncated file, and the guest would overwrite data that could still be recovered. QEMU locks a file that a guest has
-//! open, and the tools here refuse to touch it.
-//!
-//! A copy is point-in-time. If a guest is writing to the volume, its QEMU makes the copy with copy-before-write.
-//! Otherwise the file is copied, and the agent ensures that nothing else touches the volume meanwhile.
+//! Data is never created a second time. Before a volume is attached, its files are checked: QEMU would read zeros from
+//! a truncated file, and the guest would overwrite data that could still be recovered. QEMU locks a file that a guest
+//! writes to, and the methods here refuse to touch it.
 
-use std::fs::File;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::{AttachState, Context, Drive, Result, VolumeData, io_error};
+use driver::{CaptureId, DriverError, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation};
+use qemu::{AttachState, Context, Drive, Result, Running, VolumeData};
 
-use crate::backend::{Backend, Writer};
+use crate::backend::{Backend, Writer, image_layer};
+use crate::capture::Captured;
 use crate::content::conversion;
-use crate::qemu_img::{bytes_of, commit_file, lost, too_small};
+use crate::layers::Chain;
+use crate::qemu_img::{bytes_of, lost, too_small};
+use crate::space::Extent;
 use crate::storage::NodeStorage;
 
 pub(super) struct Local<'a> {
@@ -32,95 +30,106 @@ pub(super) struct Local<'a> {
 #[async_trait]
 impl Backend for Local<'_> {
     async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
-        let path = self.storage.layout.volume_disk(volume.id);
-        if path.exists() {
+        if self.storage.layers.exists(volume.id) {
             return Ok(());
         }
         if !volume.fresh {
             return Err(lost(volume.id));
         }
-        let cannot = |error: std::io::Error| io_error("cannot create the volume", &error);
-        let fresh = path.with_extension("new");
-        let bytes = bytes_of(volume.gib)?;
         let image = volume.image.as_ref().filter(|_| volume.copy_of.is_none());
+        let bytes = bytes_of(volume.gib)?;
+        if let Some(image) = image.filter(|image| image.virtual_size_bytes > bytes) {
+            return Err(too_small(volume, image.virtual_size_bytes));
+        }
+        if self.share_source(volume, image, images).await? {
+            return Ok(());
+        }
         self.storage.check_space_for_volume(image.map_or(0, |image| image.size_bytes))?;
-        std::fs::create_dir_all(self.storage.layout.volume(volume.id)).map_err(cannot)?;
-        match image {
-            None if let Some(source) = volume.copy_of => self.copy_file(source, &fresh).await?,
-            None => self.storage.img.create_empty(&fresh, bytes).await?,
-            Some(image) if image.virtual_size_bytes > bytes => {
-                return Err(too_small(volume, image.virtual_size_bytes));
-            }
-            Some(image) => self.storage.copy_image(image, images, &fresh).await?,
+        let fresh = self.unfinished(volume.id)?;
+        match (image, volume.copy_of) {
+            (Some(image), _) => self.storage.copy_image(image, images, &fresh).await?,
+            (None, Some(source)) => self.write_copy(None, source, &fresh).await?,
+            (None, None) => self.storage.img.create_empty(&fresh, bytes).await?,
         }
         self.storage.encrypt(volume, &fresh, image.is_none()).await?;
-        self.commit(&fresh, &path, bytes, cannot).await
+        self.commit(&fresh, volume).await
     }
 
     async fn check(&self, volume: &Volume) -> Result<()> {
-        let path = self.storage.layout.volume_disk(volume.id);
-        let (found, wanted) = (self.storage.img.check_file(&path, volume.id).await?, bytes_of(volume.gib)?);
-        self.storage.layout.write_volume_limits(volume)?;
-        if found < wanted { self.storage.img.grow_volume(&path, wanted).await } else { Ok(()) }
+        self.storage.layers.grow(volume.id, bytes_of(volume.gib)?).await?;
+        self.storage.layout.write_volume_limits(volume)
     }
 
     fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
-        let file = File::options().read(true).write(true).open(self.storage.layout.volume_disk(volume));
-        file.map(VolumeData::File).context("cannot open the volume")
+        self.storage.layers.open(volume)
     }
 
     async fn grow(&self, volume: VolumeId, gib: u64) -> Result<()> {
-        let (path, bytes) = (self.storage.layout.volume_disk(volume), bytes_of(gib)?);
-        if !path.exists() {
-            return Err(lost(volume));
+        let bytes = bytes_of(gib)?;
+        match self.storage.exports.exporter(volume).await? {
+            Some(exporter) => self.storage.exports.grow_exported(&exporter, volume, bytes).await,
+            None => self.storage.layers.grow(volume, bytes).await,
         }
-        if let Some(exporter) = self.storage.exports.exporter(volume).await? {
-            return self.storage.exports.grow_exported(&exporter, volume, bytes).await;
-        }
-        if self.storage.img.volume_bytes(&path).await? >= bytes {
+    }
+
+    async fn grow_attached(&self, running: &Running, drive: Drive, bytes: u64, gib: u64) -> Result<()> {
+        if bytes >> 30 >= gib {
             return Ok(());
         }
-        self.storage.img.grow_volume(&path, bytes).await
+        self.storage.layers.settle(drive.0, running).await?;
+        running.resize(drive, gib << 30).await
     }
 
     async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
-        let path = self.storage.layout.volume_disk(to.id);
         if !to.fresh {
             self.storage.exports.reclaim(to.id, u64::MAX).await?;
-        } else if path.exists() {
+        } else if self.storage.layers.exists(to.id) {
             return Ok(());
         }
-        let cannot = |error: std::io::Error| io_error("cannot copy the volume", &error);
-        let (fresh, bytes) = (path.with_extension("new"), bytes_of(to.gib)?);
-        std::fs::create_dir_all(self.storage.layout.volume(to.id)).map_err(cannot)?;
-        self.storage.at(from).write_to(writer, from.volume, &fresh).await?;
-        self.commit(&fresh, &path, bytes, cannot).await
+        if from.pool.is_some() {
+            let fresh = self.unfinished(to.id)?;
+            self.storage.at(from).write_to(writer, from.volume, &fresh).await?;
+            return self.commit(&fresh, to).await;
+        }
+        let holder = self.holder(writer, from.volume).await?;
+        if self.storage.layers.is_enabled() && self.share(holder.as_deref(), from.volume, to).await? {
+            return Ok(());
+        }
+        let fresh = self.unfinished(to.id)?;
+        self.write_copy(holder.as_deref(), from.volume, &fresh).await?;
+        self.commit(&fresh, to).await
     }
 
     async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
-        if let Some(running) = writer.await?
-            && let AttachState::Attached(_) = running.attach_state(Drive(volume)).await?
-        {
-            self.check_space_for_copy(volume)?;
-            let (node, bytes) = running.stored(Drive(volume)).await?;
-            self.storage.img.create_empty(into, bytes).await?;
-            return running.export(&node, into).await;
-        }
-        if let Some(exporter) = self.storage.exports.exporter(volume).await? {
-            self.check_space_for_copy(volume)?;
-            let (top, bytes) = exporter.size(Drive(volume)).await?;
-            self.storage.img.create_empty(into, bytes).await?;
-            return exporter.export(&top, into).await;
-        }
-        self.copy_file(volume, into).await
+        self.write_copy(self.holder(writer, volume).await?.as_deref(), volume, into).await
     }
 
     async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
-        let disk =
-            Some(self.storage.layout.volume_disk(volume)).filter(|disk| disk.exists()).ok_or_else(|| lost(volume))?;
-        let copies = 1 + u64::from(conversion(format).is_some());
-        let _space = self.storage.reserve_export(self.storage.img.extent(&disk).await?, (format, copies))?;
-        self.storage.export_as(format, into, async move |copy| self.write_to(writer, volume, copy).await).await
+        let holder = self.holder(writer, volume).await?;
+        let used_bytes = self.storage.layers.used_bytes(volume)?;
+        let extent = Extent { used_bytes, virtual_bytes: used_bytes };
+        if let Some(options) = conversion(format)
+            && let Some(chain) = self.stable_content(holder.as_deref(), volume).await?
+        {
+            let _space = self.storage.reserve_export(extent, 1)?;
+            return self.convert(&chain, options, into).await;
+        }
+        let _space = self.storage.reserve_export(extent, 1 + u64::from(conversion(format).is_some()))?;
+        self.storage
+            .export_as(format, into, async move |copy| self.write_copy(holder.as_deref(), volume, copy).await)
+            .await
+    }
+
+    async fn capture(&self, writer: Writer<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {
+        self.storage.layers.capture(volume, self.holder(writer, volume).await?.as_deref(), id).await
+    }
+
+    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+        self.storage.layers.open_capture(volume, id, since).await
+    }
+
+    async fn retain_captures(&self, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {
+        self.storage.layers.retain_captures(volume, keep)
     }
 
     async fn reclaim(&self, volume: &Volume) -> Result<()> {
@@ -129,49 +138,98 @@ impl Backend for Local<'_> {
 
     async fn remove(&self, volume: VolumeId) -> Result<()> {
         self.storage.exports.reclaim(volume, u64::MAX).await?;
-        let path = self.storage.layout.volume_disk(volume);
-        if path.exists()
-            && let Err(error @ DriverError::Failed(_)) = self.storage.img.volume_bytes(&path).await
-        {
-            return Err(error);
+        self.storage.layers.remove(volume).await
+    }
+}
+
+/// The result of an attempt to use layers; `None` if it was refused, so that a full copy is needed.
+fn unless_refused<T>(volume: VolumeId, attempt: Result<T>) -> Result<Option<T>> {
+    match attempt {
+        Err(DriverError::Refused(reason)) => {
+            tracing::warn!(%volume, reason, "a volume's layers cannot be shared: it is copied in full");
+            Ok(None)
         }
-        let cannot = |error: std::io::Error| io_error("cannot remove the volume", &error);
-        match std::fs::remove_dir_all(self.storage.layout.volume(volume)) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(cannot(error)),
-            Ok(()) | Err(_) => {}
-        }
-        self.storage.layout.sync_volumes().map_err(cannot)
+        Ok(_) | Err(DriverError::Failed(_)) => attempt.map(Some),
     }
 }
 
 impl Local<'_> {
-    /// Extends `fresh` to `bytes`, and durably renames it to `path`.
-    async fn commit(
-        &self,
-        fresh: &Path,
-        path: &Path,
-        bytes: u64,
-        cannot: fn(std::io::Error) -> DriverError,
-    ) -> Result<()> {
+    /// The QEMU that has the volume open: its guest's, or its exporter's.
+    async fn holder(&self, writer: Writer<'_>, volume: VolumeId) -> Result<Option<Arc<Running>>> {
+        if let Some(running) = writer.await?
+            && let AttachState::Attached(_) = running.attach_state(Drive(volume)).await?
+        {
+            return Ok(Some(running));
+        }
+        self.storage.exports.exporter(volume).await
+    }
+
+    /// Creates a fresh volume from the layers of its source. Returns whether that was possible.
+    async fn share_source(&self, volume: &Volume, image: Option<&ImageRef>, images: &dyn ImageSource) -> Result<bool> {
+        let layers = &self.storage.layers;
+        if !layers.is_enabled() || volume.encryption.is_some_and(|encryption| encryption.encrypts_source) {
+            return Ok(false);
+        }
+        if let Some(source) = volume.copy_of {
+            return self.share(None, source, volume).await;
+        }
+        let Some(image) = image.filter(|image| !image.is_streamed_backup()) else { return Ok(false) };
+        let base = image_layer::ensure(self.storage, image, images).await?;
+        Ok(unless_refused(volume.id, layers.create_from(volume.id, &base, bytes_of(volume.gib)?).await)?.is_some())
+    }
+
+    /// Gives `to` the layers of `from`. Returns whether that was possible.
+    async fn share(&self, holder: Option<&Running>, from: VolumeId, to: &Volume) -> Result<bool> {
+        let layers = &self.storage.layers;
+        self.storage.check_space_for_volume(0)?;
+        let Some(chain) = unless_refused(from, layers.freeze(from, holder).await)? else { return Ok(false) };
+        Ok(unless_refused(from, layers.create_from(to.id, &chain, bytes_of(to.gib)?).await)?.is_some())
+    }
+
+    /// The present content of a volume as files that do not change; `None`: only its holder can copy it.
+    async fn stable_content(&self, holder: Option<&Running>, volume: VolumeId) -> Result<Option<Chain>> {
+        let layers = &self.storage.layers;
+        match holder {
+            None => layers.read(volume).await.map(Some),
+            Some(_) if layers.is_enabled() => unless_refused(volume, layers.freeze(volume, holder).await),
+            Some(_) => Ok(None),
+        }
+    }
+
+    /// Writes a point-in-time copy of a volume to `into`, as one qcow2 file.
+    async fn write_copy(&self, holder: Option<&Running>, volume: VolumeId, into: &Path) -> Result<()> {
+        if self.storage.layout.contains(into) {
+            self.storage.check_space_for_volume(self.storage.layers.used_bytes(volume)?)?;
+        }
+        if let Some(chain) = self.stable_content(holder, volume).await? {
+            return match chain.single_file() {
+                Some(file) => self.storage.copy_idle_file(file, into).await,
+                None => self.convert(&chain, &["-O", "qcow2"], into).await,
+            };
+        }
+        let holder = holder.ok_or_else(|| lost(volume))?;
+        let (node, bytes) = holder.stored(Drive(volume)).await?;
+        self.storage.img.create_empty(into, bytes).await?;
+        holder.export(&node, into).await
+    }
+
+    async fn convert(&self, chain: &Chain, options: &[&str], into: &Path) -> Result<()> {
+        let words = [&["convert", "-q", "-f", "qcow2"], options].concat();
+        self.storage.img.image_tool("cannot copy the volume", &words, &[&chain.source(), into]).await.map(drop)
+    }
+
+    /// The file in which the data of a volume is created.
+    fn unfinished(&self, volume: VolumeId) -> Result<PathBuf> {
+        std::fs::create_dir_all(self.storage.layout.volume(volume)).context("cannot create the volume")?;
+        Ok(self.storage.layout.volume_disk(volume).with_extension("new"))
+    }
+
+    /// Extends `fresh` to the volume's size, and makes it the volume's data.
+    async fn commit(&self, fresh: &Path, volume: &Volume) -> Result<()> {
+        let bytes = bytes_of(volume.gib)?;
         if self.storage.img.volume_bytes(fresh).await? < bytes {
             self.storage.img.grow_volume(fresh, bytes).await?;
         }
-        commit_file(fresh, path)?;
-        self.storage.layout.sync_volumes().map_err(cannot)
-    }
-
-    fn check_space_for_copy(&self, volume: VolumeId) -> Result<()> {
-        let file = std::fs::metadata(self.storage.layout.volume_disk(volume)).map_err(|_| lost(volume))?;
-        self.storage.check_space_for_volume(file.blocks() * 512)
-    }
-
-    /// Writes an unattached volume to `into`.
-    async fn copy_file(&self, volume: VolumeId, into: &Path) -> Result<()> {
-        self.check_space_for_copy(volume)?;
-        let path = self.storage.layout.volume_disk(volume);
-        // Refuses a volume that is open elsewhere or damaged.
-        self.storage.img.volume_bytes(&path).await?;
-        self.storage.img.check_volume(&path).await?;
-        self.storage.copy_idle_file(&path, into).await
+        self.storage.layers.install(volume.id, fresh).await
     }
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use driver::{Exporter, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::{Drive, EXPORT_NAME, Result, Running, VolumeData, io_error, path_not_utf8, tls};
+use qemu::{Drive, EXPORT_NAME, Result, Running, VolumeData, path_not_utf8, tls};
 
 use crate::backend::{Backend, Writer};
-use crate::qemu_img::{DIFFERS, commit_file};
+use crate::qemu_img::DIFFERS;
 use crate::space::Measurement;
 use crate::storage::NodeStorage;
 
@@ -53,15 +53,13 @@ impl Backend for Nbd<'_> {
     /// Replaces the data of `to` on this node with the export.
     async fn copy(&self, _: Writer<'_>, _: &VolumeLocation, to: &Volume) -> Result<()> {
         let (volume, source) = (to.id, &self.exporter);
-        let cannot = |error: std::io::Error| io_error("cannot receive the volume", &error);
         self.enable_fast_keepalive();
         let dir = self.storage.layout.volume(volume).join(INCOMING);
         let copy = dir.join("copy.qcow2");
         let received = async {
             tls::write_key(&dir, &source.key, None)?;
             self.copy_export(source, &dir, &copy).await?;
-            commit_file(&copy, &self.storage.layout.volume_disk(volume))?;
-            self.storage.layout.sync_volumes().map_err(cannot)
+            self.storage.layers.install(volume, &copy).await
         };
         let received = received.await;
         let _removed_with_the_volume = std::fs::remove_dir_all(&dir);

@@ -18,14 +18,25 @@ pub(super) fn volumes(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut
     if recorded.is_q35() {
         line.pair("-device", format!("pcie-pci-bridge,id={BRIDGE},{}", recorded.address(BRIDGE)));
     }
-    if scsi::has_controller(recorded) || plan.spec.volumes.iter().any(|it| it.bus == Bus::Scsi && !it.is_root) {
+    if scsi::has_controller(recorded) || plan.spec.volumes.iter().any(|it| it.bus == Bus::Scsi && is_pluggable(it)) {
         line.pair("-device", scsi::controller(recorded, &BTreeSet::new()));
         // SeaBIOS has memory for about 16 disks. This makes it skip controllers without a boot device.
         line.pair("-boot", "strict=on");
     }
-    for at in volumes_of(plan).filter(|at| !at.0.is_root) {
+    for at in volumes_of(plan).filter(|at| is_pluggable(at.0)) {
         volume(plan, at, recorded, line);
     }
+}
+
+/// Whether a volume is attached as if it were hot-plugged, and not among the guest's own disks.
+fn is_pluggable(volume: &Volume) -> bool {
+    !volume.is_root && !volume.is_cdrom
+}
+
+/// The option with a volume's place in the boot order. 0 is the rescue disk, and 1 the root disk by default.
+pub(super) fn boot_option(volume: &Volume) -> String {
+    let index = volume.boot_index.map(|index| u32::from(index) + 2).or(volume.is_root.then_some(1));
+    index.map(|index| format!(",bootindex={index}")).unwrap_or_default()
 }
 
 /// Its volumes, each with its backend, key descriptor and fd set.
@@ -50,6 +61,11 @@ pub(super) fn volume(
             line.pair("-add-fd", format!("fd={fd},set={set},opaque={}", drive.device()));
             Source::Set(set)
         }
+        VolumeBackend::Layers(fd, lower) => {
+            lower.options.iter().for_each(|(name, value)| line.pair(name, value.clone()));
+            line.pair("-add-fd", format!("fd={fd},set={set},opaque={}", drive.device()));
+            Source::Layers(set, lower.node.clone())
+        }
         VolumeBackend::Pool(image) => Source::Pool(image.clone()),
         VolumeBackend::Nbd(exporter, keys) => {
             line.json("-object", tls::credentials(&drive.credentials(), tls::End::Client, (*keys).into()));
@@ -64,22 +80,23 @@ pub(super) fn volume(
     if let Some(secret) = secret {
         line.pair("-object", format!("secret,id={},file=/proc/self/fd/{secret}", drive.secret()));
     }
-    let file_io = if let VolumeBackend::File(fd) = stored { plan.file_io.get(fd) } else { None };
+    let file_io =
+        if let VolumeBackend::File(fd) | VolumeBackend::Layers(fd, _) = stored { plan.file_io.get(fd) } else { None };
     for layer in
         drive.layers(&source, Filters { is_encrypted: secret.is_some(), is_limited, is_read_only: volume.is_read_only })
     {
         line.blockdev(layer, file_io);
     }
     if volume.bus != Bus::Virtio {
-        match volume.is_root {
-            true => scsi::record_boot_volume(recorded, volume.id),
-            false => line.pair("-device", scsi::disk(recorded, volume.id)),
+        match is_pluggable(volume) {
+            false => scsi::record_boot_volume(recorded, volume.id),
+            true => line.pair("-device", scsi::disk(recorded, volume.id) + &boot_option(volume)),
         }
         return;
     }
     let disk = match volume.is_root {
-        true => format!("{},bootindex=1", drive.disk(&recorded.root_volume_address(volume.id))),
+        true => drive.disk(&recorded.root_volume_address(volume.id)),
         false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
     };
-    line.pair("-device", disk + &recorded.volume_thread());
+    line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread());
 }

@@ -2,6 +2,7 @@
 
 use driver::{GuestSpec, Volume};
 use qemu::accel::Accel;
+use qemu::backing::{LAYER_CACHE_BYTES, LOWER_LAYERS_MAX};
 use qemu::{Limits, l2_cache_bytes};
 
 use crate::guest::hardware::io_profile::NIC_QUEUES_MAX;
@@ -19,6 +20,8 @@ const CEPH_MIB: u64 = 96;
 const VOLUME_THREADS: u64 = 2;
 /// Requests in flight, the bounce buffers of LUKS, and the buffer of a mirror.
 const VOLUME_MIB: u64 = 32;
+/// The L2 caches of the other layers of a local volume.
+const LAYERS_MIB: u64 = LOWER_LAYERS_MAX as u64 * (LAYER_CACHE_BYTES >> 20);
 /// Packets in flight in one queue pair.
 const QUEUE_MIB: u64 = 4;
 
@@ -30,12 +33,17 @@ pub(crate) fn of(spec: &GuestSpec, volume: Option<&Volume>, accel: Accel) -> Lim
     let queues = spec.nics.len() as u64 * u64::from(spec.vcpus.min(NIC_QUEUES_MAX.into()));
     let mut limits = Limits::of(spec.vcpus, spec.memory_mib, accel)
         .plus(BASE_THREADS + queues, BASE_MIB + cache_mib(disk_bytes) + queues * QUEUE_MIB);
+    for disk in &spec.local_disks {
+        limits = limits.plus(VOLUME_THREADS, VOLUME_MIB + cache_mib(disk.bytes()));
+    }
     let added = volume.filter(|volume| spec.volumes.iter().all(|had| had.id != volume.id));
     for volume in spec.volumes.iter().chain(added) {
         limits = limits.plus(VOLUME_THREADS, VOLUME_MIB);
         limits = match volume.pool.is_some() {
+            true if volume.is_on_nfs() => limits.plus(0, cache_mib(volume.gib.saturating_mul(1 << 30))),
             true => limits.plus(CEPH_THREADS, CEPH_MIB),
-            false => limits.plus(0, cache_mib(volume.gib.saturating_mul(1 << 30))),
+            // The top layer and the largest lower one have full caches.
+            false => limits.plus(0, 2 * cache_mib(volume.gib.saturating_mul(1 << 30)) + LAYERS_MIB),
         };
     }
     limits
