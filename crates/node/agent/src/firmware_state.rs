@@ -92,8 +92,13 @@ impl StateSync {
         let must_save = is_first_start || matches!(op, Op::Reconfigure(_, DiskChange::Rebuild(_)));
         let stops = matches!(op, Op::Stop(..) | Op::Suspend(_));
         // The rollback of a rebuild restores the previous variables.
-        let may_change =
-            matches!(op, Op::Run(..) | Op::Activate(..) | Op::RollBack(..) | Op::Reconfigure(_, DiskChange::Unchanged));
+        let may_change = matches!(
+            op,
+            Op::Run(..)
+                | Op::Activate(..)
+                | Op::RollBack(..)
+                | Op::Reconfigure(_, DiskChange::Unchanged | DiskChange::RecreateLocal)
+        );
         ops::call(&self.node.config, &self.node.blobs, caller, op).await?;
         if must_save {
             self.save().await?;

@@ -13,6 +13,7 @@ pub(crate) mod hardware;
 pub(crate) mod io;
 mod iso;
 mod lifecycle;
+pub(crate) mod local_disks;
 mod passthrough;
 mod pinning;
 pub(crate) mod prepare;

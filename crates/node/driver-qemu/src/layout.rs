@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use driver::GuestId;
+use driver::local_disk::LocalDisk;
 use qemu::files::ids_in;
 use qemu::{Context, Result, files};
 use serde::{Deserialize, Serialize};
@@ -159,6 +160,18 @@ impl GuestDir {
         }
         std::fs::remove_dir_all(&self.path)
     }
+}
+
+/// The files of all local disks in a guest's directory, with any temporary and retained ones.
+pub(crate) fn local_disk_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let file = entry?.path();
+        if file.file_stem().and_then(|stem| stem.to_str()).is_some_and(LocalDisk::is_name) {
+            files.push(file);
+        }
+    }
+    Ok(files)
 }
 
 /// Everything that is needed to remove a guest, even by an agent that has not created it.

@@ -124,7 +124,7 @@ pub(crate) fn guest_disk_bytes(root: &Path, disks: &[PathBuf]) -> u64 {
     let disks: Vec<_> = disks.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten().collect();
     let mut bytes = free_bytes(root).unwrap_or(0) + node_storage::disk_bytes(disks.iter().map(|disk| disk.path()));
     for disk in disks {
-        let local = crate::guest::local_disks::files_in(&disk.path()).unwrap_or_default();
+        let local = crate::layout::local_disk_files(&disk.path()).unwrap_or_default();
         bytes += local.iter().filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum::<u64>();
     }
     bytes

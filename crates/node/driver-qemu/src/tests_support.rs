@@ -84,6 +84,7 @@ pub(crate) fn plan(spec: &GuestSpec) -> Plan<'_> {
     Plan {
         firmware: <_>::default(),
         rescue: None,
+        local_disks: Vec::new(),
         awaits_memory: false,
         passthrough: Vec::new(),
         file_io: BTreeMap::new(),

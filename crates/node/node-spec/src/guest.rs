@@ -5,6 +5,7 @@ use proto::agent::v1 as message;
 use crate::assignment::Assignment;
 use crate::hardware::Properties;
 use crate::ids::{GuestId, NetworkId, PortId};
+use crate::local_disk::LocalDisk;
 use crate::message::{DecodeError, Result, all, bytes, decode_error, id, to_u16};
 use crate::migration::{IncomingMigration, MigrationState};
 use crate::volume::Volume;
@@ -26,6 +27,8 @@ pub enum ImageFormat {
     Vdi,
     /// A CD or DVD: attached to the guest as such, next to an empty disk.
     Iso,
+    /// A streamed volume backup, whose file is its manifest. It only fills volumes, and is never cached.
+    Backup,
 }
 
 /// A content-addressed image.
@@ -41,6 +44,13 @@ pub struct ImageRef {
     pub virtual_size_bytes: u64,
     /// Whether the file is compressed or an archive.
     pub packed: bool,
+}
+
+impl ImageRef {
+    /// Whether it is a streamed backup, which is restored instead of fetched.
+    pub fn is_streamed_backup(&self) -> bool {
+        self.format == ImageFormat::Backup
+    }
 }
 
 /// A NIC.
@@ -86,6 +96,8 @@ pub struct GuestSpec {
     /// Hardware properties from its image and flavor; parsed by [`crate::Hardware::from_properties`] at the point of
     /// use.
     pub hardware: Properties,
+    /// Its ephemeral and swap disks, in the order in which the guest sees them.
+    pub local_disks: Vec<LocalDisk>,
     /// Its volumes, in attachment order.
     pub volumes: Vec<Volume>,
     /// The revision at which it was placed on this node; 0: it was first built here.
@@ -168,6 +180,7 @@ impl From<&GuestSpec> for message::GuestSpec {
             rescue: spec.rescue.as_ref().map(Into::into),
             is_flat: spec.is_flat,
             assignment: spec.assignment.message(),
+            local_disks: spec.local_disks.iter().map(Into::into).collect(),
         }
     }
 }
@@ -193,6 +206,7 @@ impl TryFrom<message::GuestSpec> for GuestSpec {
             config_drive: spec.config_drive,
             hardware: spec.hardware,
             contents: spec.contents.into_iter().map(Into::into).collect(),
+            local_disks: all(spec.local_disks)?,
             volumes: all(spec.volumes)?,
             placement_epoch: spec.placement_epoch,
             migration_state: spec.migration_state.map(TryInto::try_into).transpose()?.unwrap_or_default(),
@@ -213,6 +227,7 @@ impl From<ImageFormat> for message::ImageFormat {
             ImageFormat::Vhdx => message::ImageFormat::Vhdx,
             ImageFormat::Vdi => message::ImageFormat::Vdi,
             ImageFormat::Iso => message::ImageFormat::Iso,
+            ImageFormat::Backup => message::ImageFormat::Backup,
         }
     }
 }
@@ -228,6 +243,7 @@ impl TryFrom<message::ImageFormat> for ImageFormat {
             message::ImageFormat::Vhdx => ImageFormat::Vhdx,
             message::ImageFormat::Vdi => ImageFormat::Vdi,
             message::ImageFormat::Iso => ImageFormat::Iso,
+            message::ImageFormat::Backup => ImageFormat::Backup,
             message::ImageFormat::Unspecified => return Err(decode_error("an image without a format")),
         })
     }

@@ -9,7 +9,8 @@
 //!   share of the node.
 //! - [`reconfigure`]: rebuild, resize and rescue; [`migration`]: migration to another node;
 //!   [`connection`]: the connections that migrate with a guest.
-//! - [`volume`]: a disk that outlives the guests it is attached to.
+//! - [`volume`]: a disk that outlives the guests it is attached to; [`local_disk`]: ephemeral and swap disks.
+//!   [`backup`]: the streamed backup of a volume.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
 //!   server does not grow with the number of servers.
 //! - [`underlay`], [`router`], [`router_nodes`], [`location`]: connectivity between this node and others. [`packed`]: the
@@ -20,6 +21,7 @@
 //! Out of scope: deciding the desired state and applying it.
 
 pub mod assignment;
+pub mod backup;
 pub mod commands;
 pub mod connection;
 pub mod cpu_layout;
@@ -31,6 +33,7 @@ pub mod hardware;
 pub mod health;
 mod ids;
 pub mod inventory;
+pub mod local_disk;
 pub mod location;
 pub mod message;
 pub mod migration;
@@ -38,6 +41,7 @@ pub mod network;
 pub mod numa;
 pub mod packed;
 pub mod pci;
+pub mod pool;
 pub mod port;
 pub mod reconfigure;
 pub mod router;
@@ -54,12 +58,14 @@ pub mod volume;
 use std::sync::Arc;
 
 pub use assignment::{Assignment, PartClaim};
+pub use backup::{BackupJob, CaptureId, PackHash};
 pub use documents::Documents;
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
-pub use ids::{GroupId, GuestId, ImageId, NetworkId, PortId, VolumeId};
+pub use ids::{GroupId, GuestId, ImageId, NetworkId, PortId, QuiesceId, VolumeId};
 pub use inventory::{FoundGuest, Inventory, ObservedState, Run};
+pub use local_disk::LocalDisk;
 pub use location::{LocationDiff, LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase};
 pub use message::DecodeError;
 pub use migration::{
@@ -74,7 +80,9 @@ pub use router_nodes::{RouterNodeTable, RouterNodeTables, RouterNodeUpdate};
 pub use rule::{Direction, Protocol, Remote, Rule};
 pub use shared_vec::SharedVec;
 pub use underlay::Underlay;
-pub use volume::{CEPH, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter, Volume, VolumeExport, VolumeLocation};
+pub use volume::{
+    CEPH, ENCRYPTION, Encryption, Exporter, PACK_BYTES_MAX, PACKS_MAX, Volume, VolumeExport, VolumeLocation,
+};
 
 /// A description with the cell revision it was derived from. The revision orders descriptions of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]

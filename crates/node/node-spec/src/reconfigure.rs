@@ -22,7 +22,7 @@ pub struct Reconfigure {
     pub grace: Option<Duration>,
 }
 
-/// The change to a guest's boot disk.
+/// The change to a guest's own disks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskChange {
     /// No change.
@@ -33,6 +33,8 @@ pub enum DiskChange {
     Grow,
     /// Replace it with the retained pre-resize disk.
     Revert,
+    /// Recreate only the ephemeral and swap disks.
+    RecreateLocal,
 }
 
 impl From<&Reconfigure> for message::Reconfigure {
@@ -42,6 +44,7 @@ impl From<&Reconfigure> for message::Reconfigure {
             DiskChange::Rebuild(root) => (message::DiskChange::Rebuild, root.as_deref().map(Into::into)),
             DiskChange::Grow => (message::DiskChange::Grow, None),
             DiskChange::Revert => (message::DiskChange::Revert, None),
+            DiskChange::RecreateLocal => (message::DiskChange::RecreateLocal, None),
         };
         let grace_ms = reconfigure.grace.map_or(0, |grace| u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
         message::Reconfigure {
@@ -64,6 +67,7 @@ impl TryFrom<message::Reconfigure> for Reconfigure {
             }
             Ok(message::DiskChange::Grow) => DiskChange::Grow,
             Ok(message::DiskChange::Revert) => DiskChange::Revert,
+            Ok(message::DiskChange::RecreateLocal) => DiskChange::RecreateLocal,
             Err(_) => return Err(decode_error("a disk change unknown to this release")),
         };
         let spec = reconfigure.spec.ok_or_else(|| decode_error("a guest without a specification"))?.try_into()?;

@@ -7,7 +7,7 @@ use proto::agent::v1 as message;
 use crate::guest::ImageRef;
 use crate::hardware::Bus;
 use crate::ids::VolumeId;
-use crate::message::{DecodeError, Result, bytes, id};
+use crate::message::{DecodeError, Result, bytes, id, to_u16};
 
 /// The fact by which a node reports support for volumes in Ceph pools. Its value is the release of the node's Ceph
 /// client.
@@ -40,8 +40,14 @@ pub struct Volume {
     pub encryption: Option<Encryption>,
     /// Whether it is read-only for the guest.
     pub is_read_only: bool,
-    /// The bus of its disk. Only a boot volume can be on another bus than virtio or SCSI.
+    /// The bus of its disk. Only a boot volume or a CD-ROM can be on another bus than virtio or SCSI.
     pub bus: Bus,
+    /// Whether the guest has it as a CD-ROM.
+    pub is_cdrom: bool,
+    /// Its position in the boot order, from 0; `None`: a root volume is first, and any other is not tried.
+    pub boot_index: Option<u16>,
+    /// Whether it is the guest's own root disk, whose size and bus follow the guest's specification.
+    pub is_server_disk: bool,
 }
 
 /// A volume's encryption parameters. The key is sent with each command and never logged.
@@ -112,14 +118,22 @@ impl Volume {
         self.pool.is_none() && self.exporter.is_none()
     }
 
+    /// Whether its data is in an NFS pool.
+    pub fn is_on_nfs(&self) -> bool {
+        self.pool.as_deref().is_some_and(crate::pool::is_nfs)
+    }
+
     /// Whether this is a later attachment of the same volume.
     pub fn supersedes(&self, other: &Volume) -> bool {
         self.id == other.id && self.attachment_epoch > other.attachment_epoch
     }
 }
 
-/// The size limit of the file of a backup or an image. Image services refuse a larger upload.
-pub const EXPORT_BYTES_MAX: u64 = 64 << 30;
+/// The size limit of one pack of a streamed backup.
+pub const PACK_BYTES_MAX: u64 = 4 << 30;
+
+/// The maximum number of packs that a streamed backup needs, including those of earlier backups.
+pub const PACKS_MAX: usize = 65_536;
 
 /// Decodes a pool name from a message; empty: none.
 pub fn pool(named: String) -> Option<String> {
@@ -145,6 +159,9 @@ impl From<&Volume> for message::Volume {
             }),
             is_read_only: volume.is_read_only,
             bus: volume.bus.encode(),
+            is_cdrom: volume.is_cdrom,
+            boot_index: volume.boot_index.map(Into::into),
+            is_server_disk: volume.is_server_disk,
         }
     }
 }
@@ -204,6 +221,9 @@ impl TryFrom<message::Volume> for Volume {
                 .map(|encryption| Encryption { bits: encryption.bits, encrypts_source: encryption.encrypts_source }),
             is_read_only: volume.is_read_only,
             bus: Bus::decode(&volume.bus).map_err(DecodeError)?,
+            is_cdrom: volume.is_cdrom,
+            boot_index: volume.boot_index.map(to_u16).transpose()?,
+            is_server_disk: volume.is_server_disk,
         })
     }
 }

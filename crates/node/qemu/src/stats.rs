@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use driver::local_disk::LocalDisk;
 use driver::stats::{DiskStats, NodeStats, parse_net_dev};
 
 use crate::commands::{BlockStats, QueryBlockstats, QueryCpusFast};
@@ -71,6 +72,7 @@ fn disk(block: &BlockStats) -> Option<DiskStats> {
     let device = path.strip_prefix("/machine/peripheral/").unwrap_or(path).split('/').next()?;
     let name = match Drive::of_device(device) {
         Some(drive) => drive.0.to_string(),
+        None if LocalDisk::is_name(device) => device.to_owned(),
         None => OWN_DISKS.into_iter().find(|name| *name == device)?.to_owned(),
     };
     let stats = &block.stats;

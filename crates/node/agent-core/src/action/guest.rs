@@ -127,6 +127,10 @@ impl Rules for GuestAction {
             let changed = Arc::make_mut(&mut next);
             (changed.placement_epoch, changed.migration_state) = (spec.placement_epoch, MigrationState::Resident);
             changed.config_drive |= spec.config_drive;
+            if let Some(wanted) = to.spec.volumes.iter().find(|volume| volume.is_server_disk) {
+                let own = changed.volumes.iter_mut().filter(|volume| volume.id == wanted.id);
+                own.for_each(|volume| (volume.gib, volume.bus) = (wanted.gib, wanted.bus));
+            }
             *spec = next;
         }
     }

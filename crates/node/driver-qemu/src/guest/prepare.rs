@@ -13,6 +13,7 @@ use qemu::{Result, failed, io_error};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::local_disks::LocalDisks;
 use crate::guest::{argv, hardware, iso};
 use crate::layout::{GuestDir, GuestRecord, PortRecord};
 use crate::migration::incoming;
@@ -59,6 +60,9 @@ impl Guests {
         } else if spec.has_disk() {
             let base = self.storage.images.ensure(&spec.image, images).await?;
             self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
+        }
+        if !spec.local_disks.is_empty() {
+            Box::pin(LocalDisks { storage: &self.storage, dir: &dir }.ensure(spec)).await?;
         }
         for volume in &spec.volumes {
             self.storage.backend(volume).ensure(volume, images).await?;

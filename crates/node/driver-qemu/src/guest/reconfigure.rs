@@ -8,6 +8,7 @@ use qemu::files::{remove_synced, rename_synced};
 use qemu::{Context, Result};
 
 use crate::guest::guests::Guests;
+use crate::guest::local_disks::LocalDisks;
 
 impl Guests {
     pub(crate) async fn reconfigure(
@@ -23,14 +24,26 @@ impl Guests {
         self.reserve_devices(spec.id, &spec.assignment).await?;
         // Each rescue begins with a fresh disk.
         remove_synced(&dir.rescue_disk())?;
+        let local = LocalDisks { storage: &self.storage, dir: &dir };
         match change {
             DiskChange::Unchanged => self.firmware.roll_back_variables(spec),
             DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), images).await,
-            DiskChange::Grow if spec.has_disk() => self.grow_disk(spec).await,
-            DiskChange::Revert if dir.pre_resize_disk().exists() => {
+            DiskChange::RecreateLocal => local.remove().and_then(|()| self.firmware.roll_back_variables(spec)),
+            DiskChange::Grow => {
+                local.resize(spec).await?;
+                match spec.root_volume().filter(|root| root.is_server_disk) {
+                    Some(root) => self.grow(None, &root.location(), root.gib).await,
+                    None if spec.has_disk() => self.grow_disk(spec).await,
+                    None => Ok(()),
+                }
+            }
+            DiskChange::Revert => {
+                local.revert(spec).await?;
+                if !dir.pre_resize_disk().exists() {
+                    return Ok(());
+                }
                 rename_synced(&dir.pre_resize_disk(), &dir.disk()).context("cannot restore the guest's pre-resize disk")
             }
-            DiskChange::Grow | DiskChange::Revert => Ok(()),
         }
     }
 
@@ -51,6 +64,7 @@ impl Guests {
             self.storage.backend(root).ensure(root, images).await?;
         }
         let dir = self.layout.guest(spec.id);
+        LocalDisks { storage: &self.storage, dir: &dir }.remove()?;
         // Another OS may need different hardware.
         for file in [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()] {
             remove_synced(&file)?;

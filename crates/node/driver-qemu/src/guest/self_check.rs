@@ -122,6 +122,7 @@ fn spec(id: GuestId) -> GuestSpec {
         migration_state: MigrationState::Resident,
         rescue: None,
         is_flat: true,
+        local_disks: Vec::new(),
         assignment: driver::Assignment::default(),
     }
 }

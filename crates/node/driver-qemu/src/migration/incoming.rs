@@ -25,6 +25,7 @@ use crate::guest::firmware;
 use crate::guest::guests::Guests;
 use crate::guest::hardware;
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::local_disks;
 use crate::migration::{address, ciphertext};
 
 /// The NBD export names of a guest's local disk and firmware variables, equal to their block node names. A volume's
@@ -175,6 +176,7 @@ impl Guests {
         running.start_nbd_server(listener, LISTENER, CREDENTIALS).await.map_err(cannot)?;
         let mut served: Vec<(String, String)> = Vec::new();
         served.extend(spec.has_disk().then(|| (DISK.to_owned(), DISK.to_owned())));
+        served.extend(local_disks::transferred(spec, incoming.power).map(|disk| (disk.name(), disk.name())));
         // A running guest's firmware variables migrate with its memory.
         let has_nvram = !is_live && hardware::wanted(spec)?.firmware == Firmware::Uefi;
         served.extend(has_nvram.then(|| (NVRAM.to_owned(), NVRAM.to_owned())));

@@ -16,6 +16,7 @@ pub(crate) fn spec() -> GuestSpec {
         migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
+        local_disks: Vec::new(),
         assignment: driver::Assignment::default(),
         id: id("6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f"),
         name: "one".into(),
@@ -108,6 +109,9 @@ pub(crate) fn volume(id: VolumeId) -> Volume {
         exporter,
         encryption,
         is_read_only: false,
+        is_cdrom: false,
+        boot_index: None,
+        is_server_disk: false,
         bus: <_>::default(),
     }
 }

@@ -7,9 +7,12 @@ use driver::hardware::{Bus, ScsiModel};
 use qemu::format_name;
 use serde_json::json;
 
-use super::volumes::{volume, volumes_of};
+use super::volumes::{boot_option, volume, volumes_of};
 use super::{CommandLine, Plan, fd};
 use crate::guest::hardware::HardwareRecord;
+
+/// The fd set of the first ephemeral or swap disk. Those of volumes begin at 16.
+const LOCAL_DISKS_SET: u8 = 8;
 
 pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     let wanted = &plan.wanted;
@@ -32,17 +35,27 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     if !plan.spec.has_disk() {
         // Before all other disks: guests name disks in slot order.
         for at in volumes_of(plan).filter(|at| at.0.is_root) {
-            let (bus, drive) = (at.0.bus, qemu::Drive(at.0.id));
+            let (bus, drive, boot) = (at.0.bus, qemu::Drive(at.0.id), boot_option(at.0));
             volume(plan, at, recorded, line);
             let options = match bus {
                 Bus::Virtio => continue,
                 Bus::Scsi => drive.scsi_options(),
                 Bus::Ide | Bus::Sata | Bus::Usb => drive.short_serial_options(),
             };
-            buses.attach(bus, Medium::Disk, &format!("{options},bootindex=1"), recorded, line);
+            buses.attach(bus, Medium::Disk, &format!("{options}{boot}"), recorded, line);
         }
     } else {
         root(plan, recorded, &mut buses, line);
+    }
+    for ((disk, fd), set) in plan.spec.local_disks.iter().zip(&plan.local_disks).zip(LOCAL_DISKS_SET..) {
+        let name = disk.name();
+        overlay(plan, line, (&name, *fd, set), None);
+        buses.attach(disk.bus, Medium::Disk, &format!("drive={name},id={name},serial={name}"), recorded, line);
+    }
+    for at in volumes_of(plan).filter(|at| at.0.is_cdrom) {
+        let options = qemu::Drive(at.0.id).short_serial_options() + &boot_option(at.0);
+        volume(plan, at, recorded, line);
+        buses.attach(at.0.bus, Medium::Cd, &options, recorded, line);
     }
     if plan.config_drive {
         line.pair("-add-fd", format!("fd={},set=3", fd::CONFIG));
@@ -134,6 +147,8 @@ impl Buses {
         recorded: &mut HardwareRecord,
         line: &mut CommandLine,
     ) {
+        // A rebuild may have changed the machine type under a CD-ROM.
+        let bus = if bus == Bus::Ide && recorded.is_q35() { Bus::Sata } else { bus };
         let before = self.used.entry(bus.word()).or_default();
         let number = *before;
         *before += 1;

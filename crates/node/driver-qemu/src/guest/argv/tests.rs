@@ -1,6 +1,8 @@
 //! Tests of the command line.
 
 use driver::ImageFormat;
+use driver::hardware::Bus;
+use driver::local_disk::{FileSystem, LocalDisk};
 use qemu::process::parse_marker;
 
 use super::*;
@@ -94,6 +96,32 @@ fn volume_at_boot_matches_hotplugged_volume() {
 -device virtio-blk-pci,drive=v7e2a4d69-6b2d-4dac-9-top,id=volume-7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,serial=7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,bus=pci.0,addr=0x7
 "#;
     assert!(line.contains(wanted), "{line}");
+}
+
+#[test]
+fn local_disks_precede_config_drive_and_volumes() {
+    let disk = |file_system| LocalDisk { number: 0, mib: 1, file_system, bus: Bus::Virtio };
+    let volume =
+        |id: &str| crate::tests_support::volume(format!("{id}000000-0000-4000-8000-000000000000").parse().unwrap());
+    let mut spec = spec();
+    spec.local_disks = vec![disk(FileSystem::Ext4), disk(FileSystem::Swap)];
+    spec.volumes = vec![
+        driver::Volume { boot_index: Some(1), ..volume("aa") },
+        driver::Volume { boot_index: Some(2), is_cdrom: true, bus: Bus::Ide, ..volume("bb") },
+    ];
+    let volumes = vec![VolumeBackend::File(12), VolumeBackend::File(13)];
+    let line = text(&Plan { volumes, local_disks: vec![14, 15], ..plan(&spec) });
+    for part in [
+        "id=root,bootindex=1,bus=pci.0,addr=0x3",
+        "drive=ephemeral0,id=ephemeral0,serial=ephemeral0,bus=pci.0,addr=0x4",
+        "drive=swap,id=swap,serial=swap,bus=pci.0,addr=0x5",
+        "id=config-drive,bus=pci.0,addr=0x6",
+        "serial=aa000000-0000-4000-8000-000000000000,bus=pci.0,addr=0x9,bootindex=3",
+        "ide-cd,bus=ide.0,unit=0,drive=vbb000000-0000-4000-8-top",
+        "serial=bb000000-0000-4000-8,bootindex=4",
+    ] {
+        assert_eq!(line.matches(part).count(), 1, "{part} in {line}");
+    }
 }
 
 /// QEMU's error for a command line that it does not accept, without starting a guest.
