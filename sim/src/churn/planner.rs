@@ -46,6 +46,7 @@ async fn reserve(storm: &Storm, rng: &mut Rng) {
             let project = PROJECT.parse().expect("the tenant's project");
             let (name, flavor) = (String::new(), FLAVOR.to_owned());
             let hold = NewReservation {
+                has_local_root: None,
                 project,
                 name,
                 flavor,

@@ -144,6 +144,7 @@ fn server(number: usize) -> Server {
             format: DiskFormat::Raw,
             packed: false,
             is_flat: false,
+            is_in_pool: false,
             size_bytes: 4096,
             virtual_bytes: 4096,
             traits: Vec::new(),

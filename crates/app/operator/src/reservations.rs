@@ -83,6 +83,7 @@ impl ReservationsService for Service {
         let (project, flavor) = named.await.map_err(unavailable)??;
         let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
         let hold = NewReservation {
+            has_local_root: None,
             project: project.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?,
             name: params.name,
             flavor,

@@ -92,11 +92,13 @@ fn server_plan(reader: &Reader<'_>, server: &Server, reason: Reason, since: u64)
     }
     let stays = |why: &str| Ok(ServerPlan::Stays(why.to_owned()));
     let migration_type = match (reason, server.state) {
-        (Reason::Fence { rebuild }, _) if rebuild || server.boots_from_volume() || is_ha_enabled(server) => {
+        (Reason::Fence { rebuild }, _) if rebuild || !has_local_data(server) || is_ha_enabled(server) => {
             MigrationType::Evacuation
         }
         (Reason::Fence { .. }, _) => {
-            return stays("its disk is on this host; with --rebuild it is rebuilt from its image");
+            return stays(
+                "its disk is on this host; with --rebuild it is rebuilt from its image, and ephemeral disks are emptied",
+            );
         }
         (_, VmState::Active | VmState::Paused) => MigrationType::Live,
         (_, VmState::Stopped) => MigrationType::Cold,
@@ -113,4 +115,9 @@ fn server_plan(reader: &Reader<'_>, server: &Server, reason: Reason, since: u64)
         return stays("it must be on one host with the others of its group");
     }
     Ok(migration_blocker(reader, server, migration_type)?.unwrap_or(ServerPlan::Migrates(migration_type)))
+}
+
+/// Whether an evacuation loses data of the server.
+fn has_local_data(server: &Server) -> bool {
+    server.has_local_root() || servers::local_disks::has_ephemeral(server)
 }

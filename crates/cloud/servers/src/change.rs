@@ -74,10 +74,25 @@ impl ChangeKind {
 fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Result<Option<VolumeRecord>, StepError> {
     let Some(content) = input.content.clone().map(Content::from_stored) else { return Ok(None) };
     let Content { image, sha256, format, packed, size_bytes, virtual_bytes, .. } = content;
-    let origin =
-        Origin { image, sha256, format, packed, size_bytes, virtual_bytes, image_metadata: input.properties.clone() };
+    let origin = Origin {
+        image,
+        sha256,
+        format,
+        packed,
+        size_bytes,
+        virtual_bytes,
+        is_streamed: false,
+        image_metadata: input.properties.clone(),
+    };
     let root = root_volume(reader, server).map_err(StepError::refused)?;
-    Ok(root.map(|root| VolumeRecord { image: Some(origin), properties: None, ..root.without_pending_snapshot() }))
+    // A root disk in a pool is as large as its image if the flavor has no disk size.
+    let needed = if server.content.is_in_pool { virtual_bytes.div_ceil(1 << 30) } else { 0 };
+    Ok(root.map(|root| VolumeRecord {
+        gib: root.gib.max(needed),
+        image: Some(origin),
+        properties: None,
+        ..root.without_pending_snapshot()
+    }))
 }
 
 /// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
@@ -113,12 +128,17 @@ impl Step<ServerOperationState> for Change {
                     Ok::<_, StepError>(Some((&disk).into()))
                 });
                 // Its own disk is discarded anyway, but writes to volumes need a graceful shutdown.
-                let has_volumes = !cx.view.read(|reader| step::attached(reader, server.id)).await??.is_empty();
+                let attached = cx.view.read(|reader| step::attached(reader, server.id)).await??;
+                let has_volumes = attached.len() > usize::from(server.content.is_in_pool);
                 let grace_ms = if has_volumes { restart.grace_ms } else { 0 };
                 let disk = DiskChange::Rebuild.into();
                 reconfigure(Reconfigure { disk, root: root.await??, starts: input.runs, grace_ms, spec: None }).await?
             }
-            ChangeKind::Rebuild => reconfigure(Reconfigure { starts: input.runs, ..restart }).await?,
+            ChangeKind::Rebuild => {
+                let has_local_disks = !server.flavor.local_disks.is_empty();
+                let disk = if has_local_disks { DiskChange::RecreateLocal } else { DiskChange::Unspecified };
+                reconfigure(Reconfigure { disk: disk.into(), starts: input.runs, ..restart }).await?
+            }
             ChangeKind::Rescue | ChangeKind::Unrescue => {
                 step::unless_fenced(cx, &node, reconfigure(restart).await?).await?
             }

@@ -203,6 +203,7 @@ fn tombstone(server: &Server, now: Wall) -> Server {
         format: DiskFormat::Raw,
         packed: false,
         is_flat: false,
+        is_in_pool: false,
         size_bytes: 0,
         virtual_bytes: 0,
         traits: Vec::new(),

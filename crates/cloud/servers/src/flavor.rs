@@ -1,5 +1,7 @@
 //! Flavors. A server embeds a copy of its flavor, so updating or deleting a flavor affects no server.
 
+mod local_disk;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::ProjectId;
@@ -7,6 +9,7 @@ use proto::compute::state::v1 as stored;
 use store::{About, Record, RecordLimit, WrittenBy};
 
 use crate::fields::parsed;
+pub use local_disk::LocalDisk;
 
 /// A server size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub struct Flavor {
     pub ephemeral_gib: u64,
     /// Swap in MiB.
     pub swap_mib: u64,
+    /// In a server's copy: the disks into which the ephemeral and swap space is divided.
+    pub local_disks: Vec<LocalDisk>,
     /// RX/TX factor in thousandths.
     pub rxtx_milli: u32,
     /// Whether all projects may use it.
@@ -78,6 +83,7 @@ impl Record for Flavor {
             disk_gib: self.disk_gib,
             ephemeral_gib: self.ephemeral_gib,
             swap_mib: self.swap_mib,
+            local_disks: self.local_disks.iter().map(LocalDisk::to_stored).collect(),
             rxtx_milli: self.rxtx_milli,
             public: self.public,
             disabled: self.disabled,
@@ -96,6 +102,7 @@ impl Record for Flavor {
             disk_gib: stored.disk_gib,
             ephemeral_gib: stored.ephemeral_gib,
             swap_mib: stored.swap_mib,
+            local_disks: stored.local_disks.into_iter().map(LocalDisk::from_stored).collect::<Result<_, _>>()?,
             rxtx_milli: stored.rxtx_milli,
             public: stored.public,
             disabled: stored.disabled,

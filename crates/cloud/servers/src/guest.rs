@@ -144,7 +144,7 @@ fn spec(
         vcpus: server.flavor.vcpus,
         memory_mib: server.flavor.ram_mib,
         disk_gib: server.flavor.disk_gib,
-        image: image(&server.content),
+        image: if server.content.is_in_pool { image(&Content::of_volume()) } else { image(&server.content) },
         nics,
         meta_data: data.meta_data,
         network_data: data.network_data,
@@ -152,6 +152,7 @@ fn spec(
         contents: user_data.files.into_iter().map(|file| file.content.into()).collect(),
         config_drive: server.config_drive,
         hardware: hardware(reader, server),
+        local_disks: crate::local_disks::describe(server).map(|disk| disk.spec).collect(),
         volumes: disks(reader, server)?,
         placement_epoch: 0,
         migration_state: MigrationState::Resident,
@@ -213,7 +214,14 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
             let attachment_epoch = volumes::attachment::epoch(reader, volume.id);
             let disk =
                 volumes::node::disk(&volume, limits, attachment.is_fresh, (attachment.is_root, attachment_epoch));
-            disks.push(node_spec::Volume { bus: attachment.bus, ..disk });
+            let Attachment { is_cdrom, boot_index, .. } = attachment;
+            // The records of a root disk in a pool lag behind a resize or a rebuild.
+            let (gib, bus) = match disk.is_server_disk {
+                true => (disk.gib.max(server.flavor.disk_gib), crate::device_names::of_root(&server.content.hardware)),
+                false => (disk.gib, attachment.bus),
+            };
+            let is_read_only = disk.is_read_only || is_cdrom;
+            disks.push(node_spec::Volume { gib, is_read_only, bus, is_cdrom, boot_index, ..disk });
         }
     }
     Ok(disks)

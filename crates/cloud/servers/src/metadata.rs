@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::server::Server;
 use crate::user_data::{File, UserData};
+use crate::{device_names, local_disks};
 
 pub use network::{GuestNetworks, network_data};
 
@@ -69,7 +70,21 @@ pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_dat
         out.push(("latest/meta-data/public-keys/", format!("0={name}").into_bytes().into()));
         out.push(("latest/meta-data/public-keys/0/openssh-key", key.trim_end().as_bytes().into()));
     }
+    let mapping = block_device_mapping(server);
+    out.extend(mapping.iter().map(|(path, device)| (&**path, device.as_bytes().into())));
     out.into_iter().collect()
+}
+
+/// The paths and device names of the EC2 block device mapping, for a server with ephemeral or swap disks.
+fn block_device_mapping(server: &Server) -> Vec<(String, String)> {
+    if server.flavor.local_disks.is_empty() {
+        return Vec::new();
+    }
+    let root = device_names::root_name(device_names::of_root(&server.content.hardware));
+    let own = [("ami", root.trim_start_matches("/dev/")), ("root", root)];
+    let own = own.into_iter().map(|(name, device)| (name.to_owned(), device.to_owned()));
+    let all = own.chain(local_disks::describe(server).map(|disk| (disk.spec.name(), disk.device)));
+    all.map(|(name, device)| (format!("latest/meta-data/block-device-mapping/{name}"), device)).collect()
 }
 
 fn ec2_id(server: &Server) -> String {
@@ -136,7 +151,7 @@ fn to_json(document: &impl Serialize) -> String {
 }
 
 /// The server's tagged devices. Bus addresses are known only on the node and are omitted: a NIC is identified by its
-/// MAC address, and there is one disk.
+/// MAC address, and an ephemeral or swap disk by its serial number.
 fn devices(server: &Server, ports: &[Port]) -> Vec<Value> {
     let nic = |(at, port): (usize, &Port)| {
         let tag = server.tag_of(at, port)?;
@@ -145,17 +160,24 @@ fn devices(server: &Server, ports: &[Port]) -> Vec<Value> {
     let nics = ports.iter().enumerate().filter_map(nic);
     let disk = server.disk_tag.as_ref().map(|tag| {
         let bus = Hardware::from_properties(&server.content.hardware).unwrap_or_default().disk_bus;
-        // Nova's bus names; it has none for SATA.
-        let bus = match bus {
-            Bus::Virtio => "pci",
-            Bus::Scsi => "scsi",
-            Bus::Ide => "ide",
-            Bus::Usb => "usb",
-            Bus::Sata => "none",
-        };
-        json!({ "type": "disk", "bus": bus, "tags": [tag] })
+        json!({ "type": "disk", "bus": bus_name(bus), "tags": [tag] })
     });
-    nics.chain(disk).collect()
+    let local = local_disks::describe(server).filter_map(|disk| {
+        let (tag, bus) = (disk.tag?, bus_name(disk.spec.bus));
+        Some(json!({ "type": "disk", "bus": bus, "serial": disk.spec.name(), "path": disk.device, "tags": [tag] }))
+    });
+    nics.chain(disk).chain(local).collect()
+}
+
+/// Nova's name of a bus; it has none for SATA.
+fn bus_name(bus: Bus) -> &'static str {
+    match bus {
+        Bus::Virtio => "pci",
+        Bus::Scsi => "scsi",
+        Bus::Ide => "ide",
+        Bus::Usb => "usb",
+        Bus::Sata => "none",
+    }
 }
 
 #[cfg(test)]
@@ -238,6 +260,20 @@ mod tests {
         assert_eq!(tagged(vec![port(1), port(2)]), json!([nic("fa:16:3e:00:00:02"), disk]));
         assert_eq!(tagged(vec![port(3), port(1)]), json!([nic("fa:16:3e:00:00:01"), disk]));
         assert_eq!(parsed(&meta_data(&server(|_| {}), &[port(1)], &[]))["devices"], json!([]));
+    }
+
+    #[test]
+    fn local_disks_are_in_the_block_device_mapping() {
+        let disk = |file_system: &str, device_index| stored::LocalDisk {
+            mib: 1,
+            file_system: file_system.into(),
+            device_index,
+            ..stored::LocalDisk::default()
+        };
+        let flavor = stored::Flavor { local_disks: vec![disk("", 1), disk("swap", 2)], ..stored::Flavor::default() };
+        let mapping = block_device_mapping(&server(|server| server.flavor = Some(flavor)));
+        let lines = mapping.iter().map(|(path, device)| format!("{}={device}", path.rsplit('/').next().unwrap()));
+        assert_eq!(lines.collect::<Vec<_>>(), ["ami=vda", "root=/dev/vda", "ephemeral0=/dev/vdb", "swap=/dev/vdc"]);
     }
 
     #[test]

@@ -131,7 +131,7 @@ pub fn traits_by(properties: &BTreeMap<String, String>) -> Vec<String> {
 impl Server {
     /// Its host requirements.
     pub fn needs(&self) -> Needs {
-        if !self.boots_from_volume() {
+        if self.has_local_root() {
             return Needs::with_image(&self.flavor, &self.content.traits, &self.content.hardware);
         }
         // Volumes have their own disk claims.

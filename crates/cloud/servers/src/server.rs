@@ -239,6 +239,8 @@ pub struct Content {
     pub hardware: Properties,
     /// Whether the server's disk has no backing image: it was migrated after its image was deleted.
     pub is_flat: bool,
+    /// Whether the server's disk is a hidden volume in a pool.
+    pub is_in_pool: bool,
 }
 
 impl Content {
@@ -273,6 +275,7 @@ impl Content {
             traits: Vec::new(),
             hardware: Properties::new(),
             is_flat: false,
+            is_in_pool: false,
         }
     }
 }
@@ -435,6 +438,11 @@ impl Server {
     /// Whether it has no disk of its own.
     pub fn boots_from_volume(&self) -> bool {
         self.content.sha256 == NO_HASH
+    }
+
+    /// Whether its root disk is on its host, and not a volume or in a pool.
+    pub fn has_local_root(&self) -> bool {
+        !self.boots_from_volume() && !self.content.is_in_pool
     }
 
     /// Nova's `vm_state`.

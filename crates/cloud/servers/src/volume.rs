@@ -5,6 +5,7 @@
 pub(crate) mod accept;
 mod attach;
 pub(crate) mod bus;
+pub(crate) mod cdrom;
 mod detach;
 
 use coordinator::{StepCx, StepError, Workflow};

@@ -112,6 +112,10 @@ impl Size {
             }
             ResourceType::Volume | ResourceType::Snapshot | ResourceType::Backup => {
                 let volume = VolumeRecord::decode(value).ok().filter(|volume| !volume.is_failed_copy)?;
+                if volume.is_server_disk() {
+                    // It is billed with its server.
+                    return None;
+                }
                 let (resource_type, class) = match volume.resource_kind() {
                     ResourceKind::Volumes => (ResourceType::Volume, Class::VolumeType(volume.volume_type)),
                     ResourceKind::Snapshots => (ResourceType::Snapshot, Class::VolumeType(volume.volume_type)),

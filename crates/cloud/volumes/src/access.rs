@@ -24,7 +24,7 @@ pub fn visible_in(
     (resource_kind, id): (ResourceKind, &str),
 ) -> Result<Option<(VolumeRecord, Revision)>, DecodeError> {
     let Ok(id) = id.parse::<VolumeId>() else { return Ok(None) };
-    let found = reader.get::<VolumeRecord>(&id)?;
+    let found = reader.get::<VolumeRecord>(&id)?.filter(|(volume, _)| !volume.is_server_disk());
     Ok(found.filter(|(volume, _)| volume.resource_kind() == resource_kind && caller.may_see(&volume.project)))
 }
 

@@ -17,6 +17,8 @@ world::uuid_id! {
 
 /// Finds attachments by the server's id.
 pub const BY_SERVER: &str = "attachment by server";
+/// Finds an attachment by its own id.
+pub const BY_ID: &str = "attachment by id";
 
 /// The state of an attachment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +52,10 @@ pub struct Attachment {
     pub bus: Bus,
     /// Whether the server boots from it.
     pub is_root: bool,
+    /// Whether the guest has it as a CD-ROM.
+    pub is_cdrom: bool,
+    /// Its position in the boot order, from 0; `None`: a root volume is first, and any other is not tried.
+    pub boot_index: Option<u16>,
     /// When it was created.
     pub since: Wall,
     /// Whether the volume was created by the server's create request.
@@ -92,6 +98,8 @@ impl Record for Attachment {
             device: self.device.clone(),
             bus: self.bus.encode(),
             is_root: self.is_root,
+            is_cdrom: self.is_cdrom,
+            boot_index: self.boot_index.map(Into::into),
             since_us: self.since.as_micros(),
             is_new: self.is_new,
             is_fresh: self.is_fresh,
@@ -125,6 +133,8 @@ impl Record for Attachment {
             device: stored.device,
             bus: Bus::decode(&stored.bus)?,
             is_root: stored.is_root,
+            is_cdrom: stored.is_cdrom,
+            boot_index: stored.boot_index.map(u16::try_from).transpose().map_err(|error| error.to_string())?,
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,
             is_fresh: stored.is_fresh,

@@ -34,7 +34,9 @@ fn term_prefix(resource_kind: ResourceKind, project: Option<&ProjectId>) -> Stri
 }
 
 pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(volume) = VolumeRecord::decode(bytes) else { return Vec::new() };
+    let Some(volume) = VolumeRecord::decode(bytes).ok().filter(|volume| !volume.is_server_disk()) else {
+        return Vec::new();
+    };
     [None, Some(&volume.project)]
         .map(|project| term_prefix(volume.resource_kind(), project) + &position_of(&volume))
         .into()

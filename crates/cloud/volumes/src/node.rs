@@ -37,7 +37,7 @@ pub fn disk(
 ) -> node_spec::Volume {
     let image = volume.image.as_ref().map(|image| ImageRef {
         sha256: image.sha256.clone(),
-        format: image_format(image.format),
+        format: if image.is_streamed { ImageFormat::Backup } else { image_format(image.format) },
         size_bytes: image.size_bytes,
         virtual_size_bytes: image.virtual_bytes,
         packed: image.packed,
@@ -61,6 +61,9 @@ pub fn disk(
         encryption,
         is_read_only: volume.is_read_only(),
         bus: Bus::Virtio,
+        is_cdrom: false,
+        boot_index: None,
+        is_server_disk: volume.is_server_disk(),
     }
 }
 

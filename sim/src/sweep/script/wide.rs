@@ -72,6 +72,7 @@ impl Wide {
 /// Returns the id of the reservation, if it was acknowledged.
 async fn reserve(cell: &Cell, duration: Duration) -> Option<String> {
     let new = NewReservation {
+        has_local_root: None,
         project: PROJECT.parse().expect("the tenant's project"),
         name: String::new(),
         flavor: FLAVOR.to_owned(),

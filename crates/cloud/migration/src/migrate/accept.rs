@@ -186,7 +186,7 @@ pub(crate) fn migration_blocker(
         }
     }
     let is_gone = |content: &Content| Ok::<_, DecodeError>(content.for_rebuild(reader)?.is_none());
-    let needs_image = !server.boots_from_volume()
+    let needs_image = server.has_local_root()
         && (migration_type == MigrationType::Evacuation || server.content.format == DiskFormat::Iso);
     if needs_image && migration_type != MigrationType::Unshelve && is_gone(&server.content)? {
         return stays(format!("it needs its image {}, which no longer exists", server.content.image));
@@ -241,7 +241,12 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     let groups = Server { flavor: flavor.clone(), ..server.clone() }.request_groups(reader);
     servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
     servers::pci::check(reader, &flavor, &server.nics).map_err(AcceptError::Invalid)?;
-    Ok(flavor)
+    if !store_format::mark::has_format(reader, proto::release::Format::V3) {
+        return Ok(flavor);
+    }
+    let devices: Vec<String> = servers::attached_to(reader, server)?.into_iter().map(|it| it.device).collect();
+    let local_disks = servers::local_disks::after_resize(server, &flavor, &devices).map_err(AcceptError::Invalid)?;
+    Ok(Flavor { local_disks, ..flavor })
 }
 
 /// A migration and its requester.

@@ -395,7 +395,7 @@ fn disk_at_destination(
     state: &MigrateOperationState,
 ) -> Result<Content, PlacementError> {
     let content = records.server.content.clone();
-    if records.server.boots_from_volume()
+    if !records.server.has_local_root()
         || records.migration.migration_type == MigrationType::Unshelve
         || state.from == state.to
     {

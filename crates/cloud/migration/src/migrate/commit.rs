@@ -129,7 +129,12 @@ fn commit_volumes(
             break;
         }
         let Some((mut volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
-        if volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id)) {
+        // A revert does not shrink it.
+        let has_grown = volume.is_server_disk() && volume.gib < records.server.flavor.disk_gib;
+        if has_grown {
+            volume.gib = records.server.flavor.disk_gib;
+        }
+        if has_grown || (volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id))) {
             let claims = (volume.consumer(), records.migration.consumer_for(volume.id));
             placement::claim::exchange(reader, claims, None, txn)?;
             volume.zone = Some(volumes::zone::of(reader, &volume)?);

@@ -36,6 +36,7 @@ use super::error::AcceptError;
 use super::{Servers, flavors};
 use crate::bounds::Bounds;
 use crate::fields::bytes;
+use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs::Needs;
 use crate::reservation::{Reservation, ReservationId, ReservationState};
@@ -67,6 +68,8 @@ pub struct NewReservation {
     pub flavor: String,
     /// The number of servers.
     pub count: u32,
+    /// Whether the servers' root disks are on their hosts; `None`: as `server.root_disk_pool` says.
+    pub has_local_root: Option<bool>,
     /// The host traits that the servers' image requires.
     pub traits: Vec<String>,
     /// The hardware properties of the servers' image.
@@ -119,7 +122,10 @@ impl Servers {
         crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
         crate::pci::check_classes(&flavor).map_err(AcceptError::Invalid)?;
         let needs = self.view().read(|reader| {
-            let mut needs = Needs::with_image(&flavor, &new.traits, &new.hardware);
+            let has_local_root =
+                new.has_local_root.unwrap_or_else(|| crate::local_disks::root_disk_pool(reader).is_none());
+            let sized = Flavor { disk_gib: if has_local_root { flavor.disk_gib } else { 0 }, ..flavor.clone() };
+            let mut needs = Needs::with_image(&sized, &new.traits, &new.hardware);
             needs.groups.extend(crate::request_groups::of_flavor(reader, &flavor));
             crate::request_groups::check(reader, &needs.groups).map(|()| needs)
         });

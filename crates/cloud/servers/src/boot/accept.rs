@@ -11,7 +11,7 @@ use telemetry::Cx;
 
 use super::request::{NewServer, NicRequest};
 use super::resolve::{ServerParts, resolve};
-use super::{disk_requests, nics};
+use super::{disk_requests, image_mappings, nics, root_disk};
 use crate::accept::access::project_of;
 use crate::accept::charge::{GROUP_MEMBERS, charge};
 use crate::accept::error::AcceptError;
@@ -132,14 +132,16 @@ impl Servers {
         // An invalid request fails with its own error, not with a capacity error.
         let found = self.view().read(|reader| {
             let quota = quota::effective_limits(reader, project.as_str())?;
+            let new = &*image_mappings::expand(reader, caller, &project, new)?;
             let ServerParts { content, hints, .. } = resolve(reader, caller, &project, &quota, new)?;
             let group = new.group.as_ref().map(|group| GroupPlacement::of(reader, group, None));
             // If the hints cannot be resolved yet, each server is placed individually once they can.
             let is_settled = hints.pending_server(reader)?.is_none();
             let bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
-            Ok::<_, AcceptError>((group, bounds, content.traits, content.hardware))
+            let has_local_root = Some(content.sha256 != node_spec::NO_HASH && !content.is_in_pool);
+            Ok::<_, AcceptError>((group, bounds, content.traits, content.hardware, has_local_root))
         });
-        let (group, bounds, traits, hardware) = found.await??;
+        let (group, bounds, traits, hardware, has_local_root) = found.await??;
         let hold = NewReservation {
             project: project.clone(),
             name: name.to_owned(),
@@ -147,6 +149,7 @@ impl Servers {
             count,
             traits,
             hardware,
+            has_local_root,
             zone: new.zone.clone(),
             host: new.host.clone(),
             group,
@@ -216,6 +219,7 @@ impl Servers {
                 ));
             }
             let quota = quota::effective_limits(reader, project.as_str())?;
+            let new = &*image_mappings::expand(reader, caller, &project, new)?;
             let resolved = resolve(reader, caller, &project, &quota, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
             if let Some(host) = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)? {
@@ -226,11 +230,12 @@ impl Servers {
                 }
                 server.requested_host = Some(host);
             }
+            root_disk::assign(cx, reader, caller, &server, txn)?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
-            let kinds = match server.boots_from_volume() {
-                true => server.resources().len(),
-                false => needs::amounts(&server.flavor).count(),
+            let kinds = match server.has_local_root() {
+                false => server.resources().len(),
+                true => needs::amounts(&server.flavor).count(),
             };
             if kinds > RESOURCES_MAX {
                 let text =
@@ -256,7 +261,7 @@ impl Servers {
                 ..ServerOperation::default()
             };
             let budget = boot_budget(reader, &server, cx.world().wall())?;
-            let version = if new.volumes.is_empty() && groups.is_empty() {
+            let version = if new.volumes.is_empty() && groups.is_empty() && !server.content.is_in_pool {
                 boot_version(reader, &server)?
             } else {
                 BOOT_WITH_VOLUMES

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::local_disks::BlankDiskRequest;
 use crate::server::{Access, Hints, Nic};
 use crate::user_data::File;
 
@@ -18,13 +19,19 @@ pub enum NicRequest {
     Nics(Vec<Nic>),
 }
 
-/// Options for the root disk of a new server.
+/// Options for the local disks of a new server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskRequest {
     /// The device tag by which the guest identifies the disk.
     pub tag: Option<String>,
     /// The disk bus, overriding the image's.
     pub bus: Option<String>,
+    /// The size in GiB that the root disk must at least have.
+    pub gib: Option<u64>,
+    /// Whether the mapping describes the image as a CD-ROM, in which case `bus` is that of the CD-ROM.
+    pub is_cdrom: bool,
+    /// Its ephemeral and swap disks.
+    pub blank: Vec<BlankDiskRequest>,
 }
 
 /// A volume requested for a new server.
@@ -34,6 +41,10 @@ pub struct VolumeRequest {
     pub source: VolumeSource,
     /// Whether the server boots from it.
     pub is_root: bool,
+    /// Whether the guest has it as a CD-ROM.
+    pub is_cdrom: bool,
+    /// Its position in the boot order, from 0; `None`: a root volume is first, and any other is not tried.
+    pub boot_index: Option<u16>,
     /// Whether it is deleted with the server.
     pub delete_on_termination: bool,
     /// The device tag by which the guest identifies the volume.
@@ -53,8 +64,17 @@ pub enum VolumeSource {
     New {
         /// The source image; `None` for an empty volume.
         image: Option<String>,
-        /// Its size in GiB.
+        /// Its size in GiB; for a CD-ROM, 0 means that of its image.
         gib: u64,
+        /// The id or name of the volume type; `None` for the built-in type.
+        volume_type: Option<String>,
+    },
+    /// A volume created with the server, from a backup.
+    Backup {
+        /// The backup's id.
+        id: String,
+        /// Size in GiB; at least the backup's.
+        gib: Option<u64>,
         /// The id or name of the volume type; `None` for the built-in type.
         volume_type: Option<String>,
     },

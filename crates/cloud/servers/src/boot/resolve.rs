@@ -13,13 +13,13 @@ use store::Reader;
 use store_format::mark::has_format;
 
 use super::request::{NewServer, NicRequest};
-use super::{disk_requests, files};
+use super::{disk_requests, files, root_disk};
 use crate::accept::error::AcceptError;
 use crate::accept::limits;
 use crate::flavor::Flavor;
 use crate::group::ServerGroup;
 use crate::server::{Content, Hints, Nic};
-use crate::{hardware, needs};
+use crate::{hardware, local_disks, needs};
 
 /// Maximum size of decoded user data, as in Nova.
 pub(crate) const USER_DATA_BYTES_MAX: usize = 65_535;
@@ -52,10 +52,17 @@ pub(crate) fn resolve(
     }
     files::check(&new.files, quota)?;
     limits::check_metadata(quota, new.metadata.len())?;
+    limits::check_backup_policy(reader, &std::collections::BTreeMap::new(), &new.metadata)?;
     let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
-    let flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
+    let mut flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
     let content = content(reader, caller, project, new, &flavor)?;
+    // Before format 3, a flavor gives no such disks, and the store refuses requested ones.
+    if !new.disk.blank.is_empty()
+        || ((flavor.ephemeral_gib > 0 || flavor.swap_mib > 0) && has_format(reader, Format::V3))
+    {
+        flavor.local_disks = local_disks::plan(&flavor, &content.hardware, &new.disk.blank).map_err(invalid)?;
+    }
     let key = key(reader, caller, new.key_name.as_deref())?;
     if let Some(group) = &new.group {
         let found = reader.get::<ServerGroup>(group)?;
@@ -99,7 +106,8 @@ fn content(
 ) -> Result<Content, AcceptError> {
     disk_requests::check_root_bus(new, flavor)?;
     if let Some(root) = new.volumes.iter().find(|volume| volume.is_root) {
-        let properties = disk_requests::root_properties(reader, caller, root)?;
+        let mut properties = disk_requests::root_properties(reader, caller, root, &new.volumes)?;
+        properties.extend(super::image_mappings::boot_properties(reader, new, root)?);
         crate::numa::check(flavor, &properties).map_err(AcceptError::Invalid)?;
         let content = Content {
             traits: needs::traits_by(&properties),
@@ -110,7 +118,8 @@ fn content(
         };
         return super::security::admit(reader, (&properties, &flavor.extra_specs), None, content);
     }
-    image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor, None)
+    let bus = new.disk.bus.as_deref().filter(|_| !new.disk.is_cdrom);
+    root_disk::resolve(reader, &new.disk, flavor, image(reader, caller, project, (&new.image, bus), flavor, None)?)
 }
 
 /// The image with this id, for a server of `flavor` with its disk on `bus` (default: the image's bus).
@@ -138,6 +147,11 @@ pub(crate) fn image(
     };
     if !viewer.may_download(&image) || matches!(image.status, images::Status::Deactivated(_)) {
         return Err(invalid(format!("Image {id} is not active.")));
+    }
+    if content.is_empty() {
+        return Err(invalid(format!(
+            "Image {id} has no data: it names the snapshots or backups of a server's volumes. Create a new server from it."
+        )));
     }
     if flavor.ram_mib < u64::from(image.min_ram_mib) {
         return Err(invalid("Flavor's memory is too small for requested image.".into()));
@@ -172,6 +186,7 @@ pub(crate) fn image(
         traits,
         hardware,
         is_flat: false,
+        is_in_pool: false,
     };
     super::security::admit(reader, (&image.properties, &flavor.extra_specs), node, content)
 }

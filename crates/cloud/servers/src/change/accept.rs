@@ -139,7 +139,7 @@ impl Servers {
                     input.content = Some(rescue_content(reader, caller, &server, image.as_deref())?.to_stored());
                     input.admin_password.clone_from(admin_password);
                 }
-                ServerChange::Shelve if !server.boots_from_volume() => {
+                ServerChange::Shelve if server.has_local_root() => {
                     let image = needed::new_retained(ImageId::random(cx.world()), DiskFormat::Qcow2, cx.world().wall());
                     txn.create(image.key(), image.encode());
                     (server.shelved_image, input.image) = (Some(image.id), bytes(image.id.as_uuid()));
@@ -182,8 +182,12 @@ fn new_disk(
 ) -> Result<Option<Content>, AcceptError> {
     let node = server.node.as_deref();
     let of = |flavor: &Flavor| resolve::image(reader, caller, &server.project, (&rebuild.image, None), flavor, node);
-    let Some(root) = root_volume(reader, server)? else {
-        let content = of(&server.flavor)?;
+    let Some(root) = root_volume(reader, server)?.filter(|_| server.boots_from_volume()) else {
+        let content = Content { is_in_pool: server.content.is_in_pool, ..of(&server.flavor)? };
+        if content.is_in_pool && content.format == DiskFormat::Iso {
+            let text = "The server's disk is in a pool, and cannot be rebuilt from an ISO image. Create a new server.";
+            return Err(AcceptError::Invalid(text.into()));
+        }
         check_host(reader, server, &content)?;
         input.content = Some(content.to_stored());
         return Ok(Some(content));
@@ -245,6 +249,7 @@ fn apply_rebuild_attributes(
     files::check(&new.files, &quota)?;
     if let Some(metadata) = new.metadata {
         limits::check_metadata(&quota, metadata.len())?;
+        limits::check_backup_policy(reader, &server.metadata, &metadata)?;
         server.metadata = metadata;
     }
     if let Some(name) = new.key_name {
@@ -285,7 +290,7 @@ fn rescue_content(
     server: &Server,
     image: Option<&str>,
 ) -> Result<Content, AcceptError> {
-    let own = match root_volume(reader, server)? {
+    let own = match root_volume(reader, server)?.filter(|_| server.boots_from_volume()) {
         Some(root) => root.image_metadata().remove("image_id"),
         None => Some(server.content.image.clone()),
     };

@@ -204,6 +204,7 @@ impl Content {
             traits: self.traits.clone(),
             hardware: self.hardware.clone(),
             is_flat: self.is_flat,
+            is_in_pool: self.is_in_pool,
         }
     }
 
@@ -219,6 +220,7 @@ impl Content {
             traits: stored.traits,
             hardware: stored.hardware,
             is_flat: stored.is_flat,
+            is_in_pool: stored.is_in_pool,
         }
     }
 }

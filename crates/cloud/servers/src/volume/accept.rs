@@ -3,6 +3,8 @@
 
 use auth::Caller;
 use dispatch::OperationRequest;
+use placement::Claim;
+use placement::provider::DISK_GB;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
@@ -15,6 +17,7 @@ use crate::accept::access::{changeable, in_state, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
+use crate::migration::Migration;
 use crate::server::{Server, VmState};
 
 /// A request to attach a volume to a server.
@@ -22,8 +25,6 @@ use crate::server::{Server, VmState};
 pub struct NewAttachment {
     /// The volume's id.
     pub volume: String,
-    /// The device name that the API shows.
-    pub device: Option<String>,
     /// The device tag by which the guest identifies the volume.
     pub tag: Option<String>,
     /// Whether the volume is deleted with the server.
@@ -35,7 +36,7 @@ impl Servers {
     pub async fn attachments(&self, caller: &Caller, server: &str) -> Result<Vec<Attachment>, AcceptError> {
         let found = self.view().read(|reader| {
             let (server, _) = visible(reader, caller, server)?;
-            attached_to(reader, &server)
+            visible_attachments(reader, &server)
         });
         found.await?
     }
@@ -52,7 +53,9 @@ impl Servers {
             let (server, revision) = changeable(reader, caller, server)?;
             require_attachable("attach_volume", &server)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
-            let others = attached_to(reader, &server)?;
+            require_revertible(reader, &server, &volume)?;
+            require_hints(reader, &server, &volume)?;
+            let others = visible_attachments(reader, &server)?;
             let slots = VolumeSlots::of(reader, &server, &others);
             let bus = slots.bus(None, false)?;
             let attachment = Attachment {
@@ -63,9 +66,11 @@ impl Servers {
                 phase: if server.node.is_some() { Phase::Attaching } else { Phase::Attached },
                 delete_on_termination: new.delete_on_termination,
                 tag: new.tag.clone(),
-                device: slots.device(bus, new.device.as_deref(), false)?,
+                device: slots.device(bus, false)?,
                 bus,
                 is_root: false,
+                is_cdrom: false,
+                boot_index: None,
                 since: cx.world().wall(),
                 is_new: false,
                 is_fresh: false,
@@ -116,6 +121,7 @@ impl Servers {
             if attachment.is_root {
                 return Err(AcceptError::Forbidden("Cannot detach a root device volume".into()));
             }
+            super::cdrom::require_detachable(&server, &attachment)?;
             if attachment.phase == Phase::Attaching {
                 return Err(AcceptError::Conflict(format!("the volume {volume} is still being attached")));
             }
@@ -170,6 +176,17 @@ pub fn attached_to(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachmen
     Ok(found)
 }
 
+/// The same without the volume that holds its root disk in a pool.
+pub fn visible_attachments(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachment>, AcceptError> {
+    let mut all = attached_to(reader, server)?;
+    all.retain(|attachment| !is_hidden(server, attachment));
+    Ok(all)
+}
+
+fn is_hidden(server: &Server, attachment: &Attachment) -> bool {
+    attachment.is_root && server.content.is_in_pool
+}
+
 /// A detached volume that `server` may attach.
 pub(crate) fn available_volume(
     reader: &Reader<'_>,
@@ -193,7 +210,7 @@ fn missing(volume: &str) -> AcceptError {
 /// The server's attachment of the volume with this id.
 fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(Attachment, Revision), AcceptError> {
     let id: volumes::VolumeId = volume.parse().map_err(|_| missing(volume))?;
-    let found = reader.get::<Attachment>(&id)?;
+    let found = reader.get::<Attachment>(&id)?.filter(|(attachment, _)| !is_hidden(server, attachment));
     found.filter(|(attachment, _)| attachment.server == server.id.guest()).ok_or_else(|| missing(volume))
 }
 
@@ -202,7 +219,32 @@ pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Res
     in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused])
 }
 
-/// The same for volumes, which can also be attached and detached while the server is shelved.
+/// The same for volumes, which can also be attached and detached while the server is shelved, or its resize is unconfirmed.
 fn require_attachable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
-    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved])
+    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved, VmState::Resized])
+}
+
+/// Rejects a volume that has changed since it migrated in the server's unconfirmed resize. A revert would give it the capacity
+/// that the source has retained for it.
+fn require_revertible(reader: &Reader<'_>, server: &Server, volume: &VolumeRecord) -> Result<(), AcceptError> {
+    let open = if server.state == VmState::Resized { Migration::open(reader, server.id)? } else { None };
+    let Some((migration, _)) = open else { return Ok(()) };
+    let Some((retained, _)) = reader.get::<Claim>(&migration.consumer_for(volume.id))? else { return Ok(()) };
+    let gib: u64 = retained.allocations.values().filter_map(|resources| resources.get(DISK_GB)).sum();
+    if gib == volume.gib && volume.pool.is_none() {
+        return Ok(());
+    }
+    Err(AcceptError::Conflict(format!(
+        "Volume {} was extended or retyped during the resize of server {}. Confirm or revert the resize first.",
+        volume.id, server.id
+    )))
+}
+
+/// Rejects a volume whose scheduler hints exclude the server's host. Its allocation checks them again.
+fn require_hints(reader: &Reader<'_>, server: &Server, volume: &VolumeRecord) -> Result<(), AcceptError> {
+    let Some(node) = &server.node else { return Ok(()) };
+    match volumes::hints::obstacle(reader, volume, (server.id.guest(), node), &mut store::Txn::new())? {
+        Some(why) => Err(AcceptError::Conflict(user_error::explain(&why).to_string())),
+        None => Ok(()),
+    }
 }

@@ -11,20 +11,14 @@ use store::Reader;
 use volumes::Attachment;
 
 use crate::accept::error::AcceptError;
+pub(crate) use crate::device_names::{PROPERTY, of_root};
+use crate::device_names::{device_name, root_name};
 use crate::server::Server;
 
 /// Maximum number of volumes per server.
 const VOLUMES_MAX: usize = 250;
 /// Maximum number of virtio volumes per server. Each needs a PCI slot.
 const VIRTIO_VOLUMES_MAX: usize = 16;
-/// The image property that selects the bus of the root disk.
-pub(crate) const PROPERTY: &str = "hw_disk_bus";
-
-/// The bus of the root disk in these hardware properties.
-pub(crate) fn of_root(hardware: &Properties) -> Bus {
-    hardware.get(PROPERTY).and_then(|value| Bus::parse(PROPERTY, value).ok()).unwrap_or_default()
-}
-
 /// Retains the bus of an `attached` boot volume in `next`, the server's hardware after a rebuild. Rejects an image that
 /// needs another bus.
 pub(crate) fn retain_root(
@@ -56,14 +50,6 @@ pub fn root_device(server: &Server) -> &'static str {
     root_name(of_root(&server.content.hardware))
 }
 
-fn root_name(bus: Bus) -> &'static str {
-    match bus {
-        Bus::Virtio => "/dev/vda",
-        Bus::Scsi | Bus::Sata | Bus::Usb => "/dev/sda",
-        Bus::Ide => "/dev/hda",
-    }
-}
-
 /// Parses the `disk_bus` of a block device mapping.
 pub(crate) fn parse(value: Option<&str>, is_root: bool) -> Result<Option<Bus>, AcceptError> {
     let invalid = |why: String| AcceptError::Invalid(format!("Block Device Mapping is Invalid: {why}."));
@@ -82,6 +68,8 @@ pub(crate) struct VolumeSlots<'a> {
     /// Whether all nodes support volumes on other buses than virtio.
     supports_buses: bool,
     has_config_drive: bool,
+    /// The device names of its ephemeral and swap disks.
+    local_disks: Vec<String>,
     attached: &'a [Attachment],
 }
 
@@ -91,16 +79,17 @@ impl<'a> VolumeSlots<'a> {
             root: of_root(&server.content.hardware),
             supports_buses: store_format::mark::has_format(reader, Format::V3),
             has_config_drive: server.config_drive,
+            local_disks: crate::local_disks::describe(server).map(|disk| disk.device).collect(),
             attached,
         }
     }
 
     /// The bus of the next volume: the requested one, or the server's default.
     pub(crate) fn bus(&self, requested: Option<Bus>, is_root: bool) -> Result<Bus, AcceptError> {
-        let count = |bus| self.attached.iter().filter(|other| other.bus == bus).count();
+        let count = |bus| self.attached.iter().filter(|other| other.bus == bus && !other.is_cdrom).count();
         if self.attached.len() >= VOLUMES_MAX {
             let text = format!("The server has {VOLUMES_MAX} volumes, which is the maximum. Detach one first.");
-            return Err(AcceptError::Conflict(text));
+            return Err(AcceptError::Forbidden(text));
         }
         let is_virtio_full = count(Bus::Virtio) >= VIRTIO_VOLUMES_MAX;
         let bus = match requested {
@@ -116,7 +105,7 @@ impl<'a> VolumeSlots<'a> {
                 true => "use a server whose image has hw_disk_bus=scsi",
                 false => "an operator must run `mainstay upgrade finish`, and the image needs hw_disk_bus=scsi",
             };
-            return Err(AcceptError::Conflict(format!(
+            return Err(AcceptError::Forbidden(format!(
                 "The server has {VIRTIO_VOLUMES_MAX} volumes, which is the maximum on the virtio bus. Detach one \
                  first. For up to {VOLUMES_MAX} volumes, {fix}."
             )));
@@ -124,32 +113,20 @@ impl<'a> VolumeSlots<'a> {
         Ok(bus)
     }
 
-    /// The device name that the API shows for the next volume: the requested one, or the first free one on `bus`.
-    pub(crate) fn device(&self, bus: Bus, requested: Option<&str>, is_root: bool) -> Result<String, AcceptError> {
+    /// The device name that the API shows for the next volume: the first free one on `bus`. A guest names its disks
+    /// itself, so a request cannot choose.
+    pub(crate) fn device(&self, bus: Bus, is_root: bool) -> Result<String, AcceptError> {
         if is_root {
             return Ok(root_name(bus).to_owned());
         }
         let is_free =
             |device: &str| device != root_name(self.root) && self.attached.iter().all(|other| other.device != device);
-        if let Some(requested) = requested.filter(|requested| !requested.is_empty()) {
-            let path = if requested.starts_with("/dev/") { requested.to_owned() } else { format!("/dev/{requested}") };
-            return match is_free(&path) {
-                true => Ok(path),
-                false => Err(AcceptError::Conflict(format!("The supplied device path ({path}) is in use."))),
-            };
-        }
-        // On virtio, the config drive is the guest's second disk. On SCSI it is a CD.
-        let (prefix, first) =
-            if bus == Bus::Virtio { ("vd", 1 + usize::from(self.has_config_drive)) } else { ("sd", 0) };
-        let mut names = (first..=first + VOLUMES_MAX).map(|index| format!("/dev/{prefix}{}", letters(index)));
+        // On virtio, the config drive follows the guest's own disks. On SCSI it is a CD.
+        let (first, skipped) = if bus == Bus::Virtio { (1, usize::from(self.has_config_drive)) } else { (0, 0) };
+        let names = (first..=first + skipped + self.local_disks.len() + VOLUMES_MAX).map(|at| device_name(bus, at));
+        let mut names = names.filter(|name| !self.local_disks.contains(name)).skip(skipped);
         names.find(|name| is_free(name)).ok_or_else(|| AcceptError::Conflict("every device name is in use".into()))
     }
-}
-
-/// The suffix that Linux gives the disk with this index: `a` to `z`, then `aa`, `ab` and so on.
-fn letters(index: usize) -> String {
-    let letter = |index: usize| char::from(b"abcdefghijklmnopqrstuvwxyz"[index % 26]);
-    (index / 26).checked_sub(1).map(letter).into_iter().chain([letter(index)]).collect()
 }
 
 #[cfg(test)]
@@ -165,12 +142,18 @@ mod tests {
         let stored = stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase, ..<_>::default() };
         let (template, mut attached) = (Attachment::from_stored(stored).unwrap(), Vec::new());
         loop {
-            let slots = VolumeSlots { root, supports_buses, has_config_drive: false, attached: &attached };
+            let slots = VolumeSlots {
+                root,
+                supports_buses,
+                has_config_drive: false,
+                local_disks: Vec::new(),
+                attached: &attached,
+            };
             let bus = match slots.bus(first.filter(|_| attached.is_empty()), false) {
                 Ok(bus) => bus,
                 Err(error) => return (attached.into_iter().map(|it| (it.bus, it.device)).collect(), error.to_string()),
             };
-            let device = slots.device(bus, None, false).unwrap();
+            let device = slots.device(bus, false).unwrap();
             attached.push(Attachment { bus, device, ..template.clone() });
         }
     }

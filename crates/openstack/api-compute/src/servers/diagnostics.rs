@@ -34,7 +34,9 @@ pub(crate) async fn show(
     let found = with_server(&cloud, &caller, &id, |reader, server| {
         let attached = servers::attached_to(reader, &server).map_err(fault::accept)?;
         let devices = attached.into_iter().map(|attachment| (attachment.volume.to_string(), attachment.device));
-        Ok((server, devices.collect::<BTreeMap<_, _>>()))
+        let local = servers::local_disks::describe(&server).map(|disk| (disk.spec.name(), disk.device));
+        let devices: BTreeMap<_, _> = devices.chain(local).collect();
+        Ok((server, devices))
     });
     let (server, devices) = found.await?;
     if server.node.is_none() {
@@ -71,7 +73,7 @@ pub(crate) async fn show(
     Ok(Json(if standard_format { standard(&server, &stats, &disks) } else { libvirt(&server, &stats, &disks) }))
 }
 
-/// The name under which the API lists a disk, such as `vdb`. `devices` has the device paths of volumes.
+/// The name under which the API lists a disk, such as `vdb`. `devices` has the device paths of volumes and local disks.
 fn device_name(disk: &DiskStats, devices: &BTreeMap<String, String>) -> String {
     match devices.get(&disk.name) {
         Some(device) => device.trim_start_matches("/dev/").to_owned(),

@@ -115,7 +115,7 @@ impl<'a> Renderer<'a> {
             shown.addresses.push(Nic { label, port, floating });
         }
         if self.depth == Depth::Full {
-            shown.volumes = servers::attached_to(reader, server).map_err(fault::accept)?;
+            shown.volumes = servers::visible_attachments(reader, server).map_err(fault::accept)?;
         }
         shown.zone = match &server.node {
             Some(name) => self.node(reader, name)?.map(|node| node.zone.clone()),

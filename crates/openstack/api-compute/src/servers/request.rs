@@ -190,12 +190,15 @@ pub(super) fn flavor(requested: Value) -> Result<String, Fault> {
 
 /// The server's boot image and its block device mappings.
 fn image(requested: Option<String>, disks: Vec<Disk>, version: Microversion) -> Result<(String, Disks), Fault> {
-    let disks = disks::read(disks, version)?;
+    let mut disks = disks::read(disks, version)?;
+    let given = requested.filter(|text| !text.is_empty()).map(|text| id_from_ref(&text));
     if disks.boots_from_volume() {
-        // Some clients also name the volume's image.
+        // Otherwise it is the volume's image, which some clients also name.
+        if let Some(image) = given {
+            disks.add_installer(image);
+        }
         return Ok((String::new(), disks));
     }
-    let given = requested.filter(|text| !text.is_empty()).map(|text| id_from_ref(&text));
     match (given, disks.image.clone()) {
         (Some(given), Some(other)) if given != other => {
             Err(Fault::bad_request("imageRef and block_device_mapping_v2 name different images."))

@@ -214,7 +214,7 @@ async fn device_tags_depend_on_microversion() {
     for (member, value) in [
         ("disk_bus", json!("fdc")),
         ("device_type", json!("cdrom")),
-        ("guest_format", json!("ext4")),
+        ("device_type", json!("floppy")),
         ("volume_size", json!(10)),
         ("volume_type", json!("fast")),
         ("no_device", json!(true)),

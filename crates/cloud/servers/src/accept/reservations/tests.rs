@@ -59,6 +59,7 @@ fn new_reservation(count: u32, span: Duration) -> NewReservation {
     let project = "p".parse().unwrap();
     let (name, flavor) = (String::new(), "f".to_owned());
     NewReservation {
+        has_local_root: None,
         project,
         name,
         flavor,

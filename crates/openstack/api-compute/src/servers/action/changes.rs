@@ -75,7 +75,7 @@ impl ActionContext<'_> {
     pub(super) async fn rebuild(&self, request: RebuildBody) -> Result<Response, Fault> {
         if request.keeps_disk == Some(true) {
             return Err(Fault::bad_request(
-                "preserve_ephemeral: a server has one disk of its own, which a rebuild recreates.",
+                "preserve_ephemeral is not supported: a rebuild recreates ephemeral disks. Keep data on a volume.",
             ));
         }
         if request.certificates.is_some() {

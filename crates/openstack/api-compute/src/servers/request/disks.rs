@@ -1,15 +1,17 @@
-//! Block device mappings of a new server: the local image-backed disk, and volumes. Errors name the unsupported field.
+//! Block device mappings of a new server: its local disks, and volumes. Errors name the unsupported field.
 
 use api::body::{Any, Count, LenientBool, OrBlank, OrNull, Text};
 use api::{Fault, Microversion};
-use servers::{DiskRequest, VolumeRequest, VolumeSource};
+use node_spec::hardware::Bus;
+use node_spec::local_disk::FileSystem;
+use servers::{BlankDiskRequest, DiskRequest, VolumeRequest, VolumeSource};
 use volumes::GIB_MAX;
 
 use crate::body_types::Tag;
 use crate::fault::invalid;
 
 api::body! {
-    /// A block device mapping: the boot image on local disk, or a volume.
+    /// A block device mapping: the boot image on local disk, an ephemeral or swap disk, or a volume.
     pub(crate) struct Disk {
         /// The id of the image or the volume.
         "uuid" => id: OrBlank<Text<1, 255>>,
@@ -17,25 +19,25 @@ api::body! {
         "image_id" => old_image: OrBlank<Text<1, 255>>,
         /// Legacy form of a volume id.
         "volume_id" => old_volume: OrBlank<Text<1, 255>>,
-        /// `image`, `volume`, `snapshot` (of a volume), or `blank` for an empty volume.
+        /// `image`, `volume`, `snapshot` (of a volume), or `blank`.
         "source_type" => source: OrBlank<Text<1, 32>>,
-        /// `volume`, or `local` for the boot image.
+        /// `volume`, or `local` for the boot image and for ephemeral and swap disks.
         "destination_type" => target: OrBlank<Text<1, 32>>,
-        /// 0: the server boots from it.
+        /// Its position in the boot order, from 0. Null or -1: the server does not boot from it.
         "boot_index" => boot_index: OrNull<Count<-1, 1000>>,
         /// Whether a volume is deleted with the server. A local disk always is.
         "delete_on_termination" => goes_with_server: OrBlank<LenientBool>,
         /// Reported back, but has no effect: the guest OS chooses the name.
         "device_name" => name: OrBlank<Text<1, 255>>,
-        /// `virtio` or `scsi`; for the boot disk also `sata`, `ide` or `usb`. Overrides the image property `hw_disk_bus`.
+        /// `virtio` or `scsi`; for the boot disk and local disks also `sata`, `ide` or `usb`. Overrides the image property `hw_disk_bus`.
         "disk_bus" => bus: OrBlank<Text<1, 255>>,
-        /// Only `disk`.
+        /// `disk` or `cdrom`.
         "device_type" => kind: OrBlank<Text<1, 255>>,
         /// The device tag by which the guest identifies the disk. In 2.32, and since 2.42.
         "tag" => tag: OrBlank<Tag>,
-        /// Must be null.
-        "guest_format" => guest_format: OrBlank<Any>,
-        /// The size of a new volume in GiB.
+        /// The format of a blank local disk, such as `ext4` or `swap`. Has no effect on other disks, as in Nova.
+        "guest_format" => guest_format: OrBlank<Text<1, 255>>,
+        /// The size in GiB; for swap in MiB.
         "volume_size" => volume_size: OrBlank<Any>,
         /// The name or id of a new volume's type.
         "volume_type" => volume_type: OrBlank<Text<1, 255>>,
@@ -60,6 +62,41 @@ impl Disks {
     pub(super) fn boots_from_volume(&self) -> bool {
         self.volumes.iter().any(|volume| volume.is_root)
     }
+
+    /// Adds `image` as a CD-ROM if the root volume is a new, empty one, and no other disk can boot.
+    pub(super) fn add_installer(&mut self, image: String) {
+        let is_blank = |volume: &VolumeRequest| matches!(volume.source, VolumeSource::New { image: None, .. });
+        if self.volumes.iter().all(|volume| is_blank(volume) || (!volume.is_root && volume.boot_index.is_none())) {
+            self.volumes.push(VolumeRequest {
+                source: VolumeSource::New { image: Some(image), gib: 0, volume_type: None },
+                is_root: false,
+                is_cdrom: true,
+                boot_index: Some(self.next_boot_index()),
+                delete_on_termination: true,
+                tag: None,
+                device: None,
+                bus: None,
+            });
+        }
+    }
+
+    fn next_boot_index(&self) -> u16 {
+        self.volumes.iter().filter_map(|volume| volume.boot_index).max().unwrap_or(0) + 1
+    }
+
+    /// If a CD-ROM boots first, makes the next disk in the boot order the root volume.
+    fn choose_root_after_cdrom(&mut self) -> Result<(), Fault> {
+        if self.volumes.iter().all(|volume| volume.boot_index != Some(0)) {
+            return Ok(());
+        }
+        let last = self.next_boot_index();
+        let disks = self.volumes.iter_mut().filter(|volume| !volume.is_cdrom);
+        let root = disks.min_by_key(|volume| volume.boot_index.unwrap_or(last));
+        let root =
+            root.ok_or_else(|| invalid_mapping("a server that boots from a CD-ROM volume needs a disk volume."))?;
+        (root.is_root, root.boot_index) = (true, root.boot_index.or(Some(last)));
+        Ok(())
+    }
 }
 
 fn invalid_mapping(why: &str) -> Fault {
@@ -71,8 +108,13 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
     if disks.iter().filter(|disk| disk.boot_index == Some(0)).count() > 1 {
         return Err(invalid_mapping("a server can have only one boot disk."));
     }
+    let mut indexes = std::collections::BTreeSet::new();
     for disk in disks {
         check(&disk, version)?;
+        let (is_cdrom, boot_index) = (is_cdrom(&disk)?, disk.boot_index.and_then(|index| u16::try_from(index).ok()));
+        if let Some(index) = boot_index.filter(|index| !indexes.insert(*index)) {
+            return Err(invalid_mapping(&format!("two disks have the boot_index {index}.")));
+        }
         let source = match (&disk.source, &disk.old_volume, &disk.old_image) {
             (Some(source), ..) => source.clone(),
             (None, Some(_), _) => "volume".to_owned(),
@@ -87,18 +129,23 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
             None => source != "volume" && source != "snapshot",
         };
         let source = match (source.as_str(), id) {
-            ("image", Some(image)) if is_local => {
-                set_local_disk(&mut all, disk, image)?;
+            ("image", Some(image)) if is_local && (boot_index == Some(0) || !is_cdrom) => {
+                set_local_disk(&mut all, disk, image, is_cdrom)?;
                 continue;
             }
             ("volume", Some(volume)) if !is_local => VolumeSource::Existing(volume),
             ("image", Some(image)) => {
-                VolumeSource::New { image: Some(image), gib: size(&disk)?, volume_type: disk.volume_type.clone() }
+                let gib = if is_cdrom && disk.volume_size.is_none() { 0 } else { size(&disk)? };
+                VolumeSource::New { image: Some(image), gib, volume_type: disk.volume_type.clone() }
             }
+            ("blank", _) if is_cdrom => return Err(invalid("device_type", "cdrom", "A CD-ROM cannot be blank")),
             ("blank", _) if !is_local => {
                 VolumeSource::New { image: None, gib: size(&disk)?, volume_type: disk.volume_type.clone() }
             }
-            ("blank", _) => return Err(invalid_mapping("blank local disks are not supported; use a volume.")),
+            ("blank", _) => {
+                all.local.blank.push(blank_disk(disk)?);
+                continue;
+            }
             ("snapshot", Some(id)) if !is_local => {
                 let gib = disk.volume_size.is_some().then(|| size(&disk)).transpose()?;
                 VolumeSource::Snapshot { id, gib }
@@ -110,45 +157,69 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
                 return Err(invalid_mapping("this combination of source_type and destination_type is not supported."));
             }
         };
+        let is_root = boot_index == Some(0) && !is_cdrom;
         all.volumes.push(VolumeRequest {
             source,
-            is_root: disk.boot_index == Some(0),
-            delete_on_termination: disk.goes_with_server.unwrap_or(false),
+            is_root,
+            is_cdrom,
+            boot_index: boot_index.filter(|_| !is_root),
+            // A local CD-ROM beside another boot disk becomes a volume.
+            delete_on_termination: is_local || disk.goes_with_server.unwrap_or(false),
             tag: disk.tag,
             device: disk.name,
             bus: disk.bus,
         });
     }
+    all.choose_root_after_cdrom()?;
     Ok(all)
 }
 
 /// Records the mapping of the local disk.
-fn set_local_disk(all: &mut Disks, disk: Disk, image: String) -> Result<(), Fault> {
+fn set_local_disk(all: &mut Disks, disk: Disk, image: String, is_cdrom: bool) -> Result<(), Fault> {
     if disk.boot_index != Some(0) {
         return Err(invalid_mapping("a local disk from an image must be the boot disk."));
     }
-    if let Some(size) = disk.volume_size {
-        return Err(invalid("volume_size", size, "The flavor determines the size of the disk"));
+    let (gib, blank) = (local_size(&disk)?, std::mem::take(&mut all.local.blank));
+    (all.image, all.local) = (Some(image), DiskRequest { tag: disk.tag, bus: disk.bus, gib, is_cdrom, blank });
+    Ok(())
+}
+
+/// The mapping of an ephemeral or swap disk.
+fn blank_disk(disk: Disk) -> Result<BlankDiskRequest, Fault> {
+    if disk.boot_index.is_some_and(|index| index >= 0) {
+        return Err(invalid_mapping("a server cannot boot from a blank local disk. Use the boot_index -1."));
     }
-    if let Some(kind) = disk.volume_type {
+    let format = |name: &str| FileSystem::parse(name).map_err(|why| invalid("guest_format", name, &why));
+    let bus = |name: &str| Bus::parse("disk_bus", name).map_err(|why| invalid_mapping(&format!("{why}.")));
+    Ok(BlankDiskRequest {
+        size: local_size(&disk)?,
+        file_system: disk.guest_format.as_deref().map(format).transpose()?,
+        bus: disk.bus.as_deref().map(bus).transpose()?,
+        tag: disk.tag,
+    })
+}
+
+/// The size of a local disk, if its mapping names one. Rejects the options of volumes.
+fn local_size(disk: &Disk) -> Result<Option<u64>, Fault> {
+    if let Some(kind) = &disk.volume_type {
         return Err(invalid("volume_type", kind, "The disk is not a volume"));
     }
-    (all.image, all.local) = (Some(image), DiskRequest { tag: disk.tag, bus: disk.bus });
-    Ok(())
+    let is_named = disk.volume_size.as_ref().is_some_and(|size| size.as_u64() != Some(0));
+    is_named.then(|| size(disk)).transpose()
+}
+
+fn is_cdrom(disk: &Disk) -> Result<bool, Fault> {
+    match disk.kind.as_deref().map(str::trim) {
+        Some(kind) if kind.eq_ignore_ascii_case("cdrom") => Ok(true),
+        Some(kind) if !kind.eq_ignore_ascii_case("disk") => {
+            Err(invalid("device_type", kind, "It must be disk or cdrom"))
+        }
+        Some(_) | None => Ok(false),
+    }
 }
 
 /// Rejects options that no disk supports.
 fn check(disk: &Disk, version: Microversion) -> Result<(), Fault> {
-    if let Some(value) = &disk.guest_format {
-        return Err(invalid("guest_format", value, "Disks have the format of their images, or none"));
-    }
-    if let Some(kind) = disk.kind.as_ref().filter(|kind| !kind.trim().eq_ignore_ascii_case("disk")) {
-        return Err(invalid(
-            "device_type",
-            kind,
-            "Only the device type disk is supported. For a CD-ROM, boot from an ISO image",
-        ));
-    }
     if disk.none == Some(true) {
         return Err(invalid("no_device", true, "A server cannot be without its disk"));
     }
@@ -165,7 +236,7 @@ fn size(disk: &Disk) -> Result<u64, Fault> {
     };
     let gib = size.as_str().map_or_else(|| size.as_u64(), |text| text.trim().parse().ok());
     gib.filter(|gib| (1..=GIB_MAX).contains(gib))
-        .ok_or_else(|| invalid("volume_size", size, "It must be a number of GiB"))
+        .ok_or_else(|| invalid("volume_size", size, "It must be a whole number of GiB, or of MiB for swap"))
 }
 
 /// Whether disks can have tags. Nova dropped them between these microversions.
