@@ -40,6 +40,7 @@ impl AgentService for Echo {
             run: self.port.into(),
             port: 0,
             migration_ports: None,
+            is_running: false,
         }))
     }
 
@@ -75,6 +76,14 @@ impl AgentService for Echo {
         &self,
         _: Request<wire::SetPasswordRequest>,
     ) -> Result<Response<wire::SetPasswordResponse>, Status> {
+        Err(Status::unimplemented("only commands are measured"))
+    }
+
+    async fn quiesce(&self, _: Request<wire::QuiesceRequest>) -> Result<Response<wire::QuiesceResponse>, Status> {
+        Err(Status::unimplemented("only commands are measured"))
+    }
+
+    async fn unquiesce(&self, _: Request<wire::UnquiesceRequest>) -> Result<Response<wire::UnquiesceResponse>, Status> {
         Err(Status::unimplemented("only commands are measured"))
     }
 

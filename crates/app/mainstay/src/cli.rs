@@ -111,6 +111,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Restore(restore) => return restore::restore(&restore),
         Command::Store(store) => restore::store(&store),
         Command::Completion { shell } => manual::completion(shell),
+        Command::QuiesceWatchdog { dir, id } => driver_qemu::run_quiesce_watchdog(&dir, &id).map_err(Into::into),
         Command::Manual { to } => manual::write(&to),
         Command::Reference { to } => reference::write(&to),
         Command::Trace(trace) => ask::run(&trace.ask, Request::Trace(trace.subject)),

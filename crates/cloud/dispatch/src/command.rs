@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PERFORM: &str = "/mainstay.agent.v1.AgentService/Perform";
 
 /// The usual size of a command's signature, with the certified key and the claims of its operation.
-const SIGNATURE_BYTES: usize = 2048;
+pub(crate) const SIGNATURE_BYTES: usize = 2048;
 
 /// How long to wait for the response to a command before resending it.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);

@@ -39,6 +39,13 @@ impl Owners {
         Owners { signer: Some(Arc::clone(signer)), ..self }
     }
 
+    /// The coordinator that runs a step, for code that starts operations from requests and from steps.
+    pub fn of_step(cx: &StepCx, reader: &Reader<'_>) -> Result<Owners, StepError> {
+        let running = reader.get::<Operation>(&cx.operation)?;
+        let (running, _) = running.ok_or_else(|| StepError::fatal("the operation no longer exists"))?;
+        Ok(Owners::new(move || vec![running.owner.clone()]).signed_by(&cx.signer))
+    }
+
     /// The live coordinators.
     pub fn live(&self) -> Vec<String> {
         (self.live)()

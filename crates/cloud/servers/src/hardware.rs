@@ -46,7 +46,6 @@ const UNSUPPORTED_FEATURES: &[&str] = &[
     "hw_mem_encryption",
     "hw_pmu",
     "hw_virtio_packed_ring",
-    "os_require_quiesce",
 ];
 
 /// Properties that are rejected with any value.
@@ -103,6 +102,9 @@ pub(crate) fn stored(
 ) -> Result<Properties, String> {
     let mut all = of(properties, extra_specs)?;
     if !is_format_3 {
+        if all.contains_key(node_spec::hardware::REQUIRE_QUIESCE) {
+            return Err("The image property os_require_quiesce cannot be met until the operator runs `mainstay upgrade finish`.".to_owned());
+        }
         node_spec::hardware::IoRequest::omit_format_2_defaults(&mut all);
     }
     if !is_format_3 || !RESIZABLE.iter().any(|key| extra_specs.contains_key(*key)) {

@@ -1,9 +1,9 @@
 //! The view of servers that the crate `volumes` needs.
 
 use coordinator::Operation;
-use node_spec::GuestId;
+use node_spec::{GuestId, Hardware};
 use store::{DecodeError, Reader, Record};
-use volumes::{AttachedServer, ServerLookup};
+use volumes::{AttachedServer, FreezableGuest, ServerLookup};
 
 use crate::operation::BOOT;
 use crate::server::{Server, Task};
@@ -20,6 +20,14 @@ impl ServerLookup for ServerRecords {
             has_node: server.node.is_some(),
             is_changing: server.is_changing(),
             is_deleting: server.task == Some(Task::Deleting),
+        }))
+    }
+
+    fn freezable_guest(&self, reader: &Reader<'_>, id: GuestId) -> Result<Option<FreezableGuest>, DecodeError> {
+        Ok(reader.get::<Server>(&id)?.and_then(|(server, _)| {
+            let hardware = Hardware::from_properties(&server.content.hardware).ok()?;
+            let node = server.node.filter(|_| hardware.agent || hardware.requires_quiesce)?;
+            Some(FreezableGuest { node, requires_freeze: hardware.requires_quiesce })
         }))
     }
 

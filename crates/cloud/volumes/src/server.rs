@@ -21,10 +21,23 @@ pub struct AttachedServer {
     pub is_deleting: bool,
 }
 
+/// A server whose file systems can or must be frozen.
+pub struct FreezableGuest {
+    /// Its node.
+    pub node: String,
+    /// Whether its image has `os_require_quiesce`.
+    pub requires_freeze: bool,
+}
+
 /// Read access to servers.
 pub trait ServerLookup: Send + Sync {
     /// The server with this id, if it exists.
     fn find(&self, reader: &Reader<'_>, server: GuestId) -> Result<Option<AttachedServer>, DecodeError>;
+
+    /// The server with this id, if it is on a node, and has a channel to a guest agent or requires one.
+    fn freezable_guest(&self, _reader: &Reader<'_>, _server: GuestId) -> Result<Option<FreezableGuest>, DecodeError> {
+        Ok(None)
+    }
 
     /// Whether `operation` builds the server that is its subject.
     fn is_boot(&self, operation: &Operation) -> bool;

@@ -36,6 +36,9 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::Copy(copy) => {
             covers(&copy.from) && copy.volume.as_ref().is_some_and(|to| is_subject(operation, &to.id))
         }
+        Action::CaptureVolume(capture) => covers(&capture.volume) || is_on_server(operation),
+        Action::BackUpVolume(job) => is_subject(operation, target) && covers(&job.volume),
+        Action::RetainCapture(retain) => is_subject(operation, target) && covers(&retain.volume),
         Action::Erase(_) => is_subject(operation, target),
         // A server's volumes are not all known when its operation is accepted.
         Action::Export(_) => covers(target) || is_on_server(operation),
@@ -47,6 +50,11 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
 /// Whether `operation` may control the guest with this id.
 pub(crate) fn covers_guest(operation: &OperationClaims, guest: &[u8]) -> bool {
     is_on_server(operation) && is_covered(operation, guest)
+}
+
+/// Whether `operation` may quiesce a guest: as its server, or for `volume`. The service checks that the guest has that volume.
+pub(crate) fn covers_quiesce(operation: &OperationClaims, guest: &[u8], volume: &[u8]) -> bool {
+    if volume.is_empty() { covers_guest(operation, guest) } else { is_covered(operation, volume) }
 }
 
 fn is_on_server(operation: &OperationClaims) -> bool {

@@ -3,9 +3,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use agent_core::{Action, Command, Refusal, VolumeAction};
+use agent_core::{Action, BackupAction, Command, Refusal, VolumeAction};
 use driver::{ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
+use driver::{Freeze, MigrationState, Quiesce, QuiesceId};
 use futures_util::Stream;
 use node_spec::DecodeError;
 use node_spec::connection::CONNECTIONS_MAX;
@@ -18,6 +20,7 @@ use proto::agent::v1::{
     SteerMoveRequest, SteerMoveResponse, TakeConnectionsRequest, TakeConnectionsResponse, TakeGuestRequest,
     TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
+use proto::agent::v1::{QuiesceRequest, QuiesceResponse, UnquiesceRequest, UnquiesceResponse};
 use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -30,6 +33,8 @@ use crate::wire;
 const CONSOLE_BYTES_MAX: usize = 1024 * 1024;
 /// The maximum size of a command, which includes user data and the guest's networks.
 const COMMAND_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// How long the sender of a backup waits for its end, before it is told to ask again.
+const BACKUP_WAIT: Duration = Duration::from_secs(3);
 
 /// The service of `node`, to be mounted behind an `rpc::Server` with the node's own certificate.
 pub fn service(node: &Arc<Node>) -> AgentServiceServer<impl AgentService> {
@@ -76,7 +81,17 @@ impl AgentService for Agent {
             None
         };
         let incoming = command.action.builds().and_then(|spec| spec.incoming_migration()).and(command.subject.guest());
-        let reached = self.0.perform(&cx.about(&command.subject.id()), command).await.map_err(refused)?;
+        let is_backup = matches!(command.action, Action::Backup(BackupAction::Stream(_)));
+        let cx = cx.about(&command.subject.id());
+        let answer = match is_backup {
+            // Boxed, so that the future of every other command is small.
+            true => Box::pin(self.0.world.timeout(BACKUP_WAIT, self.0.perform(&cx, command))).await.ok(),
+            false => Some(self.0.perform(&cx, command).await),
+        };
+        let Some(answer) = answer else {
+            return Ok(Response::new(PerformResponse { is_running: true, ..PerformResponse::default() }));
+        };
+        let reached = answer.map_err(refused)?;
         let port = match exported {
             // It may have been exported to another guest since; the caller then retries, or no longer needs it.
             Some(volume) => self.0.config.driver.storage.export_port(volume).await.map_err(driver_status)?.into(),
@@ -148,6 +163,34 @@ impl AgentService for Agent {
         let guest = wire::guest(&guest).map_err(bad)?;
         self.0.config.driver.hypervisor.set_password(guest, &user, &password).await.map_err(driver_status)?;
         Ok(Response::new(SetPasswordResponse {}))
+    }
+
+    async fn quiesce(&self, request: Request<QuiesceRequest>) -> Result<Response<QuiesceResponse>, Status> {
+        let request = self.verified(request)?;
+        let guest = wire::guest(&request.guest).map_err(bad)?;
+        let spec = self.0.described(guest).filter(|spec| spec.migration_state == MigrationState::Resident);
+        let spec = spec.ok_or_else(|| Status::from(rpc::Error::no("this node has no such guest")))?;
+        if !request.volume.is_empty() && !spec.volumes.iter().any(|it| request.volume == it.id.as_uuid().as_bytes()[..])
+        {
+            return Err(rpc::Error::no("the volume is not attached to the guest").into());
+        }
+        let freeze = match (request.requires_freeze, request.freezes) {
+            (true, _) => Freeze::Required,
+            (false, true) => Freeze::IfPossible,
+            (false, false) => Freeze::Never,
+        };
+        let id = QuiesceId::from_uuid(id(&request.id).map_err(bad)?);
+        let quiesce = Quiesce { id, freeze, pauses: request.pauses, ends_with_copy: request.ends_with_copy };
+        self.0.config.driver.hypervisor.quiesce(guest, quiesce).await.map_err(driver_status)?;
+        Ok(Response::new(QuiesceResponse {}))
+    }
+
+    async fn unquiesce(&self, request: Request<UnquiesceRequest>) -> Result<Response<UnquiesceResponse>, Status> {
+        let request = self.verified(request)?;
+        let guest = wire::guest(&request.guest).map_err(bad)?;
+        let id = QuiesceId::from_uuid(id(&request.id).map_err(bad)?);
+        let has_held = self.0.config.driver.hypervisor.unquiesce(guest, id).await.map_err(driver_status)?;
+        Ok(Response::new(UnquiesceResponse { has_held }))
     }
 
     async fn apply_networks(

@@ -4,10 +4,9 @@ mod guest_agent;
 mod session;
 
 use driver::GuestId;
-use qemu::commands::Getfd;
-use qemu::{Context, Result, Running, console_log, io_error};
-use tokio::net::UnixStream;
+use qemu::{Context, Result, console_log};
 
+pub(crate) use crate::agent_channel::pass_socket;
 use crate::guest::guests::Guests;
 
 impl Guests {
@@ -19,15 +18,6 @@ impl Guests {
         let last = console_log(self.layout.guest(guest).path()).last(bytes);
         last.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).context("cannot read the guest's console")
     }
-}
-
-/// Passes QEMU one end of a new socket pair under this name, and returns the other.
-pub(crate) async fn pass_socket(running: &Running, fdname: &str) -> Result<UnixStream> {
-    let cannot = |error: std::io::Error| io_error("cannot connect to the guest", &error);
-    let (own, its) = std::os::unix::net::UnixStream::pair().map_err(cannot)?;
-    own.set_nonblocking(true).map_err(cannot)?;
-    running.pass(Getfd { fdname }, its).await.context("cannot connect to the guest")?;
-    UnixStream::from_std(own).map_err(cannot)
 }
 
 #[cfg(test)]

@@ -168,6 +168,8 @@ pub struct Hardware {
     pub screen: Screen,
     /// Whether it has a channel for QEMU's guest agent.
     pub agent: bool,
+    /// Whether its disks are copied only while that agent has frozen its file systems.
+    pub requires_quiesce: bool,
     /// Whether it runs Windows, which gets a different clock and Hyper-V enlightenments.
     pub windows: bool,
     /// Whether the hypervisor id is hidden from it.
@@ -192,6 +194,8 @@ const SCSI: &str = "hw_scsi_model";
 const NIC: &str = "hw_vif_model";
 const SCREEN: &str = "hw_video_model";
 const AGENT: &str = "hw_qemu_guest_agent";
+/// The property of [`Hardware::requires_quiesce`].
+pub const REQUIRE_QUIESCE: &str = "os_require_quiesce";
 const OS: &str = "os_type";
 const HIDDEN: &str = "img_hide_hypervisor_id";
 const CONFIG_DRIVE: &str = "img_config_drive";
@@ -199,7 +203,7 @@ const HPET: &str = "hw_time_hpet";
 
 impl Hardware {
     /// The supported properties.
-    pub const PROPERTIES: [&str; 15] = [
+    pub const PROPERTIES: [&str; 16] = [
         FIRMWARE,
         MACHINE,
         DISK_BUS,
@@ -208,6 +212,7 @@ impl Hardware {
         NIC,
         SCREEN,
         AGENT,
+        REQUIRE_QUIESCE,
         OS,
         HIDDEN,
         CONFIG_DRIVE,
@@ -228,7 +233,7 @@ impl Hardware {
             SCSI => of::<ScsiModel>(),
             NIC => of::<NicModel>(),
             SCREEN => of::<Screen>(),
-            AGENT | HIDDEN | HPET => vec!["false", "true"],
+            AGENT | REQUIRE_QUIESCE | HIDDEN | HPET => vec!["false", "true"],
             OS => vec!["linux", "windows"],
             io::MULTIQUEUE | io::POINTER_MODEL | io::INPUT_BUS => IoRequest::choices(property),
             CONFIG_DRIVE => vec!["optional", "mandatory"],
@@ -253,6 +258,7 @@ impl Hardware {
                 NIC => found.nic = parse_choice(key, value)?,
                 SCREEN => found.screen = parse_choice(key, value)?,
                 AGENT => found.agent = is_true(value),
+                REQUIRE_QUIESCE => found.requires_quiesce = is_true(value),
                 OS => found.windows = value == "windows",
                 HIDDEN => found.hidden = is_true(value),
                 CONFIG_DRIVE if value == "mandatory" => found.config_drive = true,
@@ -295,6 +301,7 @@ impl Hardware {
             word(NIC, self.nic.word(), default_value.nic.word()),
             word(SCREEN, self.screen.word(), default_value.screen.word()),
             mark(AGENT, self.agent, "true"),
+            mark(REQUIRE_QUIESCE, self.requires_quiesce, "true"),
             mark(OS, self.windows, "windows"),
             mark(HIDDEN, self.hidden, "true"),
             mark(CONFIG_DRIVE, self.config_drive, "mandatory"),

@@ -33,6 +33,7 @@ struct Baseline {
 impl Running {
     /// Resumes the vCPUs of a guest that may have been paused with disk requests in flight.
     pub async fn resume(&self) -> Result<(), CommandError> {
+        self.note_resume();
         let baseline = match self.execute(QueryStatus).await?.running {
             true => None,
             false => eventfds(self.pid()).inspect_err(warn).ok(),
@@ -72,7 +73,7 @@ fn warn(error: &std::io::Error) {
 }
 
 /// The descriptors of a process's eventfds, by their ids.
-fn eventfds(pid: u32) -> std::io::Result<BTreeMap<u32, RawFd>> {
+pub(crate) fn eventfds(pid: u32) -> std::io::Result<BTreeMap<u32, RawFd>> {
     let numbers = crate::files::ids_in::<RawFd>(format!("/proc/{pid}/fd").as_ref())?;
     Ok(numbers.into_iter().filter_map(|number| Some((eventfd_id(pid, number)?, number))).collect())
 }
@@ -84,7 +85,7 @@ fn eventfd_id(pid: u32, number: RawFd) -> Option<u32> {
 }
 
 /// Signals the eventfds of a process that are not among `known`.
-fn signal_new(process: &Process, known: &BTreeSet<u32>) -> std::io::Result<()> {
+pub(crate) fn signal_new(process: &Process, known: &BTreeSet<u32>) -> std::io::Result<()> {
     for (id, number) in eventfds(process.pid)?.into_iter().filter(|(id, _)| !known.contains(id)) {
         let Some(copy) = process.duplicate(number)? else { continue };
         // The number may name a disk by now.

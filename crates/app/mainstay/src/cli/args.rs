@@ -144,6 +144,14 @@ pub enum Command {
         /// The directory for the pages.
         to: PathBuf,
     },
+    /// Release a quiesced guest if its agent dies. Agents start this.
+    #[command(hide = true)]
+    QuiesceWatchdog {
+        /// The guest's directory.
+        dir: PathBuf,
+        /// The id of the quiesce.
+        id: String,
+    },
     /// Write man pages into a directory.
     #[command(hide = true)]
     Manual {

@@ -65,6 +65,11 @@ const HARDWARE: [PropertyDoc; Hardware::PROPERTIES.len()] = [
         "Whether the guest runs the QEMU guest agent: the server gets a channel for it.",
     ),
     (
+        "os_require_quiesce",
+        "Require a freeze",
+        "Whether snapshots and backups fail unless the guest agent has frozen the file systems.",
+    ),
+    (
         "os_type",
         "Operating system",
         "Windows gets a clock and interfaces of its own. Other systems need nothing special.",
