@@ -15,6 +15,7 @@ mod offers;
 mod parts;
 pub(crate) mod remote_ports;
 mod runs;
+mod server_images;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -103,6 +104,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         parts::check,
         affinity::check,
         runs::check,
+        server_images::check,
         writers::check,
     ];
     checks.into_iter().flat_map(|check| check(scene)).collect()

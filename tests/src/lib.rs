@@ -33,6 +33,7 @@ pub mod released;
 pub mod rig;
 mod rng;
 pub mod secure_boot;
+mod server_backups;
 mod split;
 mod ssh;
 pub mod tpm;

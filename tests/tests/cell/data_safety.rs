@@ -179,24 +179,22 @@ fn zone_of_a_volume_never_changes() {
 }
 
 #[test]
-fn image_of_a_server_with_data_volumes_is_refused() {
+fn image_of_a_volume_backed_server_has_all_volumes() {
     let cell = Cell::start(1);
     let (admin, storage) = (cell.admin(), Storage(cell.admin()));
-    let (server, _) = volume_backed(&admin);
-    let data = storage.create(&json!({ "size": 1 }));
-    storage.attach(&server, &data);
-    let create_image = json!({ "createImage": { "name": "whole" } });
-    assert!(
-        admin
-            .post(&format!("/compute/v2.1/servers/{server}/action"), &create_image)
-            .is(400)
-            .body
-            .to_string()
-            .contains(&data)
-    );
-    assert_eq!(admin.get("/image/v2/images?name=whole").is(200).body["images"], json!([]));
-    storage.detach(&server, &data);
-    admin.server_action(&server, &create_image).is(202);
+    let (original, _) = volume_backed(&admin);
+    storage.attach(&original, &storage.create(&json!({ "size": 1 })));
+    let image = admin.begin_image(&original, &json!({ "createImage": { "name": "whole" } }));
+    assert_eq!(admin.await_image(&image).expect("it is complete")["size"], 0);
+    let volume = json!({ "volume": { "size": 1, "imageRef": image } });
+    assert!(admin.post("/volume/v3/volumes", &volume).is(400).body.to_string().contains("has no data"));
+
+    let copy = admin.show(&server(&admin, "copy", &json!({ "imageRef": image }))).body;
+    let volumes = copy["server"]["os-extended-volumes:volumes_attached"].as_array().expect("a list");
+    assert_eq!(volumes.len(), 2);
+    for volume in volumes {
+        assert!(storage.becomes("volume", volume["id"].as_str().expect("an id"), "in-use")["snapshot_id"].is_string());
+    }
 }
 
 #[test]
@@ -225,11 +223,10 @@ fn deleted_image_id_is_refused_also_after_a_restart() {
 }
 
 #[test]
-fn raw_image_of_a_large_volume_is_refused_at_once() {
+fn raw_image_of_a_large_volume_is_accepted() {
     let cell = Cell::start(1);
     let storage = Storage(cell.admin());
     let volume = storage.create(&json!({ "size": 65 }));
     let upload = json!({ "os-volume_upload_image": { "image_name": "large", "disk_format": "raw" } });
-    let refused = storage.0.post(&format!("/volume/v3/volumes/{volume}/action"), &upload).is(400);
-    assert!(refused.body.to_string().contains("64 GiB"), "{}", refused.body);
+    storage.0.post(&format!("/volume/v3/volumes/{volume}/action"), &upload).is(202);
 }

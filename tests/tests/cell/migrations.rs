@@ -111,6 +111,29 @@ fn resize_counts_the_larger_size_until_confirmed() {
 }
 
 #[test]
+fn volumes_attached_before_a_revert_return_with_the_server() {
+    let cell = Cell::start(2);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let (it, source) = create(&admin, "it", &json!({}));
+    let [early, late] = [(); 2].map(|()| storage.create(&json!({ "size": 1 })));
+    storage.attach(&it, &early);
+    server_action(&admin, &it, &json!({ "migrate": null })).is(202);
+    assert_eq!(wait_idle(&admin, &it).0, "VERIFY_RESIZE");
+    storage.attach(&it, &late);
+    storage.detach(&it, &early);
+    storage.extend(&early, 2);
+    storage.becomes("volume", &early, "available");
+    let again = json!({ "volumeAttachment": { "volumeId": early } });
+    ask(&admin, "POST", &format!("/servers/{it}/os-volume_attachments"), &again).is(409);
+
+    server_action(&admin, &it, &json!({ "revertResize": null })).is(202);
+    assert_eq!(wait_idle(&admin, &it), ("ACTIVE".to_owned(), source.clone()));
+    let host = storage.becomes("volume", &late, "in-use")["os-vol-host-attr:host"].to_string();
+    assert!(host.contains(&format!("{source}@")), "{host}");
+    cell.audits_clean(SOON);
+}
+
+#[test]
 fn drain_reports_leftovers_and_can_be_undone() {
     let cell = Cell::start(2);
     let admin = cell.admin();
@@ -159,11 +182,12 @@ fn backup_replaces_older_ones_of_its_type() {
     let admin = cell.admin();
     let (it, _) = create(&admin, "it", &json!({}));
     for (name, kind) in [("monday", "daily"), ("week", "weekly"), ("tuesday", "daily"), ("wednesday", "daily")] {
-        server_action(&admin, &it, &json!({ "createBackup": { "name": name, "backup_type": kind, "rotation": 2 } }))
-            .is(202);
-        wait_idle(&admin, &it);
+        let request = json!({ "createBackup": { "name": name, "backup_type": kind, "rotation": 2 } });
+        admin.await_image(&admin.begin_image(&it, &request)).expect("the backup is complete");
     }
-    let images = admin.get("/image/v2/images?image_type=backup&sort=name:asc").is(200).body;
-    let names: Vec<_> = images["images"].as_array().expect("a list").iter().map(|image| &image["name"]).collect();
-    assert_eq!(names, ["tuesday", "wednesday", "week"]);
+    until("the oldest daily backup is deleted", SOON, || {
+        let images = admin.get("/image/v2/images?image_type=backup&sort=name:asc").is(200).body;
+        let names: Vec<_> = images["images"].as_array().expect("a list").iter().map(|image| &image["name"]).collect();
+        if names == ["tuesday", "wednesday", "week"] { Ok(()) } else { Err(format!("{names:?}")) }
+    });
 }

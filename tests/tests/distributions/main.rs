@@ -92,7 +92,11 @@ fn assert_configured(guests: &Guests, address: &str, name: &str) {
 #[test]
 fn debian_boots_with_metadata_service_and_bios() {
     let mut guests = Guests::start(Cell::of_guests());
-    let image = upload(&guests, "debian.qcow2", &json!({ "hw_qemu_guest_agent": "yes", "os_admin_user": USER }));
+    let image = upload(
+        &guests,
+        "debian.qcow2",
+        &json!({ "hw_qemu_guest_agent": "yes", "os_require_quiesce": "yes", "os_admin_user": USER }),
+    );
     let (id, address) = create(&mut guests, "web-1", &image, &json!({}));
     assert_configured(&guests, &address, "web-1");
     assert!(ssh_output(&guests, &address, "cat /run/cloud-init/result.json").contains("OpenStack"));
@@ -102,6 +106,18 @@ fn debian_boots_with_metadata_service_and_bios() {
         let check = r#"printf "pâté: it's new\0" | sudo /usr/sbin/unix_chkpwd debian nonull"#;
         guests.login.run_as(USER, &address, check)
     });
+
+    // The image requires a freeze, so the backup fails without one. With a second disk, the guest is also paused.
+    let storage = cell_tests::Storage(guests.admin.clone());
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&id, &volume);
+    let backup = json!({ "createBackup": { "name": "frozen", "backup_type": "test", "rotation": 1 } });
+    let backup = guests.admin.begin_image(&id, &backup);
+    guests.admin.await_image(&backup).expect("the guest agent freezes the file systems");
+    guests.admin.delete(&format!("/image/v2/images/{backup}")).is(204);
+    ssh_output(&guests, &address, "touch thawed && sync");
+    storage.detach(&id, &volume);
+    storage.delete("volume", &volume);
 
     // After a reboot, cloud-init recognises its instance and changes nothing.
     let key = ssh_output(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub");

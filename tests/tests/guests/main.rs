@@ -4,6 +4,8 @@
 //! Emulated guests take about ten seconds to boot, so there is one cell and few boots. Longer tests are in the target
 //! `machines`.
 
+mod local_disks;
 mod outlive;
 mod released;
+mod server_backups;
 mod volumes;

@@ -105,14 +105,16 @@ pub(crate) fn has_retained(reader: &Reader<'_>) -> bool {
     retained().keys(reader).next().is_some()
 }
 
-/// The retained images that are no longer needed.
+/// The retained images that are no longer needed. A protected one belongs to a running operation.
 pub(crate) fn unneeded(reader: &Reader<'_>) -> Vec<ImageId> {
     if reader.has_unreadable() {
         return Vec::new();
     }
     let list = retained();
     let ids = list.keys(reader).filter_map(|key| key.to_text().strip_prefix(Image::TABLE)?.parse().ok());
-    ids.filter(|id: &ImageId| reader.keys_by(NEEDED, &id.to_string()).next().is_none()).collect()
+    let ids = ids.filter(|id: &ImageId| reader.keys_by(NEEDED, &id.to_string()).next().is_none());
+    ids.filter(|id| reader.get::<Image>(id).is_ok_and(|found| found.is_some_and(|(image, _)| !image.protected)))
+        .collect()
 }
 
 /// Adds to `txn`, which deletes `image`, a precondition that nothing needs it; fails if something does.

@@ -18,6 +18,12 @@ pub const DELETE: &str = "server.delete";
 pub const POWER: &str = "server.power";
 /// Uploads a server's disk as an image.
 pub const SNAPSHOT: &str = "server.snapshot";
+/// Captures all disks of a server at one moment, for a backup.
+pub const BACKUP: &str = "server.backup";
+/// Takes snapshots of all volumes of a server at one moment, for an image.
+pub const SNAPSHOT_VOLUMES: &str = "server.snapshot_volumes";
+/// Completes the image that follows either, or deletes it. Its subject is the image.
+pub const ASSEMBLE_IMAGE: &str = "image.assemble";
 
 /// Rebuilds, rescues, suspends or resumes a server, or confirms its resize.
 pub const CHANGE: &str = "server.change";

@@ -12,6 +12,7 @@ pub fn all(context: &Context) -> Vec<Workflow> {
     boot::workflows(context)
         .into_iter()
         .chain(single.map(|workflow| workflow(context)))
+        .chain(crate::backup::workflows(context))
         .map(|workflow| workflow.with_refusal_handler(refusal::record_failure))
         .chain(volume::workflows(context))
         .chain(volumes::workflow::all(&context.volumes()))

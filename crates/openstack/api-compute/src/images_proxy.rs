@@ -212,7 +212,11 @@ async fn delete(
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     until(cx.microversion, 36)?;
-    cloud.images.delete(&viewer(&caller), id_of(&id)?).await.map_err(fault::image)?;
+    cloud
+        .images
+        .delete_with(&viewer(&caller), id_of(&id)?, volumes::server_backup::delete_parts)
+        .await
+        .map_err(fault::image)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

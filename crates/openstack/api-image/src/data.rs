@@ -100,7 +100,7 @@ pub(crate) async fn download(
     if !viewer.may_download(&image) {
         return Err(Fault::forbidden("The requested image has been deactivated. Image data download is forbidden."));
     }
-    let Some(content) = image.content() else {
+    let Some(content) = image.content().filter(|content| !content.is_empty()) else {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::NO_CONTENT;
         return Ok(response);

@@ -56,7 +56,10 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     let id = fault::image_id(&id)?;
-    images.delete(&viewer(&caller), id).await.map_err(fault::deletion(id))?;
+    images
+        .delete_with(&viewer(&caller), id, volumes::server_backup::delete_parts)
+        .await
+        .map_err(fault::deletion(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -100,6 +100,7 @@ impl Servers {
             let (kind, image) = match action {
                 ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
                     refuse_further_volumes(reader, &server)?;
+                    refuse_unfrozen_upload(&server)?;
                     (SNAPSHOT, bytes(image.as_uuid()))
                 }
                 ServerAction::Start
@@ -132,5 +133,18 @@ fn refuse_further_volumes(reader: &Reader<'_>, server: &Server) -> Result<(), Ac
          Create a snapshot or a backup of each volume, or detach the further volumes first.",
         server.id,
         further.join(", ")
+    )))
+}
+
+/// The upload of a root disk in a pool does not freeze the guest.
+fn refuse_unfrozen_upload(server: &Server) -> Result<(), AcceptError> {
+    let is_required = server.content.hardware.contains_key(node_spec::hardware::REQUIRE_QUIESCE);
+    if !is_required || server.has_local_root() || server.state != VmState::Active {
+        return Ok(());
+    }
+    Err(AcceptError::Invalid(format!(
+        "The image of server {} has os_require_quiesce, and a root disk in a pool cannot be frozen for an upload. Create \
+         a server backup, or stop the server first.",
+        server.id
     )))
 }

@@ -7,16 +7,20 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{DiskFormat, Image, ImageId, ImageList, Part, SortOrder, Status, Visibility, needed};
-use proto::agent::v1::Snapshot as SnapshotCommand;
 use proto::agent::v1::perform_request::Action;
+use proto::agent::v1::{QuiesceRequest, Snapshot as SnapshotCommand};
 use proto::compute::state::v1::ServerOperationState;
 use proto::volume::state::v1::VolumeOperation;
 use store::{DecodeError, Reader, Record, Revision, Txn};
-use volumes::VolumeRecord;
+use volumes::quiesce::while_frozen;
 use volumes::workflow::upload;
+use volumes::{ServerLookup, VolumeRecord};
 
 use super::ActionConclusion;
+use crate::fields::bytes;
+use crate::lookup::ServerRecords;
 use crate::operation::SNAPSHOT;
+use crate::server::ServerId;
 use crate::step::{self, Context};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
@@ -34,14 +38,18 @@ impl Step<ServerOperationState> for Upload {
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (server, node) = step::placed_server(cx).await?;
         let (image, id) = (step::input(cx)?.image, server.id);
-        let root = match server.boots_from_volume() {
+        let root = match !server.has_local_root() {
             true => cx.view.read(|reader| step::attached(reader, id)).await??,
             false => Vec::new(),
         };
         let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
-            step::send_unless_fenced(&self.0, cx, &node, Action::Snapshot(SnapshotCommand { image }))
-                .await?
-                .done_or_fail(cx)?;
+            let command = Action::Snapshot(SnapshotCommand { image });
+            let upload =
+                async { step::send_unless_fenced(&self.0, cx, &node, command).await?.done_or_fail(cx).map(drop) };
+            match cx.view.read(|reader| freeze_request(cx, reader, id)).await?? {
+                Some(request) => while_frozen(&self.0.volumes(), cx, (&node, &request), Box::pin(upload)).await?,
+                None => upload.await?,
+            }
             return Ok(Advance::nothing());
         };
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&root.volume)).await??;
@@ -56,11 +64,28 @@ impl Step<ServerOperationState> for Upload {
     }
 }
 
+/// The request to freeze the server until the copy of its disk has started; `None` if it cannot be frozen.
+fn freeze_request(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<QuiesceRequest>, DecodeError> {
+    let guest = ServerRecords.freezable_guest(reader, id.guest())?.filter(|_| crate::backup::is_supported(reader));
+    Ok(guest.map(|guest| QuiesceRequest {
+        guest: bytes(id.as_uuid()),
+        id: bytes(cx.operation.as_uuid()),
+        freezes: true,
+        requires_freeze: guest.requires_freeze,
+        ends_with_copy: true,
+        ..QuiesceRequest::default()
+    }))
+}
+
 /// Maximum number of backups that a new one rotates out.
 const REPLACED_MAX: usize = 16;
 
 /// The backups of the same server and type as `newest`, except the latest `keep`.
-fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Image, Revision)>, DecodeError> {
+pub(crate) fn replaced(
+    reader: &Reader<'_>,
+    newest: ImageId,
+    keep: usize,
+) -> Result<Vec<(Image, Revision)>, DecodeError> {
     let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
     let is_alike = |other: &Image| {
         let same = |name: &&str| other.properties.get(*name) == newest.properties.get(*name);

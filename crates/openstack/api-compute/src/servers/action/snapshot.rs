@@ -1,10 +1,11 @@
-//! `createImage`: an image of a server's disk.
+//! `createImage` and `createBackup`: an image of a server's root disk, or of all its disks.
 
 use api::Fault;
 use api::body::{Name, Text};
 use axum::response::Response;
 use images::{Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Status, Viewer};
 use servers::ServerAction;
+use servers::backup::{self, NewBackup, NewImage};
 use store::Hookable;
 
 use super::{ActionContext, image_response};
@@ -12,6 +13,8 @@ use crate::body_types::{Amount, Metadata};
 use crate::fault;
 use crate::metadata::check_items;
 use crate::servers::records::with_server;
+
+type Properties = std::collections::BTreeMap<String, String>;
 
 api::body! {
     /// The `createImage` action.
@@ -37,17 +40,52 @@ api::body! {
 
 impl ActionContext<'_> {
     pub(super) async fn create_backup(&self, request: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
-        if with_server(self.cloud, self.caller, self.id, |_, server| Ok(server.boots_from_volume())).await? {
+        let (is_supported, boots_from_volume) = self.whole_server_support().await?;
+        let keep = Some(u32::try_from(request.keep).unwrap_or(u32::MAX));
+        if is_supported {
+            let (image, properties) = self.new_image(id, request.properties).await?;
+            let new = NewBackup { image, name: request.name, backup_type: request.kind, properties, keep };
+            let (call, mut span) = self.cloud.open(self.cx, "createBackup", Some(self.id));
+            span.note(self.cloud.servers.back_up(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
+            return Ok(image_response(self.cx, image));
+        }
+        if boots_from_volume {
             return Err(Fault::bad_request("Backup is not supported for volume-backed instances: back up the volume."));
         }
         let mut properties = request.properties.unwrap_or_default();
         properties.extend([("image_type".to_owned(), "backup".to_owned()), ("backup_type".to_owned(), request.kind)]);
-        let keep = Some(u32::try_from(request.keep).unwrap_or(u32::MAX));
         self.snapshot_to_image(Snapshot { name: request.name, properties: Some(properties) }, id, keep).await
     }
 
     pub(super) async fn create_image(&self, request: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
-        self.snapshot_to_image(request, id, None).await
+        if self.whole_server_support().await? != (true, true) {
+            return self.snapshot_to_image(request, id, None).await;
+        }
+        let (image, properties) = self.new_image(id, request.properties).await?;
+        let new = NewImage { image, name: request.name, properties };
+        let (call, mut span) = self.cloud.open(self.cx, "createImage", Some(self.id));
+        span.note(self.cloud.servers.snapshot_volumes(&call, self.caller, self.id, &new).await)
+            .map_err(fault::accept)?;
+        Ok(image_response(self.cx, image))
+    }
+
+    /// Whether the cell can copy all disks of a server, and whether this one boots from a volume.
+    async fn whole_server_support(&self) -> Result<(bool, bool), Fault> {
+        with_server(self.cloud, self.caller, self.id, |reader, server| {
+            Ok((backup::is_supported(reader), server.boots_from_volume()))
+        })
+        .await
+    }
+
+    /// The id and the requested properties of the image of a whole server.
+    async fn new_image(
+        &self,
+        id: Option<ImageId>,
+        properties: Option<Properties>,
+    ) -> Result<(ImageId, Properties), Fault> {
+        let properties = properties.unwrap_or_default();
+        check_items(self.cloud, self.caller, properties.len()).await?;
+        Ok((id.unwrap_or_else(|| ImageId::random(&self.cloud.world)), properties))
     }
 
     /// Creates the image record first, because the operation refers to it. Deletes the record if the server rejects the

@@ -1,0 +1,95 @@
+//! Images of whole servers, whose disks are all copied at one moment.
+//!
+//! A server backup is an image with the local root disk as its data, and a backup of each volume. The image of a server
+//! that boots from a volume has no data, and a snapshot of each volume. In both, the property `block_device_mapping`
+//! names those copies, so a server that is created from the image gets all disks.
+//!
+//! - `accept`: the requests.
+//! - `capture`, `snapshots`: the operations on the server, which fix the moment. `quiesce` has their common steps.
+//! - `assemble`: the operation that follows either. It waits for the copies, and then activates the image or deletes
+//!   everything. The server is free meanwhile.
+
+mod accept;
+mod assemble;
+mod capture;
+mod quiesce;
+mod snapshots;
+mod step;
+
+use auth::ProjectId;
+use coordinator::Workflow;
+use images::{Image, ImageId, ImageList, Part, SortOrder, Visibility, needed};
+use store::{DecodeError, Reader, Record, Revision, Txn};
+use world::Wall;
+
+pub use self::accept::{NewBackup, NewImage, accept, is_supported};
+use crate::accept::error::AcceptError;
+use crate::action::Action;
+use crate::server::ServerId;
+use crate::step::Context;
+
+pub(crate) fn workflows(context: &Context) -> [Workflow; 3] {
+    [capture::workflow(context), snapshots::workflow(context), assemble::workflow()]
+}
+
+/// The state of a server backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// It is being created.
+    Running,
+    /// It can be restored.
+    Complete,
+    /// It has failed, or was deleted.
+    Absent,
+}
+
+/// The state of the server backup with this image.
+pub fn state(reader: &Reader<'_>, image: ImageId) -> Result<BackupState, DecodeError> {
+    Ok(match reader.get::<Image>(&image)?.filter(|(image, _)| !needed::is_retained(image)) {
+        Some((image, _)) if image.content().is_some() => BackupState::Complete,
+        Some(_) => BackupState::Running,
+        None => BackupState::Absent,
+    })
+}
+
+/// Why the server's latest finished backup has failed, if it has. The text is for operators.
+pub fn last_failure(reader: &Reader<'_>, server: ServerId) -> Option<String> {
+    let actions = reader.range(Action::of(server)).filter_map(|(_, entry)| Some(Action::decode_entry(entry).ok()?.0));
+    let finished = actions.filter(|action| action.action == accept::CREATE_BACKUP && action.finish.is_some());
+    finished.max_by_key(|action| action.start)?.message
+}
+
+/// The complete backups of a server, newest first.
+pub fn of_server(
+    reader: &Reader<'_>,
+    project: &ProjectId,
+    server: ServerId,
+) -> Result<Vec<(Image, Revision)>, DecodeError> {
+    let (owner, server) = (images::Project::new(project.as_str()), server.to_string());
+    let has = |image: &Image, name: &str, value: &str| image.properties.get(name).is_some_and(|it| it == value);
+    let mut found = Vec::new();
+    for hidden in [false, true] {
+        let parts = Visibility::ALL.iter().map(|visibility| Part::Owned(owner.clone(), *visibility)).collect();
+        let list = ImageList { parts, hidden, name: None };
+        for image in list.in_order(reader, SortOrder::default(), None) {
+            if image.content().is_some() && has(&image, "image_type", "backup") && has(&image, "instance_uuid", &server)
+            {
+                found.extend(reader.get::<Image>(&image.id)?);
+            }
+        }
+    }
+    found.sort_by_key(|(image, _)| std::cmp::Reverse(image.created));
+    Ok(found)
+}
+
+/// Adds to `txn` the deletion of a complete server backup, with its volume backups.
+pub fn delete(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    (image, revision): (Image, Revision),
+    now: Wall,
+) -> Result<(), AcceptError> {
+    volumes::server_backup::delete_parts(reader, txn, &image).map_err(accept::image_error)?;
+    txn.replace(image.key(), revision, needed::disowned(Image { protected: false, ..image }, now).encode());
+    Ok(())
+}

@@ -1,0 +1,263 @@
+//! Accepts a server backup, or the image of a server that boots from a volume.
+
+use std::collections::BTreeMap;
+
+use auth::{Caller, UserId};
+use dispatch::{OperationRequest, Owners};
+use images::assembled::{self, BLOCK_DEVICE_MAPPING};
+use images::{Change, DiskFormat, Image, ImageError, ImageId, needed};
+use proto::compute::state::v1::{self as stored, ServerImageOperation};
+use proto::release::Format;
+use serde_json::{Value, json};
+use store::{Reader, Record, Revision, Txn};
+use store_format::mark::has_format;
+use telemetry::Cx;
+use volumes::{Attachment, VolumeId, VolumeRecord};
+
+use super::step::{VolumeCopy, require_within_quota};
+use super::{capture, snapshots};
+use crate::accept::Servers;
+use crate::accept::access::{changeable, in_state, require_attachments_idle};
+use crate::accept::error::AcceptError;
+use crate::action::Action;
+use crate::boot::disk_requests::VOLUMES_MAX;
+use crate::fields::bytes;
+use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
+use crate::server::{Server, Task, VmState};
+use crate::volume::accept::attached_to;
+use crate::volume::bus::root_device;
+
+/// Nova's name of the action.
+pub(super) const CREATE_BACKUP: &str = "createBackup";
+
+/// A request for a server backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewBackup {
+    /// The id of its image.
+    pub image: ImageId,
+    /// The image's name.
+    pub name: String,
+    /// Such as `daily`. Only backups of one type replace each other.
+    pub backup_type: String,
+    /// Further properties of the image.
+    pub properties: BTreeMap<String, String>,
+    /// How many backups of this type to retain; `None`: all.
+    pub keep: Option<u32>,
+}
+
+/// A request for the image of a server that boots from a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewImage {
+    /// Its id.
+    pub image: ImageId,
+    /// Its name.
+    pub name: String,
+    /// Its further properties.
+    pub properties: BTreeMap<String, String>,
+}
+
+/// Whether the cell can copy whole servers.
+pub fn is_supported(reader: &Reader<'_>) -> bool {
+    has_format(reader, Format::V3)
+}
+
+impl Servers {
+    /// Accepts a backup of all disks of a server.
+    pub async fn back_up(&self, cx: &Cx, caller: &Caller, id: &str, new: &NewBackup) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            accept(cx, reader, &self.owners, txn, changeable(reader, caller, id)?, &caller.user_id, new)
+        })
+        .await
+    }
+
+    /// Accepts an image with a snapshot of each volume of a server that boots from a volume.
+    pub async fn snapshot_volumes(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        new: &NewImage,
+    ) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let server = changeable(reader, caller, id)?;
+            if !server.0.boots_from_volume() {
+                return Err(AcceptError::Invalid(format!("Server {id} does not boot from a volume.")));
+            }
+            let request = Request { image: new.clone(), backup: None, user: &caller.user_id };
+            begin(cx, reader, &self.owners, txn, server, request)
+        })
+        .await
+    }
+}
+
+/// Adds a backup of `server` to `txn`, without checking permissions or the server's lock.
+pub fn accept(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    owners: &Owners,
+    txn: &mut Txn,
+    server: (Server, Revision),
+    user: &UserId,
+    new: &NewBackup,
+) -> Result<(), AcceptError> {
+    let image = NewImage { image: new.image, name: new.name.clone(), properties: new.properties.clone() };
+    begin(cx, reader, owners, txn, server, Request { image, backup: Some(new), user })
+}
+
+struct Request<'a> {
+    image: NewImage,
+    /// `None`: the volumes get snapshots.
+    backup: Option<&'a NewBackup>,
+    user: &'a UserId,
+}
+
+/// A volume of the server, and the id of its copy.
+struct Disk {
+    attachment: Attachment,
+    volume: VolumeRecord,
+    copy: VolumeId,
+}
+
+fn begin(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    owners: &Owners,
+    txn: &mut Txn,
+    (mut server, revision): (Server, Revision),
+    request: Request<'_>,
+) -> Result<(), AcceptError> {
+    let (kind, action) =
+        if request.backup.is_some() { (BACKUP, CREATE_BACKUP) } else { (SNAPSHOT_VOLUMES, "createImage") };
+    in_state(action, &server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Suspended])?;
+    require_attachments_idle(reader, &server, txn)?;
+    let (mut disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
+    let owner = images::Project::new(server.project.as_str());
+    assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;
+
+    // A full copy releases the guest when it starts, so it is the last.
+    disks.sort_by_key(|disk| disk.volume.is_on_nfs());
+    let copies = disks.iter().map(|disk| VolumeCopy { volume: disk.volume.id, copy: disk.copy });
+    let to_stored =
+        |it: VolumeCopy| stored::VolumeCopy { volume: bytes(it.volume.as_uuid()), copy: bytes(it.copy.as_uuid()) };
+    let input = ServerImageOperation {
+        server: bytes(server.id.as_uuid()),
+        image: bytes(id.as_uuid()),
+        user: request.user.to_string(),
+        volumes: copies.clone().map(to_stored).collect(),
+        keep: request.backup.and_then(|backup| backup.keep),
+        ..ServerImageOperation::default()
+    };
+    let operation = OperationRequest::new(kind, server.id, &input);
+    let operation = input.volumes.iter().fold(operation, |operation, it| operation.covering(&it.volume));
+    let operation = operation.assign(cx, reader, owners)?;
+
+    // The operation adds the copies, which can exceed one transaction. A trial shows whether they would be refused.
+    let (mut trial, image): (Txn, Image) = (Txn::new(), needed::new_retained(id, DiskFormat::Qcow2, now));
+    for it in copies {
+        match request.backup {
+            Some(_) => {
+                capture::add_backup((cx, owners), reader, &mut trial, (&image, request.user, operation.id()), it)?
+            }
+            None => snapshots::add_snapshot((cx, owners), reader, &mut trial, (&image, request.user), it)?,
+        }
+    }
+    require_within_quota(reader, &trial)?;
+
+    operation.begin(cx, txn);
+    (server.task, server.updated) = (Some(Task::Snapshotting), now);
+    txn.replace(server.key(), revision, server.encode());
+    let action = Action { user: request.user.to_string(), ..Action::begun(cx, &server, action) };
+    txn.put(action.key(), action.encode());
+    Ok(())
+}
+
+/// The volumes of a server, if they can be copied at one moment and restored with one request.
+fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server) -> Result<Vec<Disk>, AcceptError> {
+    let mut disks = Vec::new();
+    for attachment in attached_to(reader, server)? {
+        let found = reader.get::<VolumeRecord>(&attachment.volume)?;
+        let (volume, _) =
+            found.ok_or_else(|| AcceptError::NotFound { kind: "Volume", id: attachment.volume.to_string() })?;
+        disks.push(Disk { attachment, volume, copy: VolumeId::random(cx.world()) });
+    }
+    // A new server names its devices in the order of the mappings.
+    disks.sort_by_key(|Disk { attachment, .. }| {
+        (!attachment.is_root, attachment.device.len(), attachment.device.clone())
+    });
+    if disks.len() > VOLUMES_MAX {
+        return Err(AcceptError::Invalid(format!(
+            "Server {} has {} volumes, and a server can be created from an image with at most {VOLUMES_MAX}. Create a \
+             backup or a snapshot of each volume.",
+            server.id,
+            disks.len()
+        )));
+    }
+    let full_copies =
+        disks.iter().filter(|disk| disk.volume.is_on_nfs()).count() + usize::from(server.has_local_root());
+    if full_copies > 1 && server.state == VmState::Active {
+        return Err(AcceptError::Invalid(format!(
+            "Server {} has {full_copies} disks that are copied in full (volumes on NFS, and a local root disk), so it would \
+             be paused for the whole copy. Stop or pause it first, or copy each volume separately.",
+            server.id
+        )));
+    }
+    Ok(disks)
+}
+
+/// The name and the properties of the image.
+fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Change> {
+    // The guest OS boots only on the same virtual hardware.
+    let mut properties = server.content.hardware.clone();
+    let mut set = |name: &str, value: String| properties.insert(name.to_owned(), value);
+    set("instance_uuid", server.id.to_string());
+    set("base_image_ref", server.content.image.clone());
+    set("image_type", "snapshot".to_owned());
+    properties.extend(request.image.properties.clone());
+    let mut set = |name: &str, value: String| properties.insert(name.to_owned(), value);
+    if let Some(backup) = request.backup {
+        set("image_type", "backup".to_owned());
+        set("backup_type", backup.backup_type.clone());
+    }
+    if !disks.is_empty() {
+        let source_type = if request.backup.is_some() { "backup" } else { "snapshot" };
+        set(BLOCK_DEVICE_MAPPING, Value::from_iter(disks.iter().map(|disk| mapping(disk, source_type))).to_string());
+        set("bdm_v2", "True".to_owned());
+        set("root_device_name", root_device(server).to_string());
+    }
+    let properties = properties.into_iter().map(|(name, value)| Change::SetProperty(name, value));
+    [Change::Name(Some(request.image.name.clone()))].into_iter().chain(properties).collect()
+}
+
+/// A disk as an element of Nova's `block_device_mapping`.
+fn mapping(Disk { attachment, volume, copy }: &Disk, source_type: &str) -> Value {
+    let mut mapping = json!({
+        "source_type": source_type,
+        "destination_type": "volume",
+        "volume_size": volume.gib,
+        "volume_type": volume.volume_type.map(|id| id.to_string()),
+        "boot_index": attachment.boot_index.or(attachment.is_root.then_some(0)),
+        "device_name": attachment.device,
+        "device_type": if attachment.is_cdrom { "cdrom" } else { "disk" },
+        "disk_bus": attachment.bus.word(),
+        "delete_on_termination": attachment.delete_on_termination,
+        "tag": attachment.tag,
+    });
+    mapping[format!("{source_type}_id")] = json!(copy.to_string());
+    mapping
+}
+
+pub(super) fn image_error(error: ImageError) -> AcceptError {
+    match error {
+        ImageError::OverLimit { resource, limit, used, more } => {
+            AcceptError::OverQuota { resources: resource.to_owned(), wanted: more, used, limit }
+        }
+        ImageError::RecordLimit(text) => AcceptError::RecordLimit(text),
+        ImageError::Damaged(error) => AcceptError::Damaged(error),
+        ImageError::Unavailable { .. } => AcceptError::Busy(error.to_string()),
+        ImageError::Change(images::ChangeError::Status { .. })
+        | ImageError::Exists
+        | ImageError::Protected
+        | ImageError::NotFound => AcceptError::Conflict(error.to_string()),
+        ImageError::Change(_) => AcceptError::Invalid(error.to_string()),
+    }
+}

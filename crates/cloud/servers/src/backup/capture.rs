@@ -1,0 +1,135 @@
+//! Fixes the moment of a server backup.
+//!
+//! The volumes' backups are started first, and wait. Then the guest is quiesced, each volume is captured on its own node,
+//! and the root disk's copy is started, which releases the guest. If the quiesce has held, the backups get their
+//! captures; otherwise the attempt is repeated. If the operation ends without that, the backups fail by themselves.
+
+use async_trait::async_trait;
+use auth::UserId;
+use coordinator::{Advance, Effect, OperationId, Step, StepCx, StepError, Workflow};
+use dispatch::{Owners, VERSION};
+use images::Image;
+use node_spec::CaptureId;
+use proto::agent::v1::Snapshot;
+use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::ServerImageState;
+use store::{Reader, Txn};
+use telemetry::Cx;
+use volumes::workflow::backup::{capture, set_capture};
+use volumes::{VolumeError, VolumeRecord};
+use world::ids::uuid::Uuid;
+
+use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
+use super::step::{Input, VolumeCopy, copy_name, require_within_quota, source};
+use crate::fields::uuid;
+use crate::operation::BACKUP;
+use crate::step::{self, Context};
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(BACKUP, VERSION)
+        .step(AddBackups)
+        .undoable(QuiesceGuest(context.clone()))
+        .step(CaptureDisks(context.clone()))
+        .step(ReleaseGuest { context: context.clone(), repeat_from: Some(1) })
+        .step(AssignCaptures)
+        .build(StartAssembly)
+}
+
+/// Adds to `txn` the backup of one volume, which waits for the capture by `operation`.
+pub(super) fn add_backup(
+    (cx, owners): (&Cx, &Owners),
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    (image, user, operation): (&Image, &UserId, OperationId),
+    it: VolumeCopy,
+) -> Result<(), VolumeError> {
+    let found = reader.get::<VolumeRecord>(&it.volume)?;
+    let (volume, revision) = found.ok_or_else(|| VolumeError::NotFound(it.volume.to_string()))?;
+    let new = volumes::NewBackup {
+        id: it.copy,
+        user: user.clone(),
+        name: copy_name(image, "backup"),
+        description: None,
+        metadata: <_>::default(),
+        is_incremental: true,
+        captured_by: Some(operation),
+        server_backup: Some(image.id),
+    };
+    volumes::add_backup(cx, reader, owners, txn, (&volume, revision), &new).map(drop)
+}
+
+/// The id of a volume's capture in the current attempt.
+fn capture_id(state: &ServerImageState, it: VolumeCopy) -> Result<CaptureId, StepError> {
+    let quiesce = uuid(&state.quiesce).map_err(StepError::fatal)?;
+    Ok(CaptureId::from_uuid(Uuid::from_u128(quiesce.as_u128() ^ it.copy.as_uuid().as_u128())))
+}
+
+/// One in each commit: the backups of all volumes can exceed a transaction.
+struct AddBackups;
+
+#[async_trait]
+impl Step<ServerImageState> for AddBackups {
+    const NAME: &'static str = "add volume backups";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
+        let input = Input::of(cx)?;
+        let Some(next) = input.volumes.get(state.handled as usize) else { return Ok(Advance::nothing()) };
+        let user: UserId = input.stored.user.parse().map_err(StepError::fatal)?;
+        let added = cx.view.read(|reader| {
+            let (mut txn, (image, _), owners) = (Txn::new(), input.queued_image(reader)?, Owners::of_step(cx, reader)?);
+            add_backup((&cx.cx, &owners), reader, &mut txn, (&image, &user, cx.operation), *next)
+                .map_err(StepError::refused)?;
+            require_within_quota(reader, &txn).map_err(StepError::refused)?;
+            Ok::<_, StepError>(txn)
+        });
+        let txn = added.await??;
+        state.handled += 1;
+        Ok(Advance::Again(txn))
+    }
+}
+
+/// Nothing to undo: a volume's backup deletes unused captures, and the root disk's image belongs to the attempt.
+struct CaptureDisks(Context);
+
+#[async_trait]
+impl Step<ServerImageState> for CaptureDisks {
+    const NAME: &'static str = "capture the disks";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
+        if let Some(next) = Input::of(cx)?.volumes.get(state.handled as usize).copied() {
+            let (volume, _) = cx.view.read(|reader| source(reader, next.volume)).await??;
+            capture(&self.0.volumes(), cx, &volume, capture_id(state, next)?).await?;
+            state.handled += 1;
+            return Ok(Advance::Again(Txn::new()));
+        }
+        if !state.root_image.is_empty() {
+            let (_, node) = step::placed_server(cx).await?;
+            let upload = Action::Snapshot(Snapshot { image: state.root_image.clone() });
+            step::send_unless_fenced(&self.0, cx, &node, upload).await?.done_or_fail(cx)?;
+        }
+        Ok(Advance::nothing())
+    }
+}
+
+struct AssignCaptures;
+
+#[async_trait]
+impl Step<ServerImageState> for AssignCaptures {
+    const NAME: &'static str = "assign captures to backups";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
+        let input = Input::of(cx)?;
+        let assigned = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            input.queued_image(reader)?;
+            for it in &input.volumes {
+                set_capture(reader, it.copy, capture_id(state, *it)?, &mut txn)?;
+            }
+            Ok::<_, StepError>(txn)
+        });
+        Ok(Advance::Done(assigned.await??))
+    }
+}

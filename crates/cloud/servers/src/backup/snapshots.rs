@@ -1,0 +1,91 @@
+//! Takes snapshots of all volumes of a server at one moment.
+//!
+//! Each snapshot has its own operation, which runs while this one holds the guest quiesced. A snapshot cannot be taken
+//! again, so the operation fails if the quiesce has not held.
+
+use async_trait::async_trait;
+use auth::UserId;
+use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
+use dispatch::{Owners, VERSION};
+use images::Image;
+use proto::compute::state::v1::ServerImageState;
+use store::{Reader, Record, Txn};
+use telemetry::Cx;
+use volumes::{VolumeError, VolumeRecord};
+
+use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
+use super::step::{Input, VolumeCopy, copy_name, is_busy, require_copied, require_within_quota, wait_for};
+use crate::operation::SNAPSHOT_VOLUMES;
+use crate::server::Server;
+use crate::step::Context;
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(SNAPSHOT_VOLUMES, VERSION)
+        .undoable(QuiesceGuest(context.clone()))
+        .step(TakeSnapshots)
+        .step(ReleaseGuest { context: context.clone(), repeat_from: None })
+        .step(End)
+        .build(StartAssembly)
+}
+
+/// Adds to `txn` the snapshot of one volume.
+pub(super) fn add_snapshot(
+    (cx, owners): (&Cx, &Owners),
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    (image, user): (&Image, &UserId),
+    it: VolumeCopy,
+) -> Result<(), VolumeError> {
+    let found = reader.get::<VolumeRecord>(&it.volume)?;
+    let (volume, revision) = found.ok_or_else(|| VolumeError::NotFound(it.volume.to_string()))?;
+    let name = copy_name(image, "snapshot");
+    volumes::add_quiesced_snapshot(cx, reader, owners, txn, (&volume, revision), (it.copy, user, name))
+}
+
+/// One after the other, so that a full copy, which releases the guest, is the last. Nothing to undo: the assembly deletes
+/// the snapshots of a failed image.
+struct TakeSnapshots;
+
+#[async_trait]
+impl Step<ServerImageState> for TakeSnapshots {
+    const NAME: &'static str = "take volume snapshots";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
+        let (input, handled) = (Input::of(cx)?, state.handled as usize);
+        if let Some(previous) = handled.checked_sub(1).and_then(|previous| input.volumes.get(previous)) {
+            let copied = |reader: &Reader<'_>| {
+                (!is_busy(reader, previous.copy)).then(|| require_copied(reader, *previous).map(drop)).transpose()
+            };
+            wait_for(cx, copied).await?;
+        }
+        let Some(next) = input.volumes.get(handled) else { return Ok(Advance::nothing()) };
+        let user: UserId = input.stored.user.parse().map_err(StepError::fatal)?;
+        let added = cx.view.read(|reader| {
+            let (mut txn, (image, _), owners) = (Txn::new(), input.queued_image(reader)?, Owners::of_step(cx, reader)?);
+            add_snapshot((&cx.cx, &owners), reader, &mut txn, (&image, &user), *next).map_err(StepError::refused)?;
+            require_within_quota(reader, &txn).map_err(StepError::refused)?;
+            // Written, so that a concurrent deletion of the server sees the snapshot.
+            if let Some((server, revision)) = reader.get::<Server>(&input.server)? {
+                txn.replace(server.key(), revision, server.encode());
+            }
+            Ok::<_, StepError>(txn)
+        });
+        let txn = added.await??;
+        state.handled += 1;
+        Ok(Advance::Again(txn))
+    }
+}
+
+/// A last step without effect, whose commit journals the release.
+struct End;
+
+#[async_trait]
+impl Step<ServerImageState> for End {
+    const NAME: &'static str = "end";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, _cx: &StepCx, _state: &mut ServerImageState) -> Result<Advance, StepError> {
+        Ok(Advance::nothing())
+    }
+}

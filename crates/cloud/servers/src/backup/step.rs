@@ -1,0 +1,119 @@
+//! Lookups and checks that the operations on whole servers share.
+
+use coordinator::{StepCx, StepError};
+use images::{Image, ImageId, Status, needed};
+use prost::Message;
+use proto::compute::state::v1::ServerImageOperation;
+use store::{CommitError, DecideError, Op, Reader, Record, Revision, Txn};
+use volumes::{VolumeId, VolumeRecord};
+
+use crate::accept::error::AcceptError;
+use crate::fields::uuid;
+use crate::server::ServerId;
+
+/// A volume, and the id of its backup or snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct VolumeCopy {
+    pub(super) volume: VolumeId,
+    pub(super) copy: VolumeId,
+}
+
+/// The input of an operation.
+pub(super) struct Input {
+    pub(super) server: ServerId,
+    pub(super) image: ImageId,
+    pub(super) volumes: Vec<VolumeCopy>,
+    pub(super) stored: ServerImageOperation,
+}
+
+impl Input {
+    pub(super) fn of(cx: &StepCx) -> Result<Input, StepError> {
+        let stored = ServerImageOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
+        let id = |bytes: &bytes::Bytes| uuid(bytes).map_err(StepError::fatal);
+        let mut volumes = Vec::new();
+        for it in &stored.volumes {
+            let (volume, copy) = (VolumeId::from_uuid(id(&it.volume)?), VolumeId::from_uuid(id(&it.copy)?));
+            volumes.push(VolumeCopy { volume, copy });
+        }
+        let (server, image) = (ServerId::from_uuid(id(&stored.server)?), ImageId::from_uuid(id(&stored.image)?));
+        Ok(Input { server, image, volumes, stored })
+    }
+
+    /// The image, while it awaits the operation.
+    pub(super) fn queued_image(&self, reader: &Reader<'_>) -> Result<(Image, Revision), StepError> {
+        let found = reader.get::<Image>(&self.image)?;
+        let queued = found.filter(|(image, _)| image.status == Status::Queued && !needed::is_retained(image));
+        queued.ok_or_else(|| StepError::refused("the image was deleted, or has received other data"))
+    }
+}
+
+/// A volume that is to be copied.
+pub(super) fn source(reader: &Reader<'_>, volume: VolumeId) -> Result<(VolumeRecord, Revision), StepError> {
+    reader
+        .get::<VolumeRecord>(&volume)?
+        .ok_or_else(|| StepError::refused(format!("the volume {volume} no longer exists")))
+}
+
+/// The name of a volume's copy.
+pub(super) fn copy_name(image: &Image, noun: &str) -> String {
+    format!("{noun} for {}", image.name.as_deref().unwrap_or_default()).chars().take(255).collect()
+}
+
+/// Whether an operation creates or deletes this backup or snapshot.
+pub(super) fn is_busy(reader: &Reader<'_>, copy: VolumeId) -> bool {
+    coordinator::record::running(reader, &copy.to_string()).is_some()
+}
+
+/// Fails unless the copy of a volume, which is not busy, has its data.
+pub(super) fn require_copied(reader: &Reader<'_>, it: VolumeCopy) -> Result<(VolumeRecord, Revision), StepError> {
+    let reason = match reader.get::<VolumeRecord>(&it.copy)? {
+        Some((copy, revision)) if !copy.is_failed_copy && copy.fault.is_none() => return Ok((copy, revision)),
+        Some((copy, _)) => copy.fault.unwrap_or_default(),
+        None => "its copy was deleted".to_owned(),
+    };
+    Err(StepError::refused(format!("the volume {} could not be copied: {reason}", it.volume)))
+}
+
+/// Repeats `read` after each commit until it has a result.
+pub(super) async fn wait_for<T>(
+    cx: &StepCx,
+    read: impl Fn(&Reader<'_>) -> Result<Option<T>, StepError>,
+) -> Result<T, StepError> {
+    loop {
+        let (seen, found) = cx.view.read(|reader| (reader.revision(), read(reader))).await?;
+        if let Some(found) = found? {
+            return Ok(found);
+        }
+        cx.end_turn();
+        cx.view.advanced(seen).await;
+    }
+}
+
+/// Rejects a transaction that exceeds a quota. A step whose commit is refused for that would only be run again.
+pub(super) fn require_within_quota(reader: &Reader<'_>, txn: &Txn) -> Result<(), AcceptError> {
+    for op in &txn.ops {
+        if let Op::Add { key, delta, limit: Some(limit) } = op
+            && reader.counter(key).saturating_add_signed(*delta) > *limit
+        {
+            let (key, current) = (key.clone(), reader.counter(key));
+            return Err(
+                DecideError::Refused(CommitError::OverLimit { key, current, delta: *delta, limit: *limit }).into()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Adds to `txn` that the retained image with a root disk may be collected.
+pub(super) fn release_root_image(reader: &Reader<'_>, id: &bytes::Bytes, txn: &mut Txn) -> Result<(), StepError> {
+    if let Some((image, revision)) = root_image(reader, id)?.filter(|(image, _)| image.protected) {
+        txn.replace(image.key(), revision, Image { protected: false, ..image }.encode());
+    }
+    Ok(())
+}
+
+/// The retained image with this id, which may be empty.
+pub(super) fn root_image(reader: &Reader<'_>, id: &bytes::Bytes) -> Result<Option<(Image, Revision)>, StepError> {
+    let Ok(id) = uuid(id) else { return Ok(None) };
+    Ok(reader.get::<Image>(&ImageId::from_uuid(id))?)
+}

@@ -1,0 +1,187 @@
+//! Backups and images of whole servers, whose guests write to all volumes whenever they are not quiesced.
+
+use images::{Image, ImageId, needed};
+use parking_lot::Mutex;
+use servers::backup::{NewBackup, NewImage};
+use servers::{NewAttachment, NewServer, Server};
+use volumes::{Attachment, Phase, VolumeRecord};
+
+use super::create::{ServerVariant, create_anti_affine, create_with};
+use super::disks::{self, VolumeAction};
+use super::{cx, id_of, outcome_of};
+use crate::cell::{Answer, Cell, caller, tenant};
+use crate::churn::Oracle;
+use crate::churn::requests::plain_server;
+use crate::sweep::trial;
+
+const EARLIER: &str = "00000000-0000-4000-8000-0000000000b1";
+const IMAGE: &str = "00000000-0000-4000-8000-0000000000b2";
+const POOL_VOLUME: &str = "00000000-0000-4000-8000-0000000000b3";
+
+/// A case with all disks of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServerBackupCase {
+    /// A backup of a local root disk, a volume on another node and one in a pool replaces an earlier one.
+    BackUp,
+    /// The server is deleted during that backup.
+    DeleteServer,
+    /// The image is deleted during that backup.
+    DeleteImage,
+    /// A server that boots from a volume is restored from its backup.
+    Restore,
+    /// An image is created of such a server.
+    Snapshot,
+    /// The server is deleted meanwhile.
+    DeleteDuringSnapshot,
+}
+
+impl ServerBackupCase {
+    pub(super) const ALL: [ServerBackupCase; 6] = [
+        Self::BackUp,
+        Self::DeleteServer,
+        Self::DeleteImage,
+        Self::Restore,
+        Self::Snapshot,
+        Self::DeleteDuringSnapshot,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::BackUp => "back-up-server",
+            Self::DeleteServer => "delete-during-server-backup",
+            Self::DeleteImage => "delete-image-during-server-backup",
+            Self::Restore => "restore-server",
+            Self::Snapshot => "snapshot-server-volumes",
+            Self::DeleteDuringSnapshot => "delete-during-volume-snapshots",
+        }
+    }
+
+    pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
+        match self {
+            Self::BackUp | Self::DeleteServer | Self::DeleteImage => create_with_remote_volumes(cell, oracle).await,
+            Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
+                create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
+            }
+        }
+        idle(cell).await;
+        // In the order of the simulator's other writes.
+        cell.machine.set_busy_volumes(disks::all::<Attachment>(cell).iter().map(|it| (it.server, it.volume)).collect());
+        if matches!(self, Self::BackUp | Self::Restore) {
+            back_up(cell, oracle, EARLIER).await;
+            idle(cell).await;
+        }
+    }
+
+    pub(super) async fn execute(self, cell: &Cell, oracle: &Mutex<Oracle>) {
+        match self {
+            Self::BackUp | Self::DeleteServer | Self::DeleteImage => back_up(cell, oracle, IMAGE).await,
+            Self::Snapshot | Self::DeleteDuringSnapshot => snapshot(cell, oracle).await,
+            Self::Restore => restore(cell, oracle).await,
+        }
+        match self {
+            Self::DeleteServer | Self::DeleteDuringSnapshot => super::delete(cell, oracle).await,
+            Self::DeleteImage => delete_image(cell).await,
+            Self::BackUp | Self::Restore | Self::Snapshot => {}
+        }
+    }
+
+    pub(super) fn missed(self, cell: &Cell) -> Option<String> {
+        let is_active = |id: &str| {
+            let mut images = disks::all::<Image>(cell).into_iter();
+            images.any(|it| it.id.to_string() == id && it.content().is_some() && !needed::is_retained(&it))
+        };
+        let copies = disks::all::<VolumeRecord>(cell).iter().filter(|it| it.as_volume().is_none()).count();
+        let attached = disks::all::<Attachment>(cell).iter().filter(|it| it.phase == Phase::Attached).count();
+        let is_reached = match self {
+            Self::BackUp | Self::Snapshot => is_active(IMAGE) && !is_active(EARLIER) && copies == 2,
+            Self::DeleteImage => !is_active(IMAGE) && copies == 0,
+            Self::DeleteServer | Self::DeleteDuringSnapshot => copies == if is_active(IMAGE) { 2 } else { 0 },
+            Self::Restore => {
+                let servers = disks::all::<Server>(cell);
+                attached == 4 && servers.iter().any(|it| it.name == "restored" && it.boots_from_volume())
+            }
+        };
+        (!is_reached).then(|| format!("active image: {}; {copies} copies; {attached} attachments", is_active(IMAGE)))
+    }
+}
+
+async fn idle(cell: &Cell) {
+    let _checked_at_the_end = trial::wait_idle(cell).await;
+}
+
+fn image_id(id: &str) -> ImageId {
+    id.parse().expect("a script's ids are UUIDs")
+}
+
+/// Creates the server with a volume on another node, and one in a pool.
+async fn create_with_remote_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
+    create_anti_affine(cell, oracle).await;
+    disks::configure_pool(cell).await;
+    disks::create(cell).await;
+    disks::record(cell, (POOL_VOLUME, 1), Some(disks::POOL)).await;
+    for (server, action) in
+        [("first", VolumeAction::Attach), ("first", VolumeAction::Detach), ("it", VolumeAction::Attach)]
+    {
+        idle(cell).await;
+        disks::ask_of(cell, oracle, server, action).await;
+    }
+    let Some(server) = id_of(oracle, "it") else { return };
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            let new = NewAttachment { volume: POOL_VOLUME.to_owned(), ..NewAttachment::default() };
+            control.servers.attach(&cx(&control, "req-attach-pool"), &caller(), &server, &new).await.map(drop)
+        })
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "attach", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn back_up(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str) {
+    let Some(server) = id_of(oracle, "it") else { return };
+    let (name, backup_type) = ("nightly".to_owned(), "daily".to_owned());
+    let new = NewBackup { image: image_id(image), name, backup_type, properties: <_>::default(), keep: Some(1) };
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            control.servers.back_up(&cx(&control, &format!("req-{image}")), &caller(), &server, &new).await
+        })
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "createBackup", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn snapshot(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let Some(server) = id_of(oracle, "it") else { return };
+    let new = NewImage { image: image_id(IMAGE), name: "whole".to_owned(), properties: <_>::default() };
+    let answer = cell.ask(move |control| {
+        Box::pin(
+            async move { control.servers.snapshot_volumes(&cx(&control, "req-image"), &caller(), &server, &new).await },
+        )
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "createImage", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn restore(cell: &Cell, oracle: &Mutex<Oracle>) {
+    oracle.lock().creating("restored");
+    let new = NewServer { image: EARLIER.to_owned(), ..plain_server("restored") };
+    let answer = cell.ask(move |control| {
+        Box::pin(async move { control.servers.create(&cx(&control, "req-restore"), &caller(), &new).await })
+    });
+    let answer = answer.await;
+    let id = match &answer {
+        Answer::Received(Ok(servers)) => servers.first().map(|server: &Server| server.id.to_string()),
+        Answer::Received(Err(_)) | Answer::Down | Answer::Broken => None,
+    };
+    cell.exec.note("client", "restore", &format!("{:?}", outcome_of(&answer)));
+    oracle.lock().created("restored", outcome_of(&answer), id);
+}
+
+async fn delete_image(cell: &Cell) {
+    let answer = cell.ask_images(move |_, images| {
+        Box::pin(
+            async move { images.delete_with(&tenant(), image_id(IMAGE), volumes::server_backup::delete_parts).await },
+        )
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "delete image", &format!("{answer:?}"));
+}
