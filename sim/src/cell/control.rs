@@ -204,6 +204,7 @@ impl ControlProcess {
         let images = if self.plays(Role::Api) { Some(self.images(&view).await?) } else { None };
         if let Some(images) = &images {
             routes = routes.add_service(servers::blobs::service(images, &view));
+            routes = routes.add_service(servers::blobs::pack_service(images));
             routes = routes.add_service(images::exchange::service(images));
             routes = routes.add_service(images::verify::rpc::service(images));
         }
@@ -236,6 +237,7 @@ impl ControlProcess {
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
             servers::spawn_expiry(world, &view, &own_name, &owners);
+            backup_schedule::start(ring, &view, &own_name, &owners);
             servers::reconcile::start(&view, ring, peers, &sessions);
             upgrade::follow(world, &view, directory);
             cell.register_sessions(*daemon, *process, sessions);

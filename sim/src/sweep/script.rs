@@ -10,7 +10,12 @@ mod devices;
 mod disks;
 mod firmware;
 mod many_volumes;
+mod nfs;
 mod nics;
+mod root_disks;
+mod schedules;
+mod server_backups;
+mod streamed;
 mod wide;
 
 use std::sync::Arc;
@@ -25,9 +30,14 @@ pub use devices::DeviceCase;
 use disks::VolumeAction;
 use driver::PostOutcome;
 pub use many_volumes::ManyVolumes;
+pub use nfs::NfsCase;
 use parking_lot::Mutex;
+pub use root_disks::RootDiskCase;
+pub use schedules::ScheduleCase;
+pub use server_backups::ServerBackupCase;
 use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
+pub use streamed::StreamedCase;
 use telemetry::Cx;
 pub use wide::Wide;
 
@@ -69,6 +79,11 @@ impl Script {
             Script::ManyVolumes(many) => many.prepare(cell, oracle).await,
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Device(case) => case.prepare(cell, oracle).await,
+            Script::RootDisk(case) => case.prepare(cell, oracle).await,
+            Script::Nfs(case) => case.prepare(cell, oracle).await,
+            Script::Streamed(case) => case.prepare(cell, oracle).await,
+            Script::Schedule(case) => case.prepare(cell, oracle).await,
+            Script::ServerBackup(case) => case.prepare(cell, oracle).await,
             Script::Wide(wide) => wide.prepare(cell),
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
@@ -228,6 +243,11 @@ impl Script {
             Script::ManyVolumes(many) => many.missed(cell),
             Script::Dedicated(case) => case.missed(cell),
             Script::Device(case) => case.missed(cell),
+            Script::RootDisk(case) => case.missed(cell),
+            Script::Nfs(case) => case.missed(cell),
+            Script::Streamed(case) => case.missed(cell),
+            Script::Schedule(case) => case.missed(cell),
+            Script::ServerBackup(case) => case.missed(cell),
             Script::Wide(wide) => wide.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
@@ -361,6 +381,11 @@ impl Script {
             Script::ManyVolumes(many) => many.execute(cell, oracle).await,
             Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Device(case) => case.execute(cell, oracle).await,
+            Script::RootDisk(case) => case.execute(cell, oracle).await,
+            Script::Nfs(case) => case.execute(cell, oracle).await,
+            Script::Streamed(case) => case.execute(cell, oracle).await,
+            Script::Schedule(case) => case.execute(cell).await,
+            Script::ServerBackup(case) => case.execute(cell, oracle).await,
             Script::Wide(wide) => wide.execute(cell).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,

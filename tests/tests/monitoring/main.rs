@@ -7,7 +7,8 @@ mod site;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde_json::Value;
+use cell_tests::Storage;
+use serde_json::{Value, json};
 
 use prometheus::Prometheus;
 use site::{CELL, Site};
@@ -95,6 +96,24 @@ fn low_capacity_and_failed_backup(cell: &mut MonitoredCell) {
     cell.site.command(&backup).expect("a backup");
 }
 
+fn missed_scheduled_backup(cell: &mut MonitoredCell) {
+    cell.operator(&["config", "set", "volume.backup_interval_min_seconds", "1"]);
+    let admin = cell.site.hosts.admin("first");
+    let set_quota = |backups: i64| {
+        let (path, body) =
+            (format!("/volume/v3/os-quota-sets/{}", admin.project), json!({ "quota_set": { "backups": backups } }));
+        admin.ask("PUT", &path, Some(&body)).expect("an answer").is(200);
+    };
+    set_quota(0);
+    let storage = Storage(admin.clone());
+    let volume = storage.create(&json!({ "size": 1, "metadata": { "mainstay:backup": "every 10 seconds, keep 1" } }));
+    let labels = [("kind", "scheduled-backup-failed"), ("subject", &format!("volume/{volume}"))];
+    cell.fires("MainstayProblem", &labels, "scheduled-backup-failed");
+    set_quota(10);
+    cell.prometheus.is_quiet();
+    storage.delete("volume", &volume);
+}
+
 fn dead_etcd_members(cell: &mut MonitoredCell) {
     cell.site.etcd[2].kill();
     cell.fires("MainstayEtcdMemberDown", &[("member", "m2")], "etcd-member-down");
@@ -153,6 +172,7 @@ fn each_alert_fires_for_its_fault_and_clears() {
         dead_nodes,
         broken_hypervisor,
         low_capacity_and_failed_backup,
+        missed_scheduled_backup,
         dead_etcd_members,
         dead_control_hosts,
         rotated_ca_and_revoked_key,

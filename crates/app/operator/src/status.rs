@@ -9,6 +9,7 @@ mod clocks;
 mod etcd;
 mod log;
 mod node_problems;
+mod pools;
 mod processes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,8 +149,10 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let failing_operations = operations.iter().filter(|operation| operation.failures > 0).count();
     problems.extend(operations_failing(failing_operations));
     problems.extend(node_problems::all(context));
+    problems.extend(context.view.peek(|reader| pools::all(reader, |node| context.sessions.target(node).is_some())));
     let (images_lacking, lacking) = content::status(context, detail);
     problems.extend(lacking);
+    problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, now)));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);
     let (clock_skews, skewed) = clocks::assess(&processes);

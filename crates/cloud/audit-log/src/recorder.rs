@@ -102,7 +102,9 @@ impl Recorder {
 
     fn change_entry(&self, describer: &Describer<'_>, txn: &Txn, origin: &Origin) -> Option<Draft> {
         // A login has its own entry, and its commits only count the uses of a credential.
-        if origin.login.lock().is_some() || (origin.is_background() && !starts_operation(txn)) {
+        // Background work is logged if it starts an operation, or names its subject.
+        let is_routine = origin.is_background() && origin.subject.get().is_none() && !starts_operation(txn);
+        if origin.login.lock().is_some() || is_routine {
             return None;
         }
         let Effects { mut changes, operation, is_change } = describer.effects(txn, &origin.path_ids);

@@ -230,11 +230,13 @@ static ROWS: &[(&str, Class)] = &[
     ("removed-head/", Class::Internal),
     (store::Key::AUDIT_ENTRIES, Class::Bookkeeping),
     ("once/kept/", Class::Bookkeeping),
+    ("vol/schedule/", Class::Bookkeeping),
     ("failed-logins/", Class::Bookkeeping),
     ("identity-epoch/", Class::Bookkeeping),
     ("blob/", Class::Bookkeeping),
     ("blob-object/", Class::Bookkeeping),
     ("image-holder/", Class::Bookkeeping),
+    ("image-packs/", Class::Bookkeeping),
     ("process/", Class::Bookkeeping),
 ];
 

@@ -19,6 +19,7 @@ pub use format::required_format;
 const CRATES: &[&[Table]] = &[
     audit_archive::TABLES,
     audit_log::TABLES,
+    backup_schedule::TABLES,
     config::TABLES,
     coordinator::TABLES,
     identity::TABLES,
@@ -69,6 +70,7 @@ pub fn indexes() -> Vec<Index> {
         servers::indexes(),
         idempotency::indexes(),
         volumes::indexes(),
+        backup_schedule::indexes(),
     ];
     all.into_iter().flatten().chain([Index::of_unreadable(table_of)]).collect()
 }

@@ -34,6 +34,67 @@ pub(crate) const UNKNOWN: Rule =
     rule(Infrastructure, &[], Text("The operation failed in the cloud's infrastructure"), OPERATOR);
 
 pub(crate) const RULES: &[Rule] = &[
+    rule(
+        Tenant,
+        &["image has os_require_quiesce"],
+        Text("The server's image has os_require_quiesce, and its guest agent did not freeze the file systems"),
+        "Check that the image has hw_qemu_guest_agent=yes, and that qemu-guest-agent runs in the server.",
+    ),
+    rule(Infrastructure, &["the server did not stay quiesced while its disks were copied"], Matched, OPERATOR),
+    rule(Tenant, &["the guest agent has not confirmed that the file systems are thawed"], Matched, REBOOT),
+    rule(Tenant, &["the image was deleted, or has received other data"], Matched, "Create it again."),
+    rule(
+        Infrastructure,
+        &["scheduled backups were missed, because the cloud could not start them in time"],
+        Matched,
+        "The schedule continues. If this happens again, contact your operator.",
+    ),
+    rule(
+        Tenant,
+        &["the scheduled backup was skipped, because the previous one was still running"],
+        Matched,
+        "If this happens again, choose a longer interval.",
+    ),
+    rule(
+        Tenant,
+        &["the scheduled backup was skipped, because it would exceed the project's quota"],
+        Matched,
+        "Delete backups, or ask an administrator to raise the quotas backups and backup_gigabytes.",
+    ),
+    rule(
+        Tenant,
+        &[
+            "the scheduled backup was skipped, because the server or volume was not ready for it",
+            "the scheduled backup was refused",
+        ],
+        Matched,
+        "Check its status, and create a backup yourself.",
+    ),
+    rule(Tenant, &["the backup policy is invalid, so no backups are taken"], Matched, "Set mainstay:backup again."),
+    rule(
+        Tenant,
+        &["the scheduler hints of the volume {} exclude the server's host"],
+        Matched,
+        "A volume is stored on the host of its first server: attach it to a server on a host that they allow.",
+    ),
+    rule(
+        Tenant,
+        &["the image was deleted or deactivated while the volume was being reimaged"],
+        Matched,
+        "Reimage it with another image.",
+    ),
+    rule(
+        Tenant,
+        &["the volume was deleted or migrated during the backup", "the volume was extended before the backup began"],
+        Matched,
+        "Create another backup.",
+    ),
+    rule(
+        Tenant,
+        &["the disks of the server could not be captured"],
+        Matched,
+        "Read the server's action list, and try again.",
+    ),
     rule(Tenant, &["the guest's kernel panicked"], Matched, "Read the server's console log, and start it again."),
     rule(
         Infrastructure,
@@ -95,6 +156,25 @@ pub(crate) const RULES: &[Rule] = &[
         Text("The data of the image or backup is missing or damaged"),
         "Try again, or upload the image again. If it fails again, contact your operator.",
     ),
+    rule(
+        Tenant,
+        &["the image is larger than {} bytes, which is the limit of this cell"],
+        Matched,
+        "Free and trim space in the guest, use the disk format qcow2, or contact your operator.",
+    ),
+    rule(
+        Capacity,
+        &["no space is left for images"],
+        Text("The storage for images and backups is full"),
+        "Delete images or backups, or contact your operator.",
+    ),
+    rule(
+        Infrastructure,
+        &["is missing or damaged: create a full backup"],
+        Text("The stored data of a backup is missing or damaged"),
+        "Create a full backup, and contact your operator.",
+    ),
+    // Nodes of release 0.1.0 report this.
     rule(
         Tenant,
         &["the disk has {} GiB of data, and a backup, an image or a shelved server can have {} GiB"],

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use store::Reader;
+
 use crate::error::VolumeError;
 use crate::resource::Resource;
 use crate::volume::VolumeRecord;
@@ -60,6 +62,15 @@ impl Change {
         }
         Ok(next)
     }
+}
+
+/// Rejects a volume's new metadata if its backup policy is invalid.
+pub(crate) fn check_policy(
+    reader: &Reader<'_>,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Result<(), VolumeError> {
+    backup_policy::check_change(reader, before, after).map_err(|error| VolumeError::Invalid(error.to_string()))
 }
 
 pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), VolumeError> {

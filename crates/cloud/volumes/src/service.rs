@@ -13,7 +13,7 @@ use telemetry::Cx;
 use world::World;
 
 use crate::access::changeable;
-use crate::change::Change;
+use crate::change::{Change, check_policy};
 use crate::create::{NewVolume, new_volume};
 use crate::error::VolumeError;
 use crate::resource::ResourceKind;
@@ -75,6 +75,9 @@ impl Volumes {
         let changed = self.view.decide(|reader, txn| {
             let (volume, revision) = changeable(reader, caller, (resource_kind, id))?;
             let mut next = mutate(&volume)?.apply(&volume)?;
+            if resource_kind == ResourceKind::Volumes {
+                check_policy(reader, &volume.metadata, &next.metadata)?;
+            }
             if next != volume {
                 next.updated = now;
                 txn.replace(next.key(), revision, next.encode());

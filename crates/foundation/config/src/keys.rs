@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::clients::ClientKeys;
 use crate::key::{
-    Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, origins, physnets, pools,
-    ratio, syslog, weights, words,
+    Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, nfs_pools, origins, physnets,
+    pools, ratio, syslog, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
-use crate::value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Weights, Words};
+use crate::value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Weights, Words};
 
 /// For keys that concern every process.
 const ANYWHERE: &[Level] = &[Cell, Zone, Role, Node];
@@ -60,6 +60,8 @@ table! {
     AUDIT_RETENTION_DAYS: u64 = "audit.retention_days", integer("days", 1, 36_500, 400), schema 1, CELL;
     /// A syslog receiver for the audit log. Empty: none.
     AUDIT_SYSLOG: Option<Syslog> = "audit.syslog", syslog(), schema 1, CELL;
+    /// How long a guest may take to release a volume or a NIC that is being detached. The request is repeated meanwhile.
+    DEVICE_RELEASE: u64 = "compute.device_release_seconds", integer("seconds", 1, 3600, 160), schema 1, CELL;
     /// The overcommit ratio for a node's memory.
     MEMORY_RATIO: Ratio = "compute.memory_ratio", ratio(100, 16_000, 1000), schema 1, NODES;
     /// Memory of a node that is reserved for the host.
@@ -102,6 +104,9 @@ table! {
     /// How long an API process may be down before its images are replicated elsewhere.
     IMAGE_SETTLE: Duration = "image.settle_seconds",
         duration(Unit::Seconds, 1, 86_400, Duration::from_secs(60)), schema 1, CELL;
+    /// The maximum size of an image's file, before and after unpacking. It applies to server snapshots, shelved servers
+    /// and uploaded volumes too.
+    IMAGE_SIZE_MAX_GIB: u64 = "image.size_max_gib", integer("GiB", 1, 65_536, 65_536), schema 1, CELL;
     /// The maximum number of address scopes of a project whose quota address_scope is not set.
     LIMIT_ADDRESS_SCOPES: u64 = "limits.address_scopes",
         integer("address scopes", 0, 1_000_000_000, 1000), schema 1, CELL;
@@ -228,11 +233,20 @@ table! {
     SHADOW_PROGRAM: Arc<str> = "scheduler.shadow_program", local(), schema 1, CELL;
     /// How much each weigher counts when suitable hosts are ranked. A zone's value applies to requests for that zone.
     WEIGHERS_OF_HOSTS: Weights = "scheduler.weighers", weights(WEIGHERS, "groups=2, spread=1"), schema 1, ZONES;
+    /// The pool for the root disks of new servers: a Ceph or NFS pool. Such a server migrates without a copy of its
+    /// disk, and is evacuated with its data. Empty: the hosts' local disks.
+    ROOT_DISK_POOL: Pools = "server.root_disk_pool", pools(1), schema 1, CELL;
     /// The size of all records from which creates are refused. A small disk or etcd quota lowers it. Each control process
     /// holds all records in memory.
     STORE_SIZE_LIMIT: u64 = "store.size_limit_mib", integer("MiB", 1, 1 << 20, 2048), schema 1, CELL;
-    /// The default pool for new volumes whose type names no backend: one of `volume.pools`. Empty: the hosts' local
-    /// disks.
+    /// The NFS pools for volumes, each with the directory where the nodes have mounted its share. A volume type selects one
+    /// with `volume_backend_name`.
+    NFS_POOLS: NfsPools = "volume.nfs_pools", nfs_pools(32), schema 1, NODES;
+    /// The shortest interval of a backup policy. Existing policies with a shorter one run at this interval.
+    BACKUP_INTERVAL_MIN: u64 = "volume.backup_interval_min_seconds",
+        integer("seconds", 1, 86_400, 900), schema 1, CELL;
+    /// The default pool for new volumes whose type names no backend: one of `volume.pools` or `volume.nfs_pools`. Empty:
+    /// the hosts' local disks.
     DEFAULT_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;
     /// The Ceph pools for volumes that nodes can access. A volume type selects one with `volume_backend_name`.
     POOLS: Pools = "volume.pools", pools(32), schema 1, NODES;

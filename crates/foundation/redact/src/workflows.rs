@@ -5,6 +5,8 @@ const MIGRATE_STATE: &str = "mainstay.compute.state.v1.MigrateOperationState";
 const NODE_OPERATION: &str = "mainstay.compute.state.v1.NodeOperation";
 const NODE_STATE: &str = "mainstay.compute.state.v1.NodeOperationState";
 const PORT_OPERATION: &str = "mainstay.compute.state.v1.PortOperation";
+const SERVER_IMAGE_OPERATION: &str = "mainstay.compute.state.v1.ServerImageOperation";
+const SERVER_IMAGE_STATE: &str = "mainstay.compute.state.v1.ServerImageState";
 const SERVER_OPERATION: &str = "mainstay.compute.state.v1.ServerOperation";
 const SERVER_STATE: &str = "mainstay.compute.state.v1.ServerOperationState";
 const VOLUME_MIGRATION: &str = "mainstay.volume.state.v1.VolumeMigration";
@@ -12,10 +14,12 @@ const VOLUME_OPERATION: &str = "mainstay.volume.state.v1.VolumeOperation";
 
 /// The kind, the input and the state, if it has one.
 pub(crate) const WORKFLOWS: &[(&str, &str, Option<&str>)] = &[
+    ("image.assemble", SERVER_IMAGE_OPERATION, Some(SERVER_IMAGE_STATE)),
     ("node.drain", NODE_OPERATION, Some(NODE_STATE)),
     ("node.fence", NODE_OPERATION, Some(NODE_STATE)),
     ("port.attach", PORT_OPERATION, None),
     ("port.detach", PORT_OPERATION, None),
+    ("server.backup", SERVER_IMAGE_OPERATION, Some(SERVER_IMAGE_STATE)),
     ("server.boot", SERVER_OPERATION, Some(SERVER_STATE)),
     ("server.change", SERVER_OPERATION, Some(SERVER_STATE)),
     ("server.clear", MIGRATE_OPERATION, None),
@@ -24,6 +28,7 @@ pub(crate) const WORKFLOWS: &[(&str, &str, Option<&str>)] = &[
     ("server.power", SERVER_OPERATION, Some(SERVER_STATE)),
     ("server.shelve", SERVER_OPERATION, Some(SERVER_STATE)),
     ("server.snapshot", SERVER_OPERATION, Some(SERVER_STATE)),
+    ("server.snapshot_volumes", SERVER_IMAGE_OPERATION, Some(SERVER_IMAGE_STATE)),
     ("volume.attach", VOLUME_OPERATION, None),
     ("volume.backup", VOLUME_OPERATION, None),
     ("volume.copy", VOLUME_OPERATION, None),
@@ -33,7 +38,8 @@ pub(crate) const WORKFLOWS: &[(&str, &str, Option<&str>)] = &[
     ("volume.forget", VOLUME_OPERATION, None),
     ("volume.migrate", VOLUME_MIGRATION, Some(VOLUME_MIGRATION)),
     ("volume.move", VOLUME_OPERATION, None),
-    ("volume.restore", VOLUME_OPERATION, None),
+    ("volume.reimage", VOLUME_OPERATION, None),
+    ("volume.restore", VOLUME_OPERATION, Some(VOLUME_OPERATION)),
     ("volume.revert", VOLUME_OPERATION, None),
     ("volume.upload", VOLUME_OPERATION, Some(VOLUME_OPERATION)),
 ];

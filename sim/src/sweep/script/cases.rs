@@ -1,6 +1,9 @@
 //! The cases, and their names.
 
-use super::{Change, Data, DedicatedCase, DeviceCase, ManyVolumes, Wide};
+use super::{
+    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RootDiskCase, ScheduleCase, ServerBackupCase,
+    StreamedCase, Wide,
+};
 
 /// A case to sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,8 +131,18 @@ pub enum Script {
     Dedicated(DedicatedCase),
     /// A server has a PCI device.
     Device(DeviceCase),
+    /// A server's root disk is in a pool.
+    RootDisk(RootDiskCase),
+    /// A server has a volume in an NFS pool.
+    Nfs(NfsCase),
+    /// A backup is streamed or restored.
+    Streamed(StreamedCase),
     /// A server's volumes exceed one transaction.
     ManyVolumes(ManyVolumes),
+    /// All disks of a server are copied.
+    ServerBackup(ServerBackupCase),
+    /// A backup policy is due.
+    Schedule(ScheduleCase),
 }
 
 impl Script {
@@ -139,6 +152,11 @@ impl Script {
         let all = all.chain([Script::ManyVolumes(ManyVolumes::Live)]);
         let all = all.chain(DedicatedCase::ALL.map(Script::Dedicated));
         let all = all.chain(DeviceCase::ALL.map(Script::Device));
+        let all = all.chain(ServerBackupCase::ALL.map(Script::ServerBackup));
+        let all = all.chain(ScheduleCase::ALL.map(Script::Schedule));
+        let all = all.chain(RootDiskCase::ALL.map(Script::RootDisk));
+        let all = all.chain(NfsCase::ALL.map(Script::Nfs));
+        let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -209,6 +227,11 @@ impl Script {
             Script::ManyVolumes(many) => many.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
+            Script::RootDisk(case) => case.name(),
+            Script::Nfs(case) => case.name(),
+            Script::Streamed(case) => case.name(),
+            Script::Schedule(case) => case.name(),
+            Script::ServerBackup(case) => case.name(),
             Script::Wide(wide) => wide.name(),
             Script::Boot => "boot",
             Script::BootWithoutCapacity => "boot-without-room",

@@ -299,6 +299,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if let Some(public) = &public {
         routes = routes.add_service(operator::token_keys::service(token_keys.clone()));
         routes = routes.add_service(servers::blobs::service(&public.images, view));
+        routes = routes.add_service(servers::blobs::pack_service(&public.images));
         routes = routes.add_service(images::exchange::service(&public.images));
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.url));
@@ -506,6 +507,7 @@ fn start_coordinator(
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
     servers::reconcile::start(view, ring, peers, sessions);
     servers::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
+    backup_schedule::start(ring, view, &process.base.plan.name, &process.owners());
     fence_programs(process).report_problems(view, &process.base.health);
     fence_programs(process).watch(process.migrations(), ring, directory, settings);
     Ok(coordinator)

@@ -23,6 +23,15 @@ pub fn check_metadata(quota: &EffectiveLimits, items: usize) -> Result<(), Accep
     }
 }
 
+/// Rejects a server's new metadata if its backup policy is invalid.
+pub(crate) fn check_backup_policy(
+    reader: &Reader<'_>,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Result<(), AcceptError> {
+    backup_policy::check_change(reader, before, after).map_err(|error| AcceptError::Invalid(error.to_string()))
+}
+
 impl Servers {
     /// Sets a project's limits; negative means unlimited. Without `force`, a limit below the current usage is rejected.
     pub async fn set_limits(

@@ -10,7 +10,7 @@ use telemetry::Cx;
 
 use super::access::{check_lock, permit, visible};
 use super::error::AcceptError;
-use super::limits::check_metadata;
+use super::limits::{check_backup_policy, check_metadata};
 use super::{Servers, note_done};
 use crate::server::Server;
 
@@ -80,10 +80,11 @@ impl Servers {
     ) -> Result<Server, AcceptError> {
         self.rewrite(cx, caller, id, None, |reader, server| {
             check_lock(caller, server)?;
-            let before = server.metadata.len();
+            let before = server.metadata.clone();
             change(&mut server.metadata);
+            check_backup_policy(reader, &before, &server.metadata)?;
             // Items can still be removed when over a lowered limit.
-            if server.metadata.len() < before {
+            if server.metadata.len() < before.len() {
                 return Ok(());
             }
             check_metadata(&quota::effective_limits(reader, server.project.as_str())?, server.metadata.len())

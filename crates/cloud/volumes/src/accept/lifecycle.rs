@@ -8,6 +8,7 @@ use store::{Hookable, Record};
 use telemetry::Cx;
 
 use crate::access::changeable;
+use crate::backup_history::require_no_backup;
 use crate::charge::{check_size, refund};
 use crate::check::{busy, require_available, require_data, require_no_operation, snapshots_of};
 use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND, VOLUME_RESTORE, VOLUME_REVERT};
@@ -19,6 +20,7 @@ impl Volumes {
         let found = self.view().read(|reader| {
             let (volume, _) = changeable(reader, caller, (ResourceKind::Volumes, id))?;
             require_available(reader, &volume)?;
+            require_no_backup(reader, &volume)?;
             snapshots_of(reader, volume.id)
         });
         // The commit hook runs with the volume's deletion; deleting the snapshots is idempotent.
@@ -41,44 +43,55 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, named)?;
-            if coordinator::record::running(reader, &volume.id.to_string())
-                .is_some_and(|(operation, _)| operation.kind == VOLUME_DELETE)
-            {
-                return Ok(());
-            }
-            require_available(reader, &volume)?;
-            let is_restore = |operation: &Operation| [VOLUME_RESTORE, VOLUME_REVERT].contains(&operation.kind.as_str());
-            // Only snapshots and backups are restored from, and the search reads all operations.
-            if volume.resource_kind() != ResourceKind::Volumes
-                && let Some(operation) =
-                    content::readers(reader, &*self.servers, volume.id).into_iter().find(is_restore)
-            {
-                return Err(VolumeError::Conflict(format!(
-                    "Volume {} is being restored from the {} {}. Delete it when the restore has ended.",
-                    operation.subject,
-                    volume.resource_kind().noun(),
-                    volume.id
-                )));
-            }
-            let snapshots = snapshots_of(reader, volume.id)?.len();
-            if snapshots > 0 {
-                return Err(VolumeError::Invalid(format!(
-                    "Invalid volume: Volume {} still has {snapshots} dependent snapshots. Use cascade to \
-                     delete them too.",
-                    volume.id
-                )));
-            }
-            if volume.node.is_none() {
-                txn.remove(volume.key(), revision);
-                refund(&volume, txn);
-                return Ok(());
-            }
-            txn.unchanged(volume.key(), revision);
-            operation::new(cx, reader, &self.owners, volume.id, VOLUME_DELETE, &VolumeOperation::default())?
-                .begin(cx, txn);
-            Ok(())
+            self.add_deletion(cx, reader, txn, (&volume, revision))
         })
         .await
+    }
+
+    /// Adds to `txn` the deletion of a volume, a snapshot or a backup, without checking permissions.
+    pub fn add_deletion(
+        &self,
+        cx: &Cx,
+        reader: &store::Reader<'_>,
+        txn: &mut store::Txn,
+        (volume, revision): (&crate::VolumeRecord, store::Revision),
+    ) -> Result<(), VolumeError> {
+        if coordinator::record::running(reader, &volume.id.to_string())
+            .is_some_and(|(operation, _)| operation.kind == VOLUME_DELETE)
+        {
+            return Ok(());
+        }
+        require_available(reader, volume)?;
+        require_no_backup(reader, volume)?;
+        crate::server_backup::require_independent(reader, volume)?;
+        let is_restore = |operation: &Operation| [VOLUME_RESTORE, VOLUME_REVERT].contains(&operation.kind.as_str());
+        // Only snapshots and backups are restored from, and the search reads all operations.
+        if volume.resource_kind() != ResourceKind::Volumes
+            && let Some(operation) = content::readers(reader, &*self.servers, volume.id).into_iter().find(is_restore)
+        {
+            return Err(VolumeError::Conflict(format!(
+                "Volume {} is being restored from the {} {}. Delete it when the restore has ended.",
+                operation.subject,
+                volume.resource_kind().noun(),
+                volume.id
+            )));
+        }
+        let snapshots = snapshots_of(reader, volume.id)?.len();
+        if snapshots > 0 {
+            return Err(VolumeError::Invalid(format!(
+                "Invalid volume: Volume {} still has {snapshots} dependent snapshots. Use cascade to \
+                 delete them too.",
+                volume.id
+            )));
+        }
+        if volume.node.is_none() {
+            txn.remove(volume.key(), revision);
+            refund(volume, txn);
+            return Ok(());
+        }
+        txn.unchanged(volume.key(), revision);
+        operation::new(cx, reader, &self.owners, volume.id, VOLUME_DELETE, &VolumeOperation::default())?.begin(cx, txn);
+        Ok(())
     }
 
     /// Accepts a request to extend a volume to `gib` GiB, attached or not.

@@ -1,0 +1,31 @@
+//! Runs the backup policies of servers and volumes (`backup-policy`).
+//!
+//! Each resource with a policy has a [`Schedule`] record with its next due time and its backups. The owner's metadata is
+//! never written. The commit that accepts a backup also advances the record, and has it as a precondition. So all
+//! coordinators may work on a schedule, any may die, and each due backup is accepted once.
+//!
+//! - `record`: the record. `index`: finds the schedules that need a step.
+//! - `step`: decides and builds the next commit of one schedule. `backups`: the backups of both kinds of subject.
+//! - [`start`]: the task of a coordinator. [`problems()`]: failed and missed backups, for operators.
+//!
+//! Out of scope: taking a backup (`volumes`, `servers`), and backups of the control hosts (`cell-backup`).
+
+mod backups;
+mod index;
+mod miss;
+mod reconciler;
+mod record;
+mod status;
+mod step;
+#[cfg(test)]
+mod tests;
+
+pub use index::indexes;
+pub use reconciler::start;
+pub use record::{Schedule, ScheduledBackup, Subject};
+pub use status::problems;
+
+store::tables! {
+    /// All tables of this crate.
+    pub TABLES: record::Schedule
+}

@@ -1,0 +1,209 @@
+//! The task with which every coordinator advances schedules.
+//!
+//! It reads only its own view, when a relevant table has changed or a due time has come. The coordinator that is ranked first
+//! for a subject acts at once, and each further one a second later. Without policies, the task has no timer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use coordinator::{Operation, OperationId, rendezvous};
+use dispatch::Owners;
+use images::Image;
+use origin::{Actor, ActorType, Origin};
+use proto::release::Format;
+use servers::{AcceptError, Server, ServerRecords};
+use store::{Reader, Record, View};
+use store_format::Mark;
+use telemetry::{Cx, Ring};
+use volumes::{VolumeRecord, Volumes};
+use world::{Mono, Wall, World};
+
+use crate::backups::{self, BackupState, Source};
+use crate::index;
+use crate::miss::Miss;
+use crate::record::{Schedule, Subject};
+use crate::step::{StepContext, effective_policy};
+
+/// The tables whose changes can make a step possible.
+const TABLES: &[&str] =
+    &[Server::TABLE, VolumeRecord::TABLE, Schedule::TABLE, Operation::TABLE, Image::TABLE, Mark::TABLE];
+/// The pause after a change, so that a busy cell is scanned once in this time.
+const SCAN_PAUSE: Duration = Duration::from_secs(1);
+/// The additional delay per coordinator rank.
+const STAGGER: Duration = Duration::from_secs(1);
+/// The pause before a step that has failed is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The longest timer, since the wall clock may be set.
+const SLEEP_MAX: Duration = Duration::from_secs(600);
+/// The timeout of one commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest time for which a due backup waits for a busy server or volume.
+pub(crate) const PATIENCE_MAX: Duration = Duration::from_secs(3600);
+/// Backups that were due before this process started are spread over this time, and wait as long again at most for nodes to
+/// connect.
+const CATCH_UP_SPREAD: Duration = Duration::from_secs(150);
+
+/// Runs backup policies for the lifetime of the process, which is the coordinator `own` among `owners`. `view` is complete.
+pub fn start(ring: &Arc<Ring>, view: &Arc<View>, own: &str, owners: &Owners) {
+    let world = ring.world().clone();
+    let reconciler = Reconciler {
+        started: world.wall(),
+        volumes: Volumes::new(&world, view, owners, Arc::new(ServerRecords)),
+        world,
+        ring: Arc::clone(ring),
+        view: Arc::clone(view),
+        own: own.to_owned(),
+        owners: owners.clone(),
+    };
+    ring.world().spawn("backup schedules", async move { reconciler.run().await });
+}
+
+struct Reconciler {
+    world: World,
+    ring: Arc<Ring>,
+    view: Arc<View>,
+    volumes: Volumes,
+    own: String,
+    owners: Owners,
+    started: Wall,
+}
+
+/// A subject whose schedule needs a step.
+#[derive(Clone, Copy)]
+struct Pending {
+    first_attempt: Mono,
+    next_attempt: Mono,
+}
+
+/// The subjects that need a step, and the next due time of the others.
+fn scan(reader: &Reader<'_>, now: Wall) -> (BTreeSet<Subject>, Option<Wall>) {
+    if !store_format::mark::has_format(reader, Format::V3) {
+        return (BTreeSet::new(), None);
+    }
+    let mut subjects = index::changed(reader);
+    subjects.extend(index::in_state(reader, index::ACTIVE).into_iter().filter(|it| !is_waiting(reader, *it)));
+    for (due, subject) in index::by_due(reader) {
+        if due > now {
+            return (subjects, Some(due));
+        }
+        subjects.insert(subject);
+    }
+    (subjects, None)
+}
+
+/// Whether a schedule only waits for its running backup.
+fn is_waiting(reader: &Reader<'_>, subject: Subject) -> bool {
+    let schedule = reader.get::<Schedule>(&subject).ok().flatten().filter(|(it, _)| !it.needs_pruning);
+    let running = schedule.and_then(|(schedule, _)| schedule.running);
+    running.is_some_and(|backup| matches!(backups::state(reader, subject, backup.id), Ok(BackupState::Running)))
+}
+
+impl Reconciler {
+    async fn run(&self) {
+        let mut pending: BTreeMap<Subject, Pending> = BTreeMap::new();
+        loop {
+            let wall = self.world.wall();
+            let (seen, (subjects, next_due)) = self.view.peek(|reader| (reader.revision(), scan(reader, wall)));
+            pending.retain(|subject, _| subjects.contains(subject));
+            // A step that has changed nothing causes no further change either.
+            let rescan = (!subjects.is_empty()).then_some(RETRY_PAUSE);
+            for subject in subjects {
+                let entry = *pending.entry(subject).or_insert_with(|| {
+                    let first_attempt = self.world.now() + self.delay(subject);
+                    Pending { first_attempt, next_attempt: first_attempt }
+                });
+                if entry.next_attempt > self.world.now() {
+                    continue;
+                }
+                match self.advance(subject, entry.first_attempt).await {
+                    Ok(()) => drop(pending.remove(&subject)),
+                    Err(error) => {
+                        tracing::debug!(%subject, %error, "cannot advance a backup schedule; retrying");
+                        pending.insert(subject, Pending { next_attempt: self.world.now() + RETRY_PAUSE, ..entry });
+                    }
+                }
+            }
+            let (now, wall) = (self.world.now(), self.world.wall());
+            let until_due = next_due.map(|due| Duration::from_micros(due.as_micros().saturating_sub(wall.as_micros())));
+            let timer = pending.values().map(|it| it.next_attempt.since(now)).chain(until_due).chain(rescan).min();
+            let changed = async {
+                self.view.changed(TABLES, seen).await;
+                self.world.sleep(SCAN_PAUSE).await;
+            };
+            match timer {
+                Some(timer) => drop(self.world.timeout(timer.min(SLEEP_MAX), changed).await),
+                None => changed.await,
+            }
+        }
+    }
+
+    /// The due time of `subject` and the interval of its policy, if a backup is due.
+    fn due(&self, subject: Subject) -> Option<(Wall, Duration)> {
+        self.view.peek(|reader| {
+            let (schedule, _) = reader.get::<Schedule>(&subject).ok()??;
+            let due = schedule.due.filter(|due| *due <= self.world.wall())?;
+            Some((due, effective_policy(reader, &schedule.policy).ok()?.timetable.period()))
+        })
+    }
+
+    /// How long this coordinator waits before it acts on `subject`.
+    fn delay(&self, subject: Subject) -> Duration {
+        let owners = self.owners.live();
+        let rank =
+            rendezvous::rank(OperationId::from_uuid(subject.uuid()), &self.own, owners.iter().map(String::as_str));
+        let missed = self.due(subject).filter(|(due, _)| *due < self.started);
+        let catch_up = missed.map_or(0, |(_, period)| {
+            let spread = (period / 8).min(CATCH_UP_SPREAD).as_secs().max(1);
+            spread + subject.seed() % spread
+        });
+        STAGGER * rank + Duration::from_secs(catch_up)
+    }
+
+    /// Commits steps until none is possible. A due backup that is refused for good, or for too long, is recorded as missed.
+    async fn advance(&self, subject: Subject, first_attempt: Mono) -> Result<(), AcceptError> {
+        let mut abandoned = None;
+        loop {
+            let due = self.due(subject);
+            let error = match self.commit(subject, abandoned.as_ref()).await {
+                Ok(true) => continue,
+                Ok(false) => return Ok(()),
+                Err(error) => error,
+            };
+            let Some((due, period)) = due.filter(|_| abandoned.is_none()) else { return Err(error) };
+            let miss = Miss::of(&error);
+            if miss.is_transient() && self.world.now().since(first_attempt) < (period / 2).min(PATIENCE_MAX) {
+                return Err(error);
+            }
+            tracing::warn!(%subject, %error, "a scheduled backup is skipped");
+            abandoned = Some((due, miss));
+        }
+    }
+
+    /// Commits the next step as a request of its own. Returns whether there was one.
+    async fn commit(&self, subject: Subject, abandoned: Option<&(Wall, Miss)>) -> Result<bool, AcceptError> {
+        let origin = self.origin(subject);
+        let deadline = self.world.now() + COMMIT_TIMEOUT;
+        let cx = Cx::root(&self.ring, Some(origin.request_id.as_str().into()), deadline).about(&subject.uuid());
+        let step = StepContext { cx: &cx, owners: &self.owners, volumes: &self.volumes, abandoned };
+        let decided = self.view.decide_until(deadline, |reader, txn| step.decide(reader, subject, txn));
+        let Some(revision) = origin::scope(origin, decided).await?.revision else { return Ok(false) };
+        self.view.reach(revision).await?;
+        Ok(true)
+    }
+
+    /// The coordinator acts for the subject's project, whose fair share its operations therefore use. Naming the subject asks
+    /// for an audit log entry also for commits without an operation, such as deletions.
+    fn origin(&self, subject: Subject) -> Arc<Origin> {
+        let source = self.view.peek(|reader| Source::read(reader, subject).ok().flatten());
+        let project_id = source.map(|source| source.project().to_string()).unwrap_or_default();
+        Arc::new(Origin {
+            request_id: format!("req-{}", world::ids::random_uuid(&self.world)),
+            action: "scheduled backup".to_owned(),
+            reason: format!("the backup policy of {subject}"),
+            actor: OnceLock::from(Actor { actor_type: ActorType::Process, project_id, ..Actor::default() }),
+            subject: OnceLock::from(subject.uuid().to_string()),
+            ..Origin::default()
+        })
+    }
+}

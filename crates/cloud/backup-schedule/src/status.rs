@@ -1,0 +1,44 @@
+//! The schedules that need attention, for `mainstay status` and alerts.
+
+use std::collections::BTreeMap;
+
+use backup_policy::PERIOD_MAX;
+use problems::{Problem, ProblemKind};
+use store::Reader;
+use world::Wall;
+
+use crate::backups::time_text;
+use crate::index;
+use crate::reconciler::PATIENCE_MAX;
+use crate::record::{Schedule, Subject};
+use crate::step::has_project;
+
+/// The most schedules that are reported.
+const REPORTED_MAX: usize = 1000;
+
+/// One problem for each schedule whose last backup has failed or was missed, or that is not advancing.
+pub fn problems(reader: &Reader<'_>, now: Wall) -> Vec<Problem> {
+    let overdue = index::by_due(reader).take_while(|(due, _)| *due + PATIENCE_MAX * 2 < now);
+    let too_far = index::by_due(reader).rev().take_while(|(due, _)| *due > now + PERIOD_MAX * 2);
+    let overdue = overdue.map(|(due, subject)| (subject, format!("a backup has been due since {}", time_text(due))));
+    let too_far = too_far.map(|(due, subject)| {
+        (subject, format!("a wrong clock has scheduled the next backup for {}; change the policy", time_text(due)))
+    });
+    let mut found: BTreeMap<Subject, Option<String>> =
+        index::in_state(reader, index::FAILING).into_iter().map(|subject| (subject, None)).collect();
+    found.extend(overdue.chain(too_far).take(REPORTED_MAX).map(|(subject, cause)| (subject, Some(cause))));
+    found.into_iter().take(REPORTED_MAX).filter_map(|(subject, cause)| problem(reader, subject, cause)).collect()
+}
+
+fn problem(reader: &Reader<'_>, subject: Subject, cause: Option<String>) -> Option<Problem> {
+    let (schedule, _) = reader.get::<Schedule>(&subject).ok()??;
+    if !has_project(reader, &schedule.project).ok()? {
+        return None;
+    }
+    let last = schedule.backups.last().map_or_else(
+        || "it has no scheduled backup".to_owned(),
+        |backup| format!("its last scheduled backup is from {}", time_text(backup.started)),
+    );
+    let message = format!("{subject} of project {}: {}; {last}", schedule.project, cause.or(schedule.failure)?);
+    Some(Problem::new(ProblemKind::ScheduledBackupFailed, subject.to_string(), message))
+}

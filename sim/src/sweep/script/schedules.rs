@@ -1,0 +1,141 @@
+//! Backup policies. Each case has two earlier backups and retains two, so a backup that ran twice would displace both.
+
+use std::time::Duration;
+
+use backup_schedule::Schedule;
+use parking_lot::Mutex;
+use servers::AcceptError;
+use store::Record;
+use volumes::{Change, ResourceKind, VolumeRecord};
+
+use super::create::create;
+use super::disks::{self, VolumeAction};
+use super::{cx, id_of, outcome_of};
+use crate::cell::{Cell, caller};
+use crate::churn::Oracle;
+use crate::content::{self, records};
+use crate::sweep::trial;
+
+/// Its own due times are too rare to occur in a run, so the cases set them.
+const POLICY: &str = "every 31 days, keep 2";
+/// The time until the backup under test is due. Faults are injected by then.
+const LEAD: Duration = Duration::from_secs(40);
+const POLL: Duration = Duration::from_secs(1);
+/// The polls for one backup: longer than a process is paused, and than a backup waits for a busy server.
+const POLLS_MAX: usize = 2 * 3600;
+
+/// The subject of the policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ScheduleCase {
+    /// An attached volume.
+    Volume,
+    /// A server with that volume.
+    Server,
+}
+
+impl ScheduleCase {
+    pub(super) const ALL: [ScheduleCase; 2] = [ScheduleCase::Volume, ScheduleCase::Server];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            ScheduleCase::Volume => "scheduled-volume-backup",
+            ScheduleCase::Server => "scheduled-server-backup",
+        }
+    }
+
+    pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
+        create(cell, oracle, "it").await;
+        disks::create(cell).await;
+        let _checked_at_the_end = trial::wait_idle(cell).await;
+        disks::ask(cell, oracle, VolumeAction::Attach).await;
+        let _checked_at_the_end = trial::wait_idle(cell).await;
+        self.set_policy(cell, oracle).await;
+        cell.outside.sleep(POLL * 5).await;
+        for _ in 0..2 {
+            set_due(cell, Duration::ZERO).await;
+            wait_for_backup(cell).await;
+        }
+        set_due(cell, LEAD).await;
+    }
+
+    async fn set_policy(self, cell: &Cell, oracle: &Mutex<Oracle>) {
+        let server = id_of(oracle, "it").unwrap_or_default();
+        let volume = records::<VolumeRecord>(cell).pop().map(|volume| volume.id.to_string()).unwrap_or_default();
+        let answer = cell.ask(move |control| {
+            Box::pin(async move {
+                let item = || [(backup_policy::KEY.to_owned(), POLICY.to_owned())];
+                let (cx, caller) = (cx(&control, "req-policy"), caller());
+                match self {
+                    ScheduleCase::Volume => {
+                        let change =
+                            |_: &VolumeRecord| Ok(Change { metadata: Some(item().into()), ..Change::default() });
+                        control.volumes.update(&caller, (ResourceKind::Volumes, &volume), change).await?;
+                    }
+                    ScheduleCase::Server => {
+                        control.servers.update_metadata(&cx, &caller, &server, |all| all.extend(item())).await?;
+                    }
+                }
+                Ok::<_, AcceptError>(())
+            })
+        });
+        cell.exec.note("client", "backup policy", &format!("{:?}", outcome_of(&answer.await)));
+    }
+
+    pub(super) async fn execute(self, cell: &Cell) {
+        let earlier = records::<Schedule>(cell).pop().map(|schedule| schedule.backups).unwrap_or_default();
+        assert_eq!(earlier.len(), 2, "the earlier backups have not succeeded");
+        // A fault may delete the server.
+        let Some(schedule) = wait_for_backup(cell).await else { return };
+        let retained = if schedule.failure.is_some() { &earlier[..] } else { &earlier[1..] };
+        let is_once = schedule.backups.len() == 2 && schedule.backups.starts_with(retained);
+        // A backup that is deleted with its server is neither a success nor a failure.
+        assert!(
+            is_once || self == ScheduleCase::Server && schedule.backups == earlier,
+            "{earlier:?} became {schedule:?}"
+        );
+        if self == ScheduleCase::Volume {
+            let stored = records::<VolumeRecord>(cell).iter().filter(|it| it.as_backup().is_some()).count();
+            assert_eq!(stored, 2 + usize::from(schedule.failed.is_some()), "a backup is not in {schedule:?}");
+        }
+    }
+
+    pub(super) fn missed(self, cell: &Cell) -> Option<String> {
+        let schedule = records::<Schedule>(cell).pop();
+        let is_done = schedule.as_ref().is_some_and(|it| {
+            it.failure.is_none() && matches!(it.backups[..], [older, newer] if older.started + LEAD <= newer.started)
+        });
+        (!is_done).then(|| format!("{} has not taken its backup: {schedule:?}", self.name()))
+    }
+}
+
+/// Makes the next backup due after `lead`.
+async fn set_due(cell: &Cell, lead: Duration) {
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            let due = Some(control.ring.world().wall() + lead);
+            let decided = control.servers.view().decide(|reader, txn| {
+                for found in reader.all::<Schedule>() {
+                    let (schedule, revision) = found?;
+                    txn.replace(schedule.key(), revision, Schedule { due, ..schedule }.encode());
+                }
+                Ok::<_, AcceptError>(())
+            });
+            decided.await.map(drop)
+        })
+    });
+    cell.exec.note("sweep", "due", &format!("{:?}", outcome_of(&answer.await)));
+}
+
+/// Waits until the due backup has ended and the retention was applied; `None` if the schedule was removed.
+async fn wait_for_backup(cell: &Cell) -> Option<Schedule> {
+    for _ in 0..POLLS_MAX {
+        content::write(cell);
+        let schedule = records::<Schedule>(cell).pop()?;
+        if schedule.due > Some(cell.outside.wall() + LEAD * 2) && schedule.running.is_none() && !schedule.needs_pruning
+        {
+            return Some(schedule);
+        }
+        cell.outside.sleep(POLL).await;
+    }
+    panic!("a scheduled backup has not ended: {:?}", records::<Schedule>(cell));
+}
