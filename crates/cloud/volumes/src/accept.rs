@@ -4,8 +4,10 @@
 mod backups;
 mod copies;
 mod lifecycle;
+mod reimage;
 mod retype;
 mod revert;
 mod transfers;
 
-pub use copies::{NewCopy, NewSnapshot, clone_snapshot};
+pub use backups::{NewBackup, add_backup};
+pub use copies::{NewCopy, NewSnapshot, add_quiesced_snapshot, clone_snapshot};

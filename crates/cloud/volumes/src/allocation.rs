@@ -113,6 +113,9 @@ pub fn allocate(
         txn.replace(attachment.key(), revision, Attachment { export, ..attachment }.encode());
         return Ok(true);
     }
+    if let Some(why) = crate::hints::obstacle(reader, &volume, (attachment.server, &node.name), txn)? {
+        return Err(AllocationError::Unsuitable(why));
+    }
     claim::take(manifest, &volume, node).map_err(AllocationError::NoCapacity)?;
     let (encryption, zone) = (keys.encryption_for(reader, txn, &volume)?, Some(zone::of(reader, &volume)?));
     let placed = VolumeRecord { node: Some(node.name.clone()), encryption, zone, ..volume };

@@ -2,21 +2,31 @@
 
 use config::pools::LOCAL;
 use node_spec::VolumeId;
+use node_spec::pool::display_name;
 use store::{Reader, Record};
 
 use crate::attachment::Attachment;
 use crate::content;
 use crate::error::VolumeError;
 use crate::operation::{
-    VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MIGRATE, VOLUME_RESTORE, VOLUME_RETYPE, VOLUME_REVERT,
+    VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MIGRATE, VOLUME_REIMAGE, VOLUME_RESTORE, VOLUME_RETYPE,
+    VOLUME_REVERT,
 };
 use crate::transfer::Transfer;
 use crate::volume::{BY_ORIGINAL, VolumeRecord};
 use crate::volume_type::{self, VolumeTypeId};
 
 /// Operations during which a volume's data is incomplete.
-const INCOMPLETE_DATA_OPERATIONS: [&str; 7] =
-    [VOLUME_COPY, VOLUME_BACKUP, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_RETYPE, VOLUME_MIGRATE, VOLUME_DELETE];
+const INCOMPLETE_DATA_OPERATIONS: [&str; 8] = [
+    VOLUME_REIMAGE,
+    VOLUME_COPY,
+    VOLUME_BACKUP,
+    VOLUME_RESTORE,
+    VOLUME_REVERT,
+    VOLUME_RETYPE,
+    VOLUME_MIGRATE,
+    VOLUME_DELETE,
+];
 
 /// Rejects a volume with a running operation or a pending transfer.
 pub fn require_no_operation(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<(), VolumeError> {
@@ -104,7 +114,7 @@ pub(crate) fn require_same_encryption(
 
 /// The error for giving a volume with data, or its copy, a type that uses another backend.
 pub(crate) fn backend_mismatch(volume: &VolumeRecord, pool: Option<&str>) -> String {
-    let (current, wanted) = (volume.pool.as_deref().unwrap_or(LOCAL), pool.unwrap_or(LOCAL));
+    let (current, wanted) = (volume.pool.as_deref().map_or(LOCAL, display_name), pool.map_or(LOCAL, display_name));
     format!(
         "The data of {} is on backend {current}, but this type uses backend {wanted}. Create a backup, and restore \
          it to a volume of this type.",

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use auth::{Caller, ProjectId};
 use config::pools;
-use images::{Image, Status, Viewer};
+use images::{Image, ImageList, MemberStatus, Part, SortOrder, Status, Viewer, Visibility};
 use node_spec::VolumeId;
 use placement::node::has_zone;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::access::permit;
-use crate::change::check_metadata;
+use crate::change::{check_metadata, check_policy};
 use crate::charge::insert;
 use crate::error::VolumeError;
-use crate::resource::{Resource, Volume};
+use crate::resource::{Hints, Resource, Volume};
 use crate::volume::{GIB_MAX, Origin, VolumeRecord};
 use crate::volume_type::{self, VolumeTypeId};
 
@@ -29,7 +29,7 @@ pub struct NewVolume {
     pub description: Option<String>,
     /// Its size in GiB.
     pub gib: u64,
-    /// The id of the source image; `None` for an empty volume.
+    /// The id or the name of the source image; `None` for an empty volume.
     pub image: Option<String>,
     /// The availability zone; `None` for the default one.
     pub zone: Option<String>,
@@ -37,6 +37,8 @@ pub struct NewVolume {
     pub volume_type: Option<String>,
     /// Metadata.
     pub metadata: BTreeMap<String, String>,
+    /// Its scheduler hints.
+    pub hints: Hints,
 }
 
 /// Adds to `txn` a volume with this id, in the project that the caller's token is scoped to.
@@ -53,6 +55,7 @@ pub fn new_volume(
         return Err(VolumeError::Invalid(format!("The size of a volume must be between 1 and {GIB_MAX} GiB.")));
     }
     check_metadata(&new.metadata)?;
+    check_policy(reader, &BTreeMap::new(), &new.metadata)?;
     if let Some(zone) = new.zone.as_ref().filter(|zone| !has_zone(reader, zone)) {
         return Err(VolumeError::Invalid(format!("Availability zone {zone} does not exist.")));
     }
@@ -64,8 +67,9 @@ pub fn new_volume(
         }
         None => None,
     };
-    let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref())?;
-    let volume = VolumeRecord {
+    let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref(), None)?;
+    crate::pool::require_space(reader, pool.as_deref())?;
+    let mut volume = VolumeRecord {
         id,
         resource: Resource::Volume(Volume::default()),
         project,
@@ -88,6 +92,7 @@ pub fn new_volume(
         created: now,
         updated: now,
     };
+    crate::hints::apply(reader, txn, caller, &new.hints, &mut volume)?;
     insert(reader, txn, &volume)?;
     Ok(volume)
 }
@@ -101,47 +106,76 @@ pub(crate) struct Storage {
     pub(crate) pool: Option<String>,
 }
 
-/// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend.
+/// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend. `current`
+/// is the pool that already has the data.
 pub(crate) fn storage(
     reader: &Reader<'_>,
     txn: &mut Txn,
     caller: &Caller,
     named: Option<&str>,
+    current: Option<&str>,
 ) -> Result<Storage, VolumeError> {
     let Some(named) = named else { return Ok(Storage { volume_type: None, pool: pools::default_pool(reader) }) };
     let found = volume_type::find(reader, named)?.filter(|(volume_type, _)| volume_type.usable_by(caller));
     let missing = || VolumeError::Missing { resource: "Volume type", id: named.chars().take(64).collect() };
     let (volume_type, revision) = found.ok_or_else(missing)?;
-    let pool = volume_type.storage(pools::default_pool(reader), pools::known(reader)).map_err(|unmet| {
+    let backends = volume_type.backends(pools::default_pool(reader), pools::known(reader)).map_err(|unmet| {
         VolumeError::Invalid(format!(
             "Volume type {} requires {unmet}, which no backend supports. Choose another type.",
             volume_type.name
         ))
     })?;
+    let pool = crate::pool::choose(reader, backends, current);
     let Some(revision) = revision else { return Ok(Storage { volume_type: None, pool }) };
     txn.unchanged(volume_type.key(), revision);
     Ok(Storage { volume_type: Some(volume_type.id), pool })
 }
 
-/// An image whose data the caller may use.
-fn usable(
+/// The image with this id or name, whose data the caller may use.
+pub(crate) fn usable(
     reader: &Reader<'_>,
     caller: &Caller,
     project: &ProjectId,
     id: &str,
 ) -> Result<(Image, Revision), VolumeError> {
     let missing = || VolumeError::Invalid(format!("Image {id} could not be found."));
-    let image: images::ImageId = id.parse().map_err(|_| missing())?;
     let project = images::Project::new(project.as_str());
+    let image = match id.parse::<images::ImageId>() {
+        Ok(image) => image,
+        Err(_) => image_named(reader, &project, id)?.ok_or_else(missing)?,
+    };
     let viewer = Viewer { project: Some(project), admin: caller.is_admin(), writes: false };
     let found = reader.get::<Image>(&image)?.filter(|(image, _)| viewer.sees(image));
     found.ok_or_else(missing)
 }
 
+/// The image with this name in the project's image list.
+fn image_named(
+    reader: &Reader<'_>,
+    project: &images::Project,
+    name: &str,
+) -> Result<Option<images::ImageId>, VolumeError> {
+    let own = Visibility::ALL.iter().map(|visibility| Part::Owned(project.clone(), *visibility));
+    let others = [Part::All(Visibility::Public), Part::Offered(project.clone(), MemberStatus::Accepted)];
+    let list = ImageList { parts: own.chain(others).collect(), hidden: false, name: Some(name.to_owned()) };
+    let mut named = list.in_order(reader, SortOrder::default(), None).filter(|image| list.has(image));
+    match (named.next(), named.next()) {
+        (Some(_), Some(_)) => {
+            Err(VolumeError::Conflict(format!("Several images are named {name}. Use the id of one.")))
+        }
+        (only, _) => Ok(only.map(|image| image.id)),
+    }
+}
+
 /// The stored reference to the source image of a volume of `gib` GiB.
-fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
+pub(crate) fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
     let id = image.id;
     let content = match &image.status {
+        Status::Active(content) if content.is_empty() => {
+            return Err(VolumeError::Invalid(format!(
+                "Image {id} has no data: it names the snapshots or backups of a server's volumes. Create a server from it."
+            )));
+        }
         Status::Active(content) => content,
         Status::Queued | Status::Saving(_) | Status::StagedData(_) | Status::Deactivated(_) => {
             return Err(VolumeError::Invalid(format!("Image {id} is not active.")));
@@ -169,6 +203,8 @@ fn image_metadata(image: &Image, content: &images::Content) -> BTreeMap<String, 
         ("size", content.size_bytes.to_string()),
     ];
     // The image's attributes override properties of the same name.
-    let properties = image.properties.iter().map(|(name, value)| (name.clone(), value.clone()));
+    // An image that is made of the volume must not inherit the other volumes of its source.
+    let properties = image.properties.iter().filter(|(name, _)| *name != images::assembled::BLOCK_DEVICE_MAPPING);
+    let properties = properties.map(|(name, value)| (name.clone(), value.clone()));
     properties.chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
 }

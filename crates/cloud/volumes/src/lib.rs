@@ -5,8 +5,9 @@
 //!   that may write to a volume. [`Transfer`]: a pending transfer to another project. [`volume_type`], [`qos`]: volume
 //!   types and their I/O limits. [`message`]: failed operations, as tenants see them.
 //! - Rules over them. [`check`]: preconditions of requests. [`VolumeStatus`]: derived from the running [`operation`].
-//!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`]: where it is stored.
+//!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`], [`hints`]: where it is stored.
 //!   [`list`]: sorted listings. [`node`]: a volume's description for a node.
+//! - [`quiesce`]: freezing a server for a copy. [`server_backup`]: the backups that belong to that of a whole server.
 //! - [`Volumes`] accepts requests; [`workflow`] executes those that need a node. [`export`]: NBD exports.
 //!
 //! Out of scope: attaching a volume to a server (`servers`, seen from here only through [`ServerLookup`]), storing its
@@ -17,6 +18,7 @@ mod access;
 mod admin;
 pub mod allocation;
 pub mod attachment;
+mod backup_history;
 mod change;
 mod charge;
 pub mod check;
@@ -27,14 +29,19 @@ mod encryption;
 mod error;
 pub mod export;
 mod fields;
+pub mod hints;
 pub mod list;
 pub mod message;
 pub mod node;
 pub mod operation;
+pub mod pool;
 pub mod qos;
+pub mod quiesce;
 pub mod reach;
 mod resource;
 mod server;
+pub mod server_backup;
+mod server_disk;
 mod service;
 mod status;
 #[cfg(test)]
@@ -45,10 +52,11 @@ pub mod volume_type;
 pub mod workflow;
 pub mod zone;
 
-pub use accept::{NewCopy, NewSnapshot, clone_snapshot};
+pub use accept::{NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snapshot, clone_snapshot};
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
+pub use backup_history::backup_in_progress;
 pub use change::{Change, METADATA_MAX};
 pub use charge::refund;
 pub use create::{NewVolume, new_volume};
@@ -57,8 +65,9 @@ pub use error::VolumeError;
 pub use message::{FailedAction, MessageId, UserMessage};
 pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
-pub use resource::{Backup, CopyOf, Resource, ResourceKind, Snapshot, Volume};
-pub use server::{AttachedServer, ServerLookup};
+pub use resource::{Backup, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
+pub use server::{AttachedServer, FreezableGuest, ServerLookup};
+pub use server_disk::{NewServerDisk, new_server_disk};
 pub use service::Volumes;
 pub use status::VolumeStatus;
 pub use transfer::Transfer;
@@ -87,12 +96,14 @@ pub fn indexes() -> Vec<Index> {
         Index::new(volume::BY_HOST, VolumeRecord::TABLE, volume::hosts),
         Index::new(volume::BY_ORIGINAL, VolumeRecord::TABLE, volume::originals),
         Index::new(attachment::BY_SERVER, Attachment::TABLE, attachment::servers),
+        Index::of::<Attachment>(attachment::BY_ID, |attachment, terms| terms.add(attachment.id)),
         Index::new(BY_SECRETS_KEY, VolumeRecord::TABLE, |_, bytes| {
             let encryption = VolumeRecord::decode(bytes).ok().and_then(|volume| volume.encryption);
             encryption.iter().map(|encryption| secrets::key_id(&encryption.key).to_owned()).collect()
         }),
         Index::new(message::INDEX, UserMessage::TABLE, message::terms),
         content::index(),
+        pool::index(),
     ]
 }
 

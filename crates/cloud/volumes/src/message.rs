@@ -55,6 +55,8 @@ pub enum FailedAction {
     Restore,
     /// Reverting to a snapshot.
     Revert,
+    /// Overwriting it with an image.
+    Reimage,
     /// Changing the type.
     Retype,
     /// An operation that was refused before it began.
@@ -75,6 +77,7 @@ impl FailedAction {
             FailedAction::Detach => (101, "detach volume"),
             FailedAction::Revert => (102, "revert to snapshot"),
             FailedAction::Retype => (103, "retype volume"),
+            FailedAction::Reimage => (18, "reimage volume"),
             FailedAction::Unknown => (100, "start operation"),
         }
     }

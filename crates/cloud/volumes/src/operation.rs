@@ -23,6 +23,8 @@ pub const VOLUME_UPLOAD: &str = "volume.upload";
 pub const VOLUME_BACKUP: &str = "volume.backup";
 /// Overwrites a volume with the data of a backup.
 pub const VOLUME_RESTORE: &str = "volume.restore";
+/// Overwrites a volume with an image.
+pub const VOLUME_REIMAGE: &str = "volume.reimage";
 /// Reverts a volume to one of its snapshots.
 pub const VOLUME_REVERT: &str = "volume.revert";
 /// Migrates a volume to the backend of its new type.
@@ -37,6 +39,9 @@ pub const VOLUME_DELETE: &str = "volume.delete";
 /// The version of restores that verify the backup before they erase the volume.
 pub(crate) const RESTORE_VERIFIED: u32 = 2;
 
+/// The version of backups that are streamed from a capture.
+pub(crate) const BACKUP_STREAMED: u32 = 2;
+
 /// An operation on `volume`, assigned to one of `owners`.
 pub fn new(
     cx: &Cx,
@@ -46,8 +51,11 @@ pub fn new(
     kind: &'static str,
     input: &VolumeOperation,
 ) -> Result<AssignedOperation, VolumeError> {
-    let verifies = kind == VOLUME_RESTORE && store_format::mark::has_format(reader, Format::V3);
-    let version = if verifies { RESTORE_VERIFIED } else { VERSION };
+    let version = match kind {
+        VOLUME_RESTORE if store_format::mark::has_format(reader, Format::V3) => RESTORE_VERIFIED,
+        VOLUME_BACKUP if store_format::mark::has_format(reader, Format::V3) => BACKUP_STREAMED,
+        _ => VERSION,
+    };
     let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input).covering(&input.source) };
     request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))
 }

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use images::DiskFormat;
 use node_spec::VolumeId;
+use proto::volume::state::v1 as stored;
+
+use crate::fields::{bytes, optional_uuid, uuid};
 
 /// A disk that can be attached to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +18,10 @@ pub struct Volume {
     pub pending_snapshot: Option<VolumeId>,
     /// Whether it is read-only; `None` if its owner never set that.
     pub is_read_only: Option<bool>,
+    /// Whether it is the root disk of an image-backed server, which the block storage API hides.
+    pub is_server_disk: bool,
+    /// The hosts that it may be allocated on.
+    pub hints: Hints,
 }
 
 /// A full point-in-time copy of a volume, on the same backend.
@@ -31,13 +38,65 @@ pub struct Backup {
     pub volume: VolumeId,
     /// The snapshot that was read instead of the volume's current data.
     pub snapshot: Option<VolumeId>,
+    /// The capture that a streamed backup is read from, once it is taken.
+    pub capture: Option<node_spec::CaptureId>,
     /// The metadata of its source, which restored volumes get.
     pub volume_metadata: BTreeMap<String, String>,
+    /// The name of its volume, which a new volume gets in a restore. Empty before format 3.
+    pub volume_name: String,
+    /// The same for the description.
+    pub volume_description: Option<String>,
+    /// The image of the server backup that it belongs to.
+    pub server_backup: Option<images::ImageId>,
 }
 
 impl Backup {
     /// The file format of a backup. It is no larger than the data written to the volume.
     pub(crate) const FORMAT: DiskFormat = DiskFormat::Qcow2;
+
+    /// The volume or snapshot that it is read from.
+    pub fn source(&self) -> VolumeId {
+        self.snapshot.unwrap_or(self.volume)
+    }
+}
+
+/// Cinder's scheduler hints; [`crate::hints`] has their rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Hints {
+    /// Volumes, one of which must be on the same host.
+    pub same_host: Vec<VolumeId>,
+    /// Volumes that must be on other hosts.
+    pub different_host: Vec<VolumeId>,
+    /// The server whose host must have the volume, and that host at the time of the request.
+    pub local_to: Option<(node_spec::GuestId, String)>,
+}
+
+impl Hints {
+    /// The volumes that they name.
+    pub(crate) fn named(&self) -> impl Iterator<Item = VolumeId> {
+        self.same_host.iter().chain(&self.different_host).copied()
+    }
+
+    pub(crate) fn to_stored(&self) -> Option<stored::SchedulerHints> {
+        let ids = |ids: &[VolumeId]| ids.iter().map(|id| bytes(id.as_uuid())).collect();
+        (*self != Hints::default()).then(|| stored::SchedulerHints {
+            same_host: ids(&self.same_host),
+            different_host: ids(&self.different_host),
+            server: self.local_to.as_ref().map(|(server, _)| bytes(server.as_uuid())).unwrap_or_default(),
+            server_node: self.local_to.as_ref().map(|(_, node)| node.clone()).unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn from_stored(stored: stored::SchedulerHints) -> Result<Hints, String> {
+        let ids = |ids: &[::bytes::Bytes]| {
+            ids.iter().map(|id| uuid(id).map(VolumeId::from_uuid)).collect::<Result<Vec<_>, String>>()
+        };
+        Ok(Hints {
+            same_host: ids(&stored.same_host)?,
+            different_host: ids(&stored.different_host)?,
+            local_to: optional_uuid(&stored.server)?.map(|id| (node_spec::GuestId::from_uuid(id), stored.server_node)),
+        })
+    }
 }
 
 /// The resource that a record stores.

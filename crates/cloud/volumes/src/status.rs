@@ -7,7 +7,7 @@ use store::{Reader, Record};
 use crate::attachment::{Attachment, Phase};
 use crate::operation::{
     VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_MIGRATE,
-    VOLUME_RESTORE, VOLUME_RETYPE, VOLUME_REVERT, VOLUME_UPLOAD,
+    VOLUME_REIMAGE, VOLUME_RESTORE, VOLUME_RETYPE, VOLUME_REVERT, VOLUME_UPLOAD,
 };
 use crate::transfer::Transfer;
 use crate::volume::VolumeRecord;
@@ -33,6 +33,8 @@ pub enum VolumeStatus {
     Extending,
     /// It is being restored from a backup.
     Restoring,
+    /// It is being overwritten with an image.
+    Downloading,
     /// It is being reverted to a snapshot.
     Reverting,
     /// It is migrating to the backend of its new type.
@@ -58,6 +60,7 @@ impl VolumeStatus {
             VolumeStatus::AwaitingTransfer => "awaiting-transfer",
             VolumeStatus::Extending => "extending",
             VolumeStatus::Restoring => "restoring-backup",
+            VolumeStatus::Downloading => "downloading",
             VolumeStatus::Reverting => "reverting",
             VolumeStatus::Retyping => "retyping",
             VolumeStatus::Migrating => "maintenance",
@@ -76,6 +79,7 @@ impl VolumeStatus {
             Some(VOLUME_DELETE) => return VolumeStatus::Deleting,
             Some(VOLUME_RETYPE) => return VolumeStatus::Retyping,
             Some(VOLUME_RESTORE) => return VolumeStatus::Restoring,
+            Some(VOLUME_REIMAGE) => return VolumeStatus::Downloading,
             Some(VOLUME_REVERT) => return VolumeStatus::Reverting,
             Some(VOLUME_COPY | VOLUME_BACKUP) => return VolumeStatus::Creating,
             Some(VOLUME_UPLOAD) => return VolumeStatus::Uploading,

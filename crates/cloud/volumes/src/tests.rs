@@ -29,6 +29,7 @@ fn records_are_read_as_they_were_written() {
             packed: true,
             size_bytes: 1,
             virtual_bytes: 2,
+            is_streamed: true,
             image_metadata: BTreeMap::from([("a".into(), "b".into())]),
         };
         let volume = VolumeRecord {
@@ -56,13 +57,28 @@ fn records_are_read_as_they_were_written() {
         };
         same(&volume);
         let (one, other) = (VolumeId::random(&world), VolumeId::random(&world));
-        let clone =
-            |copy_of| Volume { copy_of: Some(copy_of), pending_snapshot: Some(other), is_read_only: Some(false) };
+        let local_to = Some((GuestId::random(&world), "node-1".to_owned()));
+        let hints = crate::Hints { same_host: vec![one], different_host: vec![other], local_to };
+        let clone = |copy_of| Volume {
+            copy_of: Some(copy_of),
+            pending_snapshot: Some(other),
+            hints: hints.clone(),
+            is_read_only: Some(false),
+            is_server_disk: false,
+        };
         for resource in [
             Resource::Volume(clone(CopyOf::Volume(one))),
             Resource::Volume(clone(CopyOf::Snapshot(one))),
             Resource::Snapshot(Snapshot { volume: one }),
-            Resource::Backup(Backup { volume: one, snapshot: Some(other), volume_metadata: volume.metadata.clone() }),
+            Resource::Backup(Backup {
+                volume: one,
+                server_backup: Some(images::ImageId::from_uuid(*other.as_uuid())),
+                snapshot: Some(other),
+                capture: Some(node_spec::CaptureId::random(&world)),
+                volume_name: "data".into(),
+                volume_description: Some("d".into()),
+                volume_metadata: volume.metadata.clone(),
+            }),
         ] {
             same(&VolumeRecord { resource, ..volume.clone() });
         }
@@ -92,6 +108,8 @@ fn records_are_read_as_they_were_written() {
             tag: Some("t".into()),
             device: "/dev/sdb".into(),
             bus: node_spec::hardware::Bus::Scsi,
+            is_cdrom: true,
+            boot_index: Some(0),
             is_root: false,
             since: Wall::from_micros(6),
             is_new: true,

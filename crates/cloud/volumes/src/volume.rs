@@ -14,7 +14,7 @@ use world::Wall;
 use crate::attachment::Attachment;
 use crate::encryption::VolumeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
-use crate::resource::{Backup, CopyOf, Resource, ResourceKind, Snapshot, Volume};
+use crate::resource::{Backup, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 use crate::volume_type::VolumeTypeId;
 
 /// The maximum size of a volume in GiB: the largest that clients can express.
@@ -68,6 +68,8 @@ pub struct Origin {
     pub size_bytes: u64,
     /// Virtual size of the disk in bytes.
     pub virtual_bytes: u64,
+    /// Whether it is a streamed backup, whose file is its manifest.
+    pub is_streamed: bool,
     /// The image's attributes and properties, as the image API shows them.
     pub image_metadata: BTreeMap<String, String>,
 }
@@ -87,6 +89,7 @@ impl Origin {
             packed: content.packed,
             size_bytes: content.size_bytes,
             virtual_bytes: content.virtual_bytes,
+            is_streamed: false,
             image_metadata,
         }
     }
@@ -94,7 +97,16 @@ impl Origin {
     /// The origin for an image whose data is not uploaded yet.
     pub fn pending(image: ImageId, format: DiskFormat, image_metadata: BTreeMap<String, String>) -> Origin {
         let (image, sha256) = (image.to_string(), String::new());
-        Origin { image, sha256, format, packed: false, size_bytes: 0, virtual_bytes: 0, image_metadata }
+        Origin {
+            image,
+            sha256,
+            format,
+            packed: false,
+            size_bytes: 0,
+            virtual_bytes: 0,
+            is_streamed: false,
+            image_metadata,
+        }
     }
 }
 
@@ -163,6 +175,9 @@ impl VolumeRecord {
 
     /// Its quota charges: (resource, amount).
     pub fn charges(&self) -> Vec<(String, u64)> {
+        if self.is_server_disk() {
+            return Vec::new();
+        }
         let counted = match self.resource_kind() {
             ResourceKind::Volumes => VOLUMES,
             ResourceKind::Snapshots => SNAPSHOTS,
@@ -240,13 +255,43 @@ impl VolumeRecord {
             encryption: source.encryption.clone(),
             bootable: source.bootable,
             properties: source.properties.clone(),
-            metadata: source.as_backup().map_or(&self.metadata, |backup| &backup.volume_metadata).clone(),
+            metadata: source.as_backup().map_or_else(|| self.metadata.clone(), |it| self.restored_metadata(it)),
             node: None,
             is_failed_copy: false,
             fault: None,
             updated: now,
-            ..self.clone().without_pending_snapshot()
+            ..self.without_data()
         }
+    }
+
+    /// The metadata of `backup`'s volume. The backup policy stays this volume's own.
+    fn restored_metadata(&self, backup: &Backup) -> BTreeMap<String, String> {
+        let restored = backup.volume_metadata.iter().filter(|(key, _)| *key != backup_policy::KEY);
+        let items = restored.chain(self.metadata.get_key_value(backup_policy::KEY));
+        items.map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
+    /// This volume without allocated storage, to be populated from `image`.
+    pub(crate) fn reimaged(&self, image: Origin, now: Wall) -> VolumeRecord {
+        VolumeRecord {
+            image: Some(image),
+            encryption: None,
+            bootable: true,
+            properties: None,
+            is_failed_copy: false,
+            fault: None,
+            updated: now,
+            ..self.without_data()
+        }
+    }
+
+    /// This volume after its data was erased. Scheduler hints apply only to its first host.
+    fn without_data(&self) -> VolumeRecord {
+        let mut next = self.clone().without_pending_snapshot();
+        if let (Some(_), Resource::Volume(volume)) = (next.node.take(), &mut next.resource) {
+            volume.hints = Hints::default();
+        }
+        next
     }
 
     /// Its effective image metadata.
@@ -260,6 +305,11 @@ impl VolumeRecord {
         self.node.as_deref().filter(|_| self.pool.is_none())
     }
 
+    /// Whether it is in an NFS pool, which cannot fence a writer.
+    pub fn is_on_nfs(&self) -> bool {
+        self.pool.as_deref().is_some_and(node_spec::pool::is_nfs)
+    }
+
     /// The node of the server in `attachment`.
     pub fn server_node<'a>(&'a self, attachment: &'a Attachment) -> Option<&'a str> {
         attachment.export.as_ref().map(|export| export.importer.as_str()).or(self.node.as_deref())
@@ -268,6 +318,24 @@ impl VolumeRecord {
     /// Its consumer id in placement.
     pub fn consumer(&self) -> placement::ConsumerId {
         placement::ConsumerId::from_uuid(*self.id.as_uuid())
+    }
+}
+
+impl Backup {
+    /// The fields of a new backup of `from`, a volume or a snapshot.
+    pub fn of(reader: &store::Reader<'_>, from: &VolumeRecord) -> Backup {
+        let original = from.snapshot_of().and_then(|id| Some(reader.get::<VolumeRecord>(&id).ok()??.0));
+        let is_stored = store_format::mark::has_format(reader, proto::release::Format::V3);
+        let named = Some(original.as_ref().unwrap_or(from)).filter(|_| is_stored);
+        Backup {
+            server_backup: None,
+            volume: from.snapshot_of().unwrap_or(from.id),
+            snapshot: from.snapshot_of().map(|_| from.id),
+            capture: None,
+            volume_metadata: from.metadata.clone(),
+            volume_name: named.map(|volume| volume.name.clone()).unwrap_or_default(),
+            volume_description: named.and_then(|volume| volume.description.clone()),
+        }
     }
 }
 
@@ -315,6 +383,7 @@ impl Record for VolumeRecord {
                 packed: image.packed,
                 size_bytes: image.size_bytes,
                 virtual_bytes: image.virtual_bytes,
+                is_streamed: image.is_streamed,
                 image_metadata: image.image_metadata.clone(),
             }),
             node: self.node.clone().unwrap_or_default(),
@@ -326,7 +395,16 @@ impl Record for VolumeRecord {
             updated_us: self.updated.as_micros(),
             snapshot_of: id(self.snapshot_of()),
             backup_of: id(self.backup_of()),
+            server_backup: self
+                .as_backup()
+                .and_then(|it| it.server_backup)
+                .map(|it| bytes(it.as_uuid()))
+                .unwrap_or_default(),
+            capture: self.as_backup().and_then(|it| it.capture).map(|it| bytes(it.as_uuid())).unwrap_or_default(),
             source_metadata: self.as_backup().map(|backup| backup.volume_metadata.clone()).unwrap_or_default(),
+            source_name: self.as_backup().map(|backup| backup.volume_name.clone()).unwrap_or_default(),
+            source_description: self.as_backup().and_then(|it| it.volume_description.clone()).unwrap_or_default(),
+            hints: self.as_volume().and_then(|volume| volume.hints.to_stored()),
             copy_of_volume: id(self.copy_of().and_then(CopyOf::volume)),
             copy_of_snapshot: id(self.copy_of().and_then(CopyOf::snapshot)),
             pending_snapshot: id(self.pending_snapshot()),
@@ -335,6 +413,7 @@ impl Record for VolumeRecord {
             pool: self.pool.clone().unwrap_or_default(),
             encryption: self.encryption.as_ref().map(Into::into),
             is_read_only: self.as_volume().and_then(|volume| volume.is_read_only),
+            is_server_disk: self.is_server_disk(),
             properties: self.properties.clone().map(|items| stored::Properties { items }),
             failed_migration: (self.failed_migration.clone())
                 .map(|FailedMigration { revision, reason }| stored::FailedMigration { revision, reason }),
@@ -347,12 +426,23 @@ impl Record for VolumeRecord {
         let resource = match (id(&stored.snapshot_of)?, id(&stored.backup_of)?) {
             (Some(volume), _) => Resource::Snapshot(Snapshot { volume }),
             (None, Some(volume)) => {
-                Resource::Backup(Backup { volume, snapshot, volume_metadata: stored.source_metadata })
+                let capture = optional_uuid(&stored.capture)?.map(node_spec::CaptureId::from_uuid);
+                Resource::Backup(Backup {
+                    volume,
+                    snapshot,
+                    server_backup: optional_uuid(&stored.server_backup)?.map(ImageId::from_uuid),
+                    capture,
+                    volume_name: stored.source_name,
+                    volume_description: non_empty(stored.source_description),
+                    volume_metadata: stored.source_metadata,
+                })
             }
             (None, None) => Resource::Volume(Volume {
                 copy_of: id(&stored.copy_of_volume)?.map(CopyOf::Volume).or(snapshot.map(CopyOf::Snapshot)),
                 pending_snapshot: id(&stored.pending_snapshot)?,
                 is_read_only: stored.is_read_only,
+                is_server_disk: stored.is_server_disk,
+                hints: stored.hints.map(Hints::from_stored).transpose()?.unwrap_or_default(),
             }),
         };
         Ok(VolumeRecord {
@@ -391,6 +481,7 @@ fn origin(image: stored::Origin) -> Result<Origin, String> {
         packed: image.packed,
         size_bytes: image.size_bytes,
         virtual_bytes: image.virtual_bytes,
+        is_streamed: image.is_streamed,
         image_metadata: image.image_metadata,
     })
 }
@@ -417,7 +508,13 @@ pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
 pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(volume) = VolumeRecord::decode(bytes) else { return Vec::new() };
     let of = volume.snapshot_of().map(|original| original.to_string());
-    of.or_else(|| volume.backup_of().map(backups_of)).into_iter().collect()
+    let whole = volume.as_backup().and_then(|backup| backup.server_backup).map(parts_of);
+    of.or_else(|| volume.backup_of().map(backups_of)).into_iter().chain(whole).collect()
+}
+
+/// The term of [`BY_ORIGINAL`] for the backups that belong to a server backup.
+pub(crate) fn parts_of(image: ImageId) -> String {
+    format!("parts of {image}")
 }
 
 /// The term of [`BY_ORIGINAL`] for the backups of a volume.

@@ -3,12 +3,13 @@
 //!
 //! An attached server may be deleted meanwhile. Its node then reports that it has no such guest.
 
-mod backup;
+pub mod backup;
 mod copy;
 mod delete;
 mod extend;
 pub mod forget;
 pub mod migrate;
+mod reimage;
 mod restore;
 mod retype;
 mod revert;
@@ -48,10 +49,12 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         copy::workflow(context),
         upload::workflow(context),
         backup::workflow(context),
+        backup::streamed::workflow(context),
         restore::workflow(context),
         restore::first_version(context),
         migrate::workflow(context),
         revert::workflow(context),
+        reimage::workflow(context),
         delete::workflow(context),
         retype::workflow(context),
         forget::workflow(context),

@@ -193,11 +193,21 @@ async fn create(
     let gib = request.gib.unsigned_abs();
     let created = match &request.snapshot {
         None => {
-            let new = NewVolume { name, description, gib, image: None, zone, volume_type: kind, metadata };
+            let new = NewVolume {
+                name,
+                description,
+                gib,
+                image: None,
+                zone,
+                volume_type: kind,
+                metadata,
+                ..NewVolume::default()
+            };
             cloud.volumes.create(&caller, &new).await.map_err(to_fault)?
         }
         Some(snapshot) => {
-            let new = NewCopy { id: None, name, description, gib: Some(gib), volume_type: kind, metadata, zone };
+            let new =
+                NewCopy { name, description, gib: Some(gib), volume_type: kind, metadata, zone, ..NewCopy::default() };
             let (call, mut span) = cloud.open(&cx, "create a volume", Some(snapshot));
             let created = cloud.volumes.copy_volume(&call, &caller, (ResourceKind::Snapshots, snapshot), &new).await;
             span.note(created).map_err(to_fault)?

@@ -45,6 +45,8 @@ api::body! {
         "os-unmanage" => _unmanage: IgnoredMembers,
         /// Reverts to any of the volume's snapshots, while it is detached.
         "revert" => revert: Option<Revert> = since(3, 40),
+        /// Overwrites the volume with an image, while it is detached.
+        "os-reimage" => reimage: Option<Reimage> = since(3, 68),
         /// Use the compute API instead.
         "os-attach" => _attach: IgnoredMembers,
         /// Use the compute API instead.
@@ -103,6 +105,15 @@ api::body! {
     /// The snapshot to revert to.
     struct Revert {
         "snapshot_id" => snapshot: Text<1, 255>,
+    }
+}
+
+api::body! {
+    /// The image to overwrite a volume with.
+    struct Reimage {
+        "image_id" => image: Text<1, 255>,
+        /// Ignored: no volume has the status `reserved`.
+        "reimage_reserved" => _reserved: IgnoredMembers,
     }
 }
 
@@ -196,6 +207,9 @@ pub(crate) async fn action(
         }
         Action { revert: Some(Revert { snapshot }), .. } => {
             span.note(cloud.volumes.revert(&call, &caller, &id, &snapshot).await).map_err(fault::volume)?;
+        }
+        Action { reimage: Some(Reimage { image, .. }), .. } => {
+            span.note(cloud.volumes.reimage(&call, &caller, &id, &image).await).map_err(fault::volume)?;
         }
         Action { reset: Some(Reset { status, .. }), .. } => {
             admin(&caller)?;

@@ -125,7 +125,7 @@ api::body! {
     struct Restore in "restore" {
         /// A detached volume, whose data is overwritten. If omitted, a new volume is created.
         "volume_id" => volume: OrBlank<Text<0, 255>>,
-        /// The name of a new volume.
+        /// The name of a new volume. If omitted, it gets the name and the description of the original.
         "name" => name: OrNull<Label>,
     }
 }
@@ -135,8 +135,20 @@ fn restoring(backup: &str, volume: &str, name: &str) -> (StatusCode, Json<Value>
     (StatusCode::ACCEPTED, Json(shown))
 }
 
-fn name_of_new(request: &Restore, backup: &str) -> String {
-    request.name.clone().unwrap_or_else(|| format!("restore_backup_{backup}"))
+/// The name and the description of the volume that a restore creates.
+async fn labels_of_new(
+    cloud: &BlockStorage,
+    caller: &ScopedCaller,
+    request: &Restore,
+    backup: &str,
+) -> Result<(String, Option<String>), Fault> {
+    if let Some(name) = request.name.clone().filter(|name| !name.is_empty()) {
+        return Ok((name, None));
+    }
+    let found = cloud.find(caller, (ResourceKind::Backups, backup)).await?.volume;
+    let original = found.as_backup().map(|it| (it.volume_name.clone(), it.volume_description.clone()));
+    let (name, description) = original.unwrap_or_default();
+    Ok((if name.is_empty() { format!("restore_backup_{backup}") } else { name }, description))
 }
 
 /// `POST /backups/{id}/restore`
@@ -152,8 +164,8 @@ async fn restore_backup(
     let volume = match &request.volume {
         Some(volume) => cloud.volumes.restore(&call, &caller, &id, volume).await,
         None => {
-            let name = name_of_new(&request, &id);
-            let new = NewCopy { id: key.map(VolumeId::from_uuid), name, ..NewCopy::default() };
+            let (name, description) = labels_of_new(&cloud, &caller, &request, &id).await?;
+            let new = NewCopy { id: key.map(VolumeId::from_uuid), name, description, ..NewCopy::default() };
             cloud.volumes.copy_volume(&call, &caller, (ResourceKind::Backups, &id), &new).await
         }
     };
@@ -163,11 +175,15 @@ async fn restore_backup(
 
 /// Replays `POST /backups/{id}/restore` for a repeated request.
 async fn replay_restore(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
     IdempotentId(key): IdempotentId,
     Path(Id { id }): Path<Id>,
     Body(request): Body<One<Restore>>,
 ) -> (StatusCode, Json<Value>) {
     let created = key.map(|key| VolumeId::from_uuid(key).to_string()).unwrap_or_default();
-    let name = name_of_new(&request, &id);
-    restoring(&id, request.volume.as_deref().unwrap_or(&created), &name)
+    let volume = request.volume.as_deref().unwrap_or(&created);
+    // The volume may have been deleted since.
+    let name = cloud.find(&caller, (ResourceKind::Volumes, volume)).await.map(|info| info.volume.name);
+    restoring(&id, volume, &name.unwrap_or_default())
 }

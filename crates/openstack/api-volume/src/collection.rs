@@ -4,7 +4,7 @@
 use api::{Param, Parameters};
 use volumes::ResourceKind;
 
-use crate::query::{LIST, PAGE};
+use crate::query::{CONSUMES_QUOTA, LIST, PAGE};
 
 /// The kind of resource under a path.
 pub(crate) trait Collection: Send + Sync + 'static {
@@ -70,6 +70,7 @@ impl Parameters for SnapshotListParameters {
         Param::new("size", "GiB."),
         Param::new("user_id", "The user that created it."),
         Param::new("metadata", "Items of metadata that it has: `{'key': 'value'}`. Since 3.22."),
+        CONSUMES_QUOTA,
         Param::new("created_at", "The range of the creation time: `gt:TIME,lt:TIME`. Since 3.60."),
         Param::new("updated_at", "The same for the update time. Since 3.60."),
         PAGE[0],

@@ -8,7 +8,7 @@ use api::time::iso_micro;
 use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use names::{Listing, Status};
-use node_spec::CEPH;
+use node_spec::pool::{display_name, protocol};
 use pki::Role;
 use placement::node::any_in_zone;
 use placement::provider::{DISK_GB, used_key};
@@ -230,7 +230,7 @@ impl Parameters for PoolParameters {
     const ALL: &'static [Param] = &[Param::new("detail", "Includes the capacity of each pool.")];
 }
 
-/// `GET /scheduler-stats/get_pools`: the disks of each node, and Ceph pools.
+/// `GET /scheduler-stats/get_pools`: the disks of each node, and the shared pools.
 async fn pools(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -263,14 +263,16 @@ async fn pools(
         let shared = |name: String| {
             let mut out = json!({ "name": host_name_of_pool(&name) });
             if detail {
-                // Only Ceph knows a pool's capacity.
+                let space = volumes::pool::space(reader, &name);
+                let gib = |bytes: Option<u64>| bytes.map_or_else(|| json!("unknown"), |bytes| json!(bytes >> 30));
                 out["capabilities"] = json!({
-                    "volume_backend_name": name,
-                    "storage_protocol": CEPH,
+                    "volume_backend_name": display_name(&name),
+                    "storage_protocol": protocol(&name),
                     "vendor_name": VENDOR,
                     "QoS_support": true,
-                    "total_capacity_gb": "unknown",
-                    "free_capacity_gb": "unknown",
+                    "total_capacity_gb": gib(space.map(|space| space.total_bytes)),
+                    "free_capacity_gb": gib(space.map(|space| space.free_bytes)),
+                    "thin_provisioning_support": true,
                     "multiattach": false,
                 });
             }

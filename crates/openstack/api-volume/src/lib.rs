@@ -8,6 +8,7 @@
 //!   as JSON.
 //! - [`snapshots`], [`backups`]: point-in-time copies. [`collection`]: the code shared by all three. [`image`]:
 //!   uploading volumes as images.
+//! - [`hints`]: scheduler hints. [`attachments`]: attachments, read-only. [`filters`]: the filters of lists.
 //! - [`transfers`]: volume transfers between projects. [`messages`]: failed operations.
 //! - [`types`], [`qos`], [`hosts`], [`quotas`]: the supporting resources.
 //! - [`unsupported`]: empty lists for unsupported resources.
@@ -16,12 +17,15 @@
 //! are changed through the compute API.
 
 mod action;
+mod attachments;
 mod backups;
 mod collection;
 mod common;
 mod encryption;
 mod fault;
 mod fields;
+mod filters;
+mod hints;
 mod hosts;
 mod image;
 mod info;
@@ -57,8 +61,8 @@ use crate::collection::VolumeCollection;
 /// The oldest microversion, used for clients that name none.
 pub const VERSION_MIN: Microversion = Microversion(3, 0);
 /// The newest microversion whose semantics hold for everything served here. Versions up to it added unsupported
-/// resources, and the changes that the handlers implement. Later ones cover clusters, default types and encryption.
-pub const VERSION_MAX: Microversion = Microversion(3, 60);
+/// resources, and the changes that the handlers implement. Later ones cover iSCSI targets and transfers of keys.
+pub const VERSION_MAX: Microversion = Microversion(3, 68);
 
 /// The shared state of all handlers. Share it in an [`Arc`].
 #[derive(Clone)]
@@ -96,6 +100,7 @@ pub fn routes() -> Routes<Arc<BlockStorage>> {
         .microversions("volume", VERSION_MIN, VERSION_MAX)
         .titled("Volume")
         .get("/", versions::all)
+        .merge(unsupported::default_types())
         .merge(resources(""))
         .merge(resources(&format!("/{{{}}}", common::PROJECT)))
 }
@@ -121,8 +126,8 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
         .post(&action, action::action, Repeat::custom())
         .takes(Some(action::BODY), None)
         .replay(&action, action::replay)
-        .get(&path("/attachments"), list::attachments)
-        .get(&path("/attachments/detail"), list::attachments)
+        .get(&path("/resource_filters"), filters::list)
+        .merge(attachments::routes(at))
         .merge(snapshots::routes(at))
         .merge(backups::routes(at))
         .merge(types::routes(at))

@@ -87,16 +87,3 @@ pub(crate) async fn summary(
     }
     Ok(Json(json!({ "volume-summary": out })))
 }
-
-/// `GET /attachments`: lists attachments, which only the compute API changes.
-pub(crate) async fn attachments(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
-) -> Result<Json<Value>, Fault> {
-    since(cx.microversion, 27)?;
-    let query = Query::parse::<VolumeCollection>(&caller, &pairs, cx.microversion)?;
-    let all = cloud.volumes.read(|reader| query.all(reader)).await??;
-    Ok(Json(json!({ "attachments": all.iter().filter_map(wire::attachment).collect::<Vec<_>>() })))
-}

@@ -33,8 +33,11 @@ pub(crate) const PAGE: [Param; 7] = [
     Param::new("with_count", "Includes the total count over all pages. Since 3.45."),
 ];
 
+/// The filter that volumes and snapshots share.
+pub(crate) const CONSUMES_QUOTA: Param = Param::new("consumes_quota", "All count against quota. Since 3.65.");
+
 /// The query parameters of the volume list.
-pub(crate) const LIST: [Param; 24] = [
+pub(crate) const LIST: [Param; 25] = [
     Param::new("all_tenants", "Volumes of all projects. Ignored unless the caller is an administrator."),
     Param::new("project_id", "The project, with `all_tenants`."),
     Param::new("name", "The name."),
@@ -50,6 +53,7 @@ pub(crate) const LIST: [Param; 24] = [
     Param::new("glance_metadata", "The same for its image metadata. Since 3.4."),
     Param::new("group_id", "Matches no volume: groups are not supported. Since 3.10."),
     Param::new("migration_status", "Matches no volume: there is no migration status."),
+    CONSUMES_QUOTA,
     Param::new("created_at", "The range of the creation time: `gt:TIME,lt:TIME`. Since 3.60."),
     Param::new("updated_at", "The same for the update time. Since 3.60."),
     PAGE[0],
@@ -139,6 +143,7 @@ fn value(info: &VolumeInfo, attribute: &str) -> Value {
         "project_id" => json!(volume.project.as_str()),
         "bootable" => json!(bool_text(volume.bootable)),
         "updated_at" => json!(iso_micro(volume.updated)),
+        "consumes_quota" => json!(true),
         "host" => json!(volume.host()),
         "volume_id" => json!(volume.snapshot_of().or(volume.backup_of()).map(|volume| volume.to_string())),
         _ => Value::Null,
@@ -255,6 +260,10 @@ fn filter(name: &str, value: &str, version: Microversion) -> Result<Option<Filte
             let flag = api::schema::parse_bool(&Value::from(value));
             // Before 3.2, any value that is not false counts as true.
             let flag = flag.or_else(|| (!version.at_least(3, 2)).then_some(true)).ok_or_else(wrong)?;
+            Filter::Is(name.to_owned(), bool_text(flag).to_owned())
+        }
+        "consumes_quota" if version.at_least(3, 65) => {
+            let flag = api::schema::parse_bool(&Value::from(value)).ok_or_else(wrong)?;
             Filter::Is(name.to_owned(), bool_text(flag).to_owned())
         }
         "metadata" => Filter::Metadata(items(value).ok_or_else(wrong)?),

@@ -10,6 +10,7 @@ use volumes::{Change, NewCopy, NewVolume, ResourceKind};
 use crate::collection::{Collection, VolumeCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin, flag};
 use crate::fields::{Label, Metadata, Size};
+use crate::hints::SchedulerHints;
 use crate::{BlockStorage, fault, wire};
 
 api::body! {
@@ -23,7 +24,7 @@ api::body! {
         "display_name" => display_name: OrNull<Label>,
         /// The older name of `description`.
         "display_description" => display_description: OrNull<Label>,
-        /// The id of the source image; without one the volume is empty.
+        /// The id or the name of the source image; without one the volume is empty.
         "imageRef" => image: OrBlank<Text<0, 255>>,
         "availability_zone" => zone: OrBlank<Text<0, 255>>,
         /// The name or the id of its type.
@@ -54,7 +55,7 @@ api::body! {
     /// The body of a request for a volume.
     pub(crate) struct NewVolumeBody {
         "volume" => volume: NewVolumeFields,
-        "OS-SCH-HNT:scheduler_hints" => _hints: UnsupportedMember,
+        "OS-SCH-HNT:scheduler_hints" => hints: OrNull<SchedulerHints>,
     }
 }
 
@@ -103,13 +104,14 @@ pub(crate) async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: ScopedCaller,
-    Body(NewVolumeBody { volume: request, .. }): Body<NewVolumeBody>,
+    Body(NewVolumeBody { volume: request, hints }): Body<NewVolumeBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let name = request.name.or(request.display_name).unwrap_or_default();
     let description = request.description.or(request.display_description).filter(|text| !text.is_empty());
     let metadata = request.metadata.unwrap_or_default();
     let gib = request.gib.map(i64::unsigned_abs);
     let (zone, volume_type) = (request.zone, request.volume_type);
+    let hints = crate::hints::resolve(&cloud, &caller, hints).await?;
     let copied = [
         (ResourceKind::Snapshots, request.snapshot),
         (ResourceKind::Volumes, request.source),
@@ -119,11 +121,11 @@ pub(crate) async fn create(
     let created = match (copied.as_slice(), request.image) {
         ([], image) => {
             let gib = gib.ok_or_else(|| Fault::bad_request("Invalid volume: 'size' must be specified."))?;
-            let new = NewVolume { name, description, gib, image, zone, volume_type, metadata };
+            let new = NewVolume { name, description, gib, image, zone, volume_type, metadata, hints };
             cloud.volumes.create(&caller, &new).await.map_err(fault::volume)?
         }
         ([(resource_kind, id)], None) => {
-            let new = NewCopy { id: None, name, description, gib, volume_type, metadata, zone };
+            let new = NewCopy { id: None, name, description, gib, volume_type, metadata, zone, hints };
             let (call, mut span) = cloud.open(&cx, "POST /volumes", id);
             span.note(cloud.volumes.copy_volume(&call, &caller, (*resource_kind, id), &new).await)
                 .map_err(fault::volume)?

@@ -46,7 +46,7 @@ api::body! {
         "display_name" => display_name: OrNull<Label>,
         /// The older name of `description`.
         "display_description" => display_description: OrNull<Label>,
-        /// Whether the volume may be attached. The snapshot is a point-in-time copy.
+        /// Whether the volume may be attached; since 3.66 that is the default. The snapshot is a point-in-time copy.
         "force" => force: OrNull<LenientBool>,
         "metadata" => metadata: OrNull<Metadata>,
     }
@@ -63,7 +63,7 @@ async fn create(
         name: request.name.or(request.display_name).unwrap_or_default(),
         description: request.description.or(request.display_description).filter(|text| !text.is_empty()),
         metadata: request.metadata.unwrap_or_default(),
-        force: request.force.unwrap_or(false),
+        force: request.force.unwrap_or(cx.microversion.at_least(3, 66)),
     };
     let (call, mut span) = cloud.open(&cx, "POST /snapshots", &request.volume);
     let created =

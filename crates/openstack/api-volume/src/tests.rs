@@ -4,6 +4,8 @@ mod backups;
 mod dashboards;
 mod encryption;
 mod messages;
+mod pools;
+mod requests;
 mod transfers;
 mod types;
 
@@ -196,6 +198,8 @@ impl Cloud {
             since: self.world.wall(),
             is_new: false,
             is_fresh: false,
+            is_cdrom: false,
+            boot_index: None,
             export: None,
         };
         let mut txn = Txn::new();
@@ -342,10 +346,10 @@ async fn invalid_or_unsupported_requests_are_rejected() {
     let old = json!({ "volume": { "size": 1, "status": "creating", "attach_status": "detached", "project_id": null } });
     cloud.send(BLUE, "POST volumes", &[], old.clone()).await.is(202);
     cloud.call(BLUE, "POST volumes", old).await.is(400);
-    let newer = cloud.send(BLUE, "GET volumes", &[("openstack-api-version", "volume 3.61")], Value::Null).await;
+    let newer = cloud.send(BLUE, "GET volumes", &[("openstack-api-version", "volume 3.69")], Value::Null).await;
     newer.is(406);
     let versions = cloud.send("", "GET /volume/v3/", &[], Value::Null).await.is(200);
-    assert_eq!(versions["versions"][0]["version"], "3.60");
+    assert_eq!(versions["versions"][0]["version"], "3.68");
     cloud.send("", "GET /volume", &[], Value::Null).await.is(300);
 }
 
@@ -514,7 +518,9 @@ async fn copies_are_independent_and_count_against_quota() {
     // An attached volume is copied only with `force`.
     let attached = cloud.volume(BLUE, "attached", json!({})).await["id"].as_str().unwrap().to_owned();
     cloud.attach(&attached).await;
-    snap(BLUE, json!({ "volume_id": attached })).await.is(400);
+    snap(BLUE, json!({ "volume_id": attached, "force": false })).await.is(400);
+    let unforced = json!({ "snapshot": { "volume_id": attached } });
+    cloud.send(BLUE, "POST snapshots", &[("openstack-api-version", "volume 3.65")], unforced).await.is(400);
     // A failed copy is unusable, and reports why.
     cloud
         .change(of_volume_id(&cloud).await.as_str(), |volume| {

@@ -63,6 +63,21 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     routes
 }
 
+/// The default volume types of projects. Their paths never begin with a project's id.
+pub(crate) fn default_types() -> Routes<Arc<BlockStorage>> {
+    const ONE: &str = "/default-types/{id}";
+    let list = |_caller: ScopedCaller| std::future::ready(Json(json!({ "default_types": [] })));
+    let missing = |_caller: ScopedCaller| {
+        std::future::ready(Err::<(), Fault>(Fault::not_found("The project has no default volume type of its own.")))
+    };
+    let refuse = |_caller: ScopedCaller| {
+        let message = "Default volume types of projects are not supported. Name the type of each volume.";
+        std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)))
+    };
+    let routes = Routes::new(Dialect::Cinder).get("/default-types", list).is(Support::AlwaysEmpty);
+    routes.get(ONE, missing).is(Support::AlwaysEmpty).put(ONE, refuse).is(Support::Refused)
+}
+
 /// `GET /extensions`
 async fn extensions(_caller: ScopedCaller) -> Json<Value> {
     let shown = EXTENSIONS.map(|(alias, name)| {

@@ -48,7 +48,8 @@ pub(crate) fn host_name_of_node(node: &str) -> String {
 
 /// The same for a pool that many hosts reach.
 pub(crate) fn host_name_of_pool(pool: &str) -> String {
-    format!("{SHARED}@{pool}#{pool}")
+    let name = node_spec::pool::display_name(pool);
+    format!("{SHARED}@{name}#{name}")
 }
 
 /// The detailed representation of a volume, a snapshot or a backup for the caller.
@@ -117,6 +118,9 @@ fn snapshot(cx: &RequestCx, info: &VolumeInfo, snapshot: &Snapshot) -> Value {
     if version.at_least(3, 41) {
         out["user_id"] = json!(record.user.as_str());
     }
+    if version.at_least(3, 65) {
+        out["consumes_quota"] = Value::Bool(true);
+    }
     out
 }
 
@@ -161,6 +165,12 @@ fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, volume: &Volume) -
         out["shared_targets"] = Value::Bool(false);
         out["service_uuid"] = Value::Null;
     }
+    if version.at_least(3, 63) {
+        out["volume_type_id"] = json!(info.volume_type.id.to_string());
+    }
+    if version.at_least(3, 65) {
+        out["consumes_quota"] = Value::Bool(true);
+    }
     if caller.is_admin() {
         out["os-vol-host-attr:host"] = {
             let pool = record.pool.as_deref().filter(|_| record.node.is_some());
@@ -170,6 +180,9 @@ fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, volume: &Volume) -
         out["os-vol-mig-status-attr:name_id"] = Value::Null;
         if version.at_least(3, 21) {
             out["provider_id"] = Value::Null;
+        }
+        if version.at_least(3, 61) {
+            out["cluster_name"] = Value::Null;
         }
     }
     out
@@ -198,20 +211,4 @@ fn attachments(caller: &Caller, info: &VolumeInfo) -> Vec<Value> {
         })
     });
     shown.collect()
-}
-
-/// The attachment as a resource of its own.
-pub(crate) fn attachment(info: &VolumeInfo) -> Option<Value> {
-    let attachment = info.attachment.as_ref()?;
-    let status = match attachment.phase {
-        Phase::Attaching => "attaching",
-        Phase::Attached => "attached",
-        Phase::Detaching => "detaching",
-    };
-    Some(json!({
-        "id": attachment.id.to_string(),
-        "volume_id": attachment.volume.to_string(),
-        "instance": attachment.server.to_string(),
-        "status": status,
-    }))
 }

@@ -17,6 +17,8 @@ use crate::sweep::trial;
 /// A case about data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Data {
+    /// A detached volume is overwritten with an image.
+    Reimage,
     /// A backup is verified and restored.
     RestoreVerified,
     /// The only replica of that backup is corrupt.
@@ -34,7 +36,8 @@ pub enum Data {
 }
 
 impl Data {
-    pub(super) const ALL: [Data; 7] = [
+    pub(super) const ALL: [Data; 8] = [
+        Data::Reimage,
         Data::RestoreVerified,
         Data::RestoreCorrupt,
         Data::RestoreLost,
@@ -46,6 +49,7 @@ impl Data {
 
     pub(super) const fn name(self) -> &'static str {
         match self {
+            Data::Reimage => "reimage",
             Data::RestoreVerified => "restore-verified",
             Data::RestoreCorrupt => "restore-corrupt",
             Data::RestoreLost => "restore-lost",
@@ -65,6 +69,7 @@ impl Data {
             }
             Data::Drain | Data::LostDisk => &[VolumeAction::Attach, VolumeAction::Snapshot, VolumeAction::Detach],
             Data::DeleteWithSnapshot => &[VolumeAction::AttachDeleteOnTermination, VolumeAction::Snapshot],
+            Data::Reimage => &[VolumeAction::Attach, VolumeAction::Detach],
             Data::DeleteDuringClone => &[VolumeAction::AttachDeleteOnTermination],
         };
         for request in requests {
@@ -81,7 +86,11 @@ impl Data {
         match self {
             Data::RestoreCorrupt | Data::RestoreLost => destroy_backup(cell, self == Data::RestoreLost).await,
             Data::Drain => delete(cell, oracle).await,
-            Data::RestoreVerified | Data::LostDisk | Data::DeleteWithSnapshot | Data::DeleteDuringClone => {}
+            Data::Reimage
+            | Data::RestoreVerified
+            | Data::LostDisk
+            | Data::DeleteWithSnapshot
+            | Data::DeleteDuringClone => {}
         }
     }
 
@@ -96,6 +105,17 @@ impl Data {
                     Box::pin(async move { control.migrations.drain(&cx(&control, "req-drain"), &host, 2).await })
                 });
                 cell.exec.note("operator", "drain", &format!("{:?}", outcome_of(&drain.await)));
+            }
+            Data::Reimage => {
+                let volume = records::<VolumeRecord>(cell).pop().map(|it| it.id.to_string()).unwrap_or_default();
+                let reimage = cell.ask(|control| {
+                    Box::pin(async move {
+                        let (cx, caller) = (cx(&control, "req-reimage"), crate::cell::caller());
+                        let accepted = control.volumes.reimage(&cx, &caller, &volume, crate::cell::IMAGE).await;
+                        accepted.map_err(servers::AcceptError::from)
+                    })
+                });
+                cell.exec.note("client", "reimage", &format!("{:?}", outcome_of(&reimage.await)));
             }
             Data::LostDisk => content::lose_disk(cell, &host),
             Data::DeleteWithSnapshot => delete(cell, oracle).await,
@@ -120,6 +140,7 @@ impl Data {
             Data::RestoreCorrupt | Data::RestoreLost => volume.node.is_some() && volume.fault.is_some(),
             Data::Drain => all.iter().all(|it| it.host().is_some_and(is_enabled)),
             Data::LostDisk => all.iter().all(|it| it.fault.is_some()),
+            Data::Reimage => volume.node.is_none() && volume.bootable,
             Data::DeleteWithSnapshot => volume.node.is_some(),
             Data::DeleteDuringClone => all.len() == 1 && disks::has_expected_result(cell, VolumeAction::Clone),
         });

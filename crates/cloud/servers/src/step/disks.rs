@@ -96,7 +96,9 @@ pub(crate) fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option
     all.sort_by_key(|(attachment, _)| !attachment.is_root);
     for (attachment, _) in all {
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
-        if let Some(host) = volume.and_then(|(volume, _)| volume.host().map(str::to_owned)) {
+        if let Some(host) = volume
+            .and_then(|(it, _)| it.host().map(str::to_owned).or_else(|| volumes::hints::required_host(reader, &it)))
+        {
             return Ok(Some(host));
         }
     }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use auth::Caller;
+use auth::{Caller, UserId};
 use images::{DiskFormat, ImageId};
-use node_spec::{EXPORT_BYTES_MAX, VolumeId};
+use node_spec::VolumeId;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::volume::state::v1::VolumeOperation;
@@ -55,6 +55,8 @@ pub struct NewCopy {
     pub metadata: BTreeMap<String, String>,
     /// The availability zone; defaults to the source's.
     pub zone: Option<String>,
+    /// Its scheduler hints.
+    pub hints: crate::Hints,
 }
 
 impl Volumes {
@@ -75,9 +77,9 @@ impl Volumes {
                 name: new.name.clone(),
                 description: new.description.clone(),
                 metadata: new.metadata.clone(),
-                ..new_copy_record(cx, caller, id, &from, Resource::Snapshot(Snapshot { volume: from.id }))
+                ..new_copy_record(cx, &caller.user_id, id, &from, Resource::Snapshot(Snapshot { volume: from.id }))
             };
-            self.copy(cx, reader, txn, (&from, revision), snapshot)
+            add_copy((cx, &self.owners), reader, txn, (&from, revision), snapshot, false)
         })
         .await
     }
@@ -105,7 +107,10 @@ impl Volumes {
                 (None, ResourceKind::Volumes | ResourceKind::Snapshots) => {
                     Storage { volume_type: from.volume_type, pool: from.pool.clone() }
                 }
-                (named, _) => storage(reader, txn, caller, named.as_deref())?,
+                (named, _) => {
+                    let current = from.pool.as_deref().filter(|_| from.node.is_some());
+                    storage(reader, txn, caller, named.as_deref(), current)?
+                }
             };
             if from.node.is_some() {
                 require_same_encryption(reader, &from, volume_type)?;
@@ -113,6 +118,7 @@ impl Volumes {
             if from.node.is_some() && pool != from.pool {
                 return Err(VolumeError::Invalid(backend_mismatch(&from, pool.as_deref())));
             }
+            crate::change::check_policy(reader, &BTreeMap::new(), &new.metadata)?;
             let backup = from.as_backup().filter(|_| new.metadata.is_empty());
             let metadata = backup.map_or(&new.metadata, |backup| &backup.volume_metadata);
             let copy_of = match resource_kind {
@@ -120,7 +126,7 @@ impl Volumes {
                 ResourceKind::Snapshots => Some(CopyOf::Snapshot(from.id)),
                 ResourceKind::Backups => None,
             };
-            let copy = VolumeRecord {
+            let mut copy = VolumeRecord {
                 name: new.name.clone(),
                 description: new.description.clone(),
                 metadata: metadata.clone(),
@@ -128,44 +134,18 @@ impl Volumes {
                 volume_type,
                 pool,
                 zone: Some(new.zone.clone().map_or_else(|| zone::of(reader, &from), Ok)?),
-                ..new_copy_record(cx, caller, id, &from, Resource::Volume(Volume { copy_of, ..Volume::default() }))
+                ..new_copy_record(
+                    cx,
+                    &caller.user_id,
+                    id,
+                    &from,
+                    Resource::Volume(Volume { copy_of, ..Volume::default() }),
+                )
             };
-            self.copy(cx, reader, txn, (&from, revision), copy)
+            crate::hints::apply(reader, txn, caller, &new.hints, &mut copy)?;
+            add_copy((cx, &self.owners), reader, txn, (&from, revision), copy, false)
         })
         .await
-    }
-
-    fn copy(
-        &self,
-        cx: &Cx,
-        reader: &Reader<'_>,
-        txn: &mut Txn,
-        (from, revision): (&VolumeRecord, Revision),
-        copy: VolumeRecord,
-    ) -> Result<VolumeRecord, VolumeError> {
-        require_complete(reader, from)?;
-        txn.unchanged(from.key(), revision);
-        let input = VolumeOperation { source: bytes(from.id.as_uuid()), ..VolumeOperation::default() };
-        if let Some(name) = from.host() {
-            let node = reader.get::<Node>(&name)?.map(|(node, _)| node);
-            let node = node
-                .ok_or_else(|| VolumeError::Conflict(format!("Host {name}, which has the data, no longer exists.")))?;
-            if let Some(zone) = copy.zone.as_ref().filter(|zone| **zone != node.zone && copy.zone != from.zone) {
-                let text = format!("The source is in availability zone {}, and cannot be copied to {zone}.", node.zone);
-                return Err(VolumeError::Invalid(text));
-            }
-            let mut manifest = Manifest::new(reader);
-            let claimed = claim::take(&mut manifest, &copy, &node);
-            claimed.map_err(|error| {
-                VolumeError::Conflict(format!("The copy must be created on host {name}, which has the data: {error}"))
-            })?;
-            txn.merge(manifest.finish());
-        }
-        if from.node.is_some() {
-            operation::new(cx, reader, &self.owners, copy.id, VOLUME_COPY, &input)?.begin(cx, txn);
-        }
-        insert(reader, txn, &copy)?;
-        Ok(copy)
     }
 
     /// Accepts a request to upload a volume to `image`, which is waiting for its data.
@@ -182,27 +162,77 @@ impl Volumes {
             require_no_operation(reader, &volume)?;
             require_complete(reader, &volume)?;
             require_detached_or_forced(reader, &volume, force)?;
-            let will_be_encrypted = volume.node.is_none() && volume_type::of(reader, volume.volume_type)?.encryption.is_some();
+            let will_be_encrypted =
+                volume.node.is_none() && volume_type::of(reader, volume.volume_type)?.encryption.is_some();
             if volume.encryption.is_some() || will_be_encrypted {
                 let text = format!("Volume {} is encrypted, and cannot be uploaded as an image.", volume.id);
                 return Err(VolumeError::Invalid(text));
             }
-            if matches!(format, DiskFormat::Raw | DiskFormat::Iso) && volume.gib > EXPORT_BYTES_MAX >> 30 {
-                return Err(VolumeError::Invalid(format!(
-                    "Volume {} has {} GiB, and an image can have {} GiB. Use the disk format qcow2, which omits unused space.",
-                    volume.id,
-                    volume.gib,
-                    EXPORT_BYTES_MAX >> 30
-                )));
-            }
             txn.unchanged(volume.key(), revision);
-            let input =
-                VolumeOperation { image: bytes(image.as_uuid()), format: format.name().to_owned(), ..VolumeOperation::default() };
+            let input = VolumeOperation {
+                image: bytes(image.as_uuid()),
+                format: format.name().to_owned(),
+                ..VolumeOperation::default()
+            };
             operation::new(cx, reader, &self.owners, volume.id, VOLUME_UPLOAD, &input)?.begin(cx, txn);
             Ok(())
         })
         .await
     }
+}
+
+/// Adds to `txn` the record of `copy`, its claim, and the operation that copies its data.
+fn add_copy(
+    (cx, owners): (&Cx, &dispatch::Owners),
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    (from, revision): (&VolumeRecord, Revision),
+    copy: VolumeRecord,
+    is_quiesced: bool,
+) -> Result<VolumeRecord, VolumeError> {
+    require_complete(reader, from)?;
+    crate::pool::require_space(reader, copy.pool.as_deref())?;
+    txn.unchanged(from.key(), revision);
+    let input = VolumeOperation { source: bytes(from.id.as_uuid()), is_quiesced, ..VolumeOperation::default() };
+    if let Some(name) = from.host() {
+        let node = reader.get::<Node>(&name)?.map(|(node, _)| node);
+        let node =
+            node.ok_or_else(|| VolumeError::Conflict(format!("Host {name}, which has the data, no longer exists.")))?;
+        if let Some(zone) = copy.zone.as_ref().filter(|zone| **zone != node.zone && copy.zone != from.zone) {
+            let text = format!("The source is in availability zone {}, and cannot be copied to {zone}.", node.zone);
+            return Err(VolumeError::Invalid(text));
+        }
+        let mut manifest = Manifest::new(reader);
+        let claimed = claim::take(&mut manifest, &copy, &node);
+        claimed.map_err(|error| {
+            VolumeError::Conflict(format!("The copy must be created on host {name}, which has the data: {error}"))
+        })?;
+        txn.merge(manifest.finish());
+    }
+    if from.node.is_some() {
+        operation::new(cx, reader, owners, copy.id, VOLUME_COPY, &input)?.begin(cx, txn);
+    }
+    insert(reader, txn, &copy)?;
+    Ok(copy)
+}
+
+/// Adds to `txn` a snapshot of a volume whose server the calling operation has quiesced. Checks no permissions.
+pub fn add_quiesced_snapshot(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    owners: &dispatch::Owners,
+    txn: &mut Txn,
+    (from, revision): (&VolumeRecord, Revision),
+    (id, user, name): (VolumeId, &auth::UserId, String),
+) -> Result<(), VolumeError> {
+    let resource = Resource::Snapshot(Snapshot { volume: from.id });
+    let snapshot = VolumeRecord {
+        name,
+        description: None,
+        metadata: BTreeMap::new(),
+        ..new_copy_record(cx, user, id, from, resource)
+    };
+    add_copy((cx, owners), reader, txn, (from, revision), snapshot, true).map(drop)
 }
 
 /// Adds to `txn` a volume of a new server, which is populated from `snapshot` on the server's host.
@@ -215,6 +245,7 @@ pub fn clone_snapshot(
     txn: &mut Txn,
 ) -> Result<VolumeRecord, VolumeError> {
     require_complete(reader, snapshot)?;
+    crate::pool::require_space(reader, snapshot.pool.as_deref())?;
     let gib = gib.unwrap_or(snapshot.gib);
     if gib < snapshot.gib {
         let text = format!("Volume size {gib} GiB is smaller than the snapshot's {} GiB.", snapshot.gib);
@@ -228,6 +259,8 @@ pub fn clone_snapshot(
         copy_of: Some(CopyOf::Snapshot(snapshot.id)),
         pending_snapshot: snapshot.node.is_some().then_some(snapshot.id),
         is_read_only: None,
+        is_server_disk: false,
+        hints: crate::Hints::default(),
     };
     let copy = VolumeRecord {
         name: String::new(),
@@ -235,7 +268,7 @@ pub fn clone_snapshot(
         metadata: BTreeMap::new(),
         gib,
         node: None,
-        ..new_copy_record(cx, caller, VolumeId::random(cx.world()), snapshot, Resource::Volume(volume))
+        ..new_copy_record(cx, &caller.user_id, VolumeId::random(cx.world()), snapshot, Resource::Volume(volume))
     };
     insert(reader, txn, &copy)?;
     Ok(copy)
@@ -261,7 +294,7 @@ fn exclude_deletion_with_server(
 /// The record of a copy of `from`, before the request's fields are applied.
 pub(super) fn new_copy_record(
     cx: &Cx,
-    caller: &Caller,
+    user: &UserId,
     id: VolumeId,
     from: &VolumeRecord,
     resource: Resource,
@@ -272,7 +305,7 @@ pub(super) fn new_copy_record(
     VolumeRecord {
         encryption,
         id,
-        user: caller.user_id.clone(),
+        user: user.clone(),
         fault: None,
         resource,
         failed_migration: None,

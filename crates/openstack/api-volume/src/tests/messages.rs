@@ -9,7 +9,7 @@ use super::*;
 const DAY_US: u64 = 24 * 60 * 60 * 1_000_000;
 
 impl Cloud {
-    async fn at_current_format() -> Cloud {
+    pub(super) async fn at_current_format() -> Cloud {
         let (cloud, mut txn) = (Cloud::new().await, Txn::new());
         txn.create(Mark::KEY, Mark::of_new_cell(Generation::FIRST, cloud.world.wall()).encode());
         cloud.view.store().commit(txn).await.unwrap();
