@@ -184,6 +184,13 @@ pub async fn reconfigure_on(
     send_with_networks(context, cx, node, action, described).await
 }
 
+/// How long a guest may take to release a volume or a NIC, in milliseconds.
+pub(crate) async fn release_grace_ms(cx: &StepCx) -> Result<u32, StepError> {
+    let seconds =
+        cx.view.read(|reader| config::source::cell_integer(reader, config::keys::DEVICE_RELEASE.spec())).await?;
+    Ok(u32::try_from(seconds * 1000).unwrap_or(u32::MAX))
+}
+
 /// The graceful shutdown timeout for a command.
 pub fn grace_ms() -> u32 {
     u32::try_from(SHUTDOWN_GRACE.as_millis()).unwrap_or(u32::MAX)

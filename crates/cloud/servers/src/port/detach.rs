@@ -3,8 +3,6 @@
 //! `HotUnplug` (call): the guest gets a grace period to release the NIC. If it does not, the NIC stays attached and the
 //! action records why. `ReleasePort` (store): frees the port, or deletes it if it was created for the server.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
@@ -16,9 +14,6 @@ use super::{bound_port, release, subject};
 use crate::fields::bytes;
 use crate::operation::PORT_DETACH;
 use crate::step::{self, Context};
-
-/// How long a guest may take to release a NIC.
-const GRACE: Duration = Duration::from_secs(20);
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(PORT_DETACH, VERSION)
@@ -41,7 +36,7 @@ impl Step<()> for HotUnplug {
         // The port may have been released with the server.
         let Some((port, node)) = bound_port(cx).await? else { return Ok(Advance::nothing()) };
         let (port, network) = (bytes(port.id.as_uuid()), bytes(port.network.as_uuid()));
-        let grace_ms = u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX);
+        let grace_ms = step::release_grace_ms(cx).await?;
         let command = Action::Unplug(Unplug { port, network, grace_ms });
         step::send_command_for(&self.0, cx, &node, server, command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())

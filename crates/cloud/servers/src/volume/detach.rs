@@ -6,7 +6,7 @@
 //!
 //! If the node is unreachable, a volume on its disk waits for it. A volume in a pool, or on another node's disk, is
 //! released after a timeout: the next attachment fences the guest, which may still run, and its node is notified when
-//! it reconnects.
+//! it reconnects. NFS cannot fence a guest, so a volume there waits until the node is fenced.
 
 use std::time::Duration;
 
@@ -21,11 +21,10 @@ use volumes::operation::VOLUME_DETACH;
 use volumes::workflow::{forget, step as volume_step};
 use volumes::{Attachment, Phase, VolumeRecord};
 
+use crate::fence::Fence;
 use crate::fields::bytes;
 use crate::step::{self, Context};
 
-/// How long a guest may take to release a volume.
-const GRACE: Duration = Duration::from_secs(20);
 /// How long a node may be unreachable before a remote volume is released without it. This covers an agent restart.
 const UNREACHABLE_MIN: Duration = Duration::from_secs(30);
 
@@ -51,16 +50,16 @@ impl Step<()> for HotUnplug {
         let attachment = volume_step::attachment(cx).await?.map(|(attachment, _)| attachment);
         let node = attachment.as_ref().map_or(volume.node.as_deref(), |attachment| volume.server_node(attachment));
         let Some(node) = node else { return Ok(Advance::nothing()) };
-        let grace_ms =
-            if volume_step::input(cx)?.force { 0 } else { u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX) };
+        let grace_ms = if volume_step::input(cx)?.force { 0 } else { step::release_grace_ms(cx).await? };
         let command =
             Action::Detach(Detach { volume: bytes(volume.id.as_uuid()), grace_ms, erase: false, attachment_epoch: 0 });
         let outcome = step::send_command_for(&self.0, cx, node, super::server(cx)?, command).await?;
-        let is_elsewhere = volume.pool.is_some() || attachment.is_some_and(|attachment| attachment.export.is_some());
+        let is_elsewhere =
+            volume.pool.is_some() || attachment.as_ref().is_some_and(|attachment| attachment.export.is_some());
         if let CommandOutcome::Unreachable(reason) = &outcome
             && is_elsewhere
         {
-            return detach_without_node(cx, &volume, reason).await;
+            return detach_without_node(cx, &volume, node, reason).await;
         }
         outcome.done_or_fail(cx)?;
         Ok(Advance::nothing())
@@ -68,7 +67,12 @@ impl Step<()> for HotUnplug {
 }
 
 /// Releases a volume whose data is not on its server's node, once that node has been unreachable for long enough.
-async fn detach_without_node(cx: &StepCx, volume: &VolumeRecord, reason: &str) -> Result<Advance, StepError> {
+async fn detach_without_node(
+    cx: &StepCx,
+    volume: &VolumeRecord,
+    node: &str,
+    reason: &str,
+) -> Result<Advance, StepError> {
     let now = cx.cx.world().wall();
     let decided = cx.view.read(|reader| {
         let (operation, _) = reader
@@ -81,6 +85,13 @@ async fn detach_without_node(cx: &StepCx, volume: &VolumeRecord, reason: &str) -
         }
         let mut txn = Txn::new();
         if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
+            if volume.is_on_nfs() && !Fence::require(reader, node, &mut txn)? {
+                let reason = format!(
+                    "{node} is unreachable and not fenced, so the server may still write to the volume: `mainstay node fence \
+                     {node}`"
+                );
+                return Err(StepError::Retry { reason, unknown: false });
+            }
             forget::begin(cx, reader, (volume, &attachment), true, &mut txn)?;
             txn.remove(attachment.key(), revision);
         }

@@ -17,8 +17,8 @@ api::body! {
     /// A volume to attach.
     pub(crate) struct AttachRequest in "volumeAttachment" {
         "volumeId" => volume: Text<1, 255>,
-        /// Reported back, but has no effect: the guest OS chooses the name.
-        "device" => device: OrBlank<Text<1, 255>>,
+        /// Ignored, as with libvirt in Nova: the guest OS chooses the name. The response has the next free one.
+        "device" => _requested_device: OrBlank<Text<1, 255>>,
         /// The device tag by which the guest identifies the volume.
         "tag" => tag: OrNull<Tag> = since(2, 49),
         /// Whether the volume is deleted with the server.
@@ -112,7 +112,6 @@ pub(crate) async fn attach(
     super::failure::require_host(&cloud, &cx, &caller, &id, "attach_volume").await?;
     let new = NewAttachment {
         volume: new.volume,
-        device: new.device,
         tag: new.tag,
         delete_on_termination: new.delete_on_termination.unwrap_or_default(),
     };

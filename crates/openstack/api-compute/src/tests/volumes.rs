@@ -37,11 +37,11 @@ async fn volume_attaches_to_one_server_and_is_listed() {
     assert_eq!(server["server"]["os-extended-volumes:volumes_attached"], json!([{ "id": volume }]));
     cloud.send(BLUE, "2.1", "POST", &path(1), body(&volume, json!({}))).await.is(409);
 
-    // The first device name belongs to the root disk.
+    // A requested device name has no effect, also one that is in use.
     let further = cloud.volume(1).await;
-    cloud.send(BLUE, "2.1", "POST", &path(0), body(&further, json!({ "device": "/dev/vda" }))).await.is(409);
-    let second = cloud.send(BLUE, "2.1", "POST", &path(0), body(&further, json!({ "device": "vdd" }))).await.is(200);
-    assert_eq!(second["volumeAttachment"]["device"], "/dev/vdd");
+    let second =
+        cloud.send(BLUE, "2.1", "POST", &path(0), body(&further, json!({ "device": "/dev/vdb" }))).await.is(200);
+    assert_eq!(second["volumeAttachment"]["device"], "/dev/vdc");
 
     let one = format!("{}/{volume}", path(0));
     let update = body(&volume, json!({ "delete_on_termination": true }));
