@@ -9,18 +9,29 @@
 //! or the image lacks that feature. So the addresses of a guest's QEMU are registered in the image's metadata, and the
 //! next attachment blocklists them. Each copy of a guest has its own key, and removes it after it has closed the image,
 //! so that the blocklist grows only with failures.
+//!
+//! `copy` has snapshots, clones and reverts, `fill` volumes from images and backups, and `capture` the sources of
+//! backups.
+
+mod capture;
+mod copy;
+mod fill;
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use async_trait::async_trait;
-use driver::{DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use futures_util::future::try_join;
 use qemu::commands::BlockResize;
-use qemu::{Context, Drive, Result, Running, VolumeData, files, refused};
+use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
 
 use crate::backend::{Backend, Writer};
-use crate::ceph::{Ceph, unfinished};
+use crate::capture::Captured;
+use crate::ceph::Ceph;
+use crate::ceph::image::{ImageInfo, image_of, replaced, unfinished};
 use crate::content::conversion;
-use crate::qemu_img::{bytes_of, too_small};
+use crate::qemu_img::bytes_of;
 use crate::space::Extent;
 use crate::storage::NodeStorage;
 
@@ -28,34 +39,46 @@ use crate::storage::NodeStorage;
 const COPY_NAME: &str = "ceph-client.json";
 
 pub(super) struct Rbd<'a> {
-    pub(super) storage: &'a NodeStorage,
-    pub(super) pool: String,
+    storage: &'a NodeStorage,
+    pool: String,
     /// The epoch that [`Backend::confirm`] requires.
-    pub(super) attachment_epoch: u64,
+    attachment_epoch: u64,
+    /// The volume that [`Backend::ensure`] has found, and its size, which saves [`Backend::check`] a query.
+    ensured: OnceLock<(VolumeId, u64)>,
 }
 
 #[async_trait]
 impl Backend for Rbd<'_> {
     async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         let (ceph, image) = self.image(volume.id)?;
-        if ceph.bytes(&image).await?.is_none() {
-            if !volume.fresh {
-                return Err(self.missing(volume.id));
+        let is_blank = volume.copy_of.is_none()
+            && volume.image.is_none()
+            && volume.encryption.is_none_or(|encryption| !encryption.encrypts_source);
+        let bytes = if volume.fresh && is_blank && ceph.create(&image, volume.gib).await? {
+            bytes_of(volume.gib)?
+        } else if let Some(info) = ceph.info(&image).await? {
+            info.bytes
+        } else if volume.fresh && !is_blank {
+            self.schedule_cleanup()?;
+            match volume.copy_of {
+                Some(snapshot) => copy::from_snapshot(self, snapshot, volume).await?,
+                None => fill::from_image(self, volume, images).await?,
             }
-            match &volume.image {
-                _ if let Some(source) = volume.copy_of => self.copy_in_pool(&self.pool, source, volume).await?,
-                None if volume.encryption.is_none_or(|encryption| !encryption.encrypts_source) => {
-                    ceph.create(&image, volume.gib).await?
-                }
-                Some(_) | None => self.fill(volume, &image, images).await?,
-            }
-        }
+            bytes_of(volume.gib)?
+        } else {
+            return Err(self.missing(volume.id));
+        };
+        self.ensured.get_or_init(|| (volume.id, bytes));
         self.storage.layout.write_remote_volume(volume)
     }
 
     async fn check(&self, volume: &Volume) -> Result<()> {
         self.storage.layout.write_remote_volume(volume)?;
         self.storage.layout.write_volume_limits(volume)?;
+        let wanted = bytes_of(volume.gib)?;
+        if self.ensured.get().is_some_and(|(id, bytes)| *id == volume.id && *bytes >= wanted) {
+            return Ok(());
+        }
         self.grow(volume.id, volume.gib).await
     }
 
@@ -71,32 +94,50 @@ impl Backend for Rbd<'_> {
     /// Fences any stale writer first.
     async fn remove(&self, volume: VolumeId) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
-        if ceph.bytes(&image).await?.is_some() {
+        if ceph.info(&image).await?.is_some() {
             ceph.acquire(&image, u64::MAX).await?;
-            ceph.remove(&image).await?;
         }
-        ceph.remove(&unfinished(&image)).await?;
+        ceph.remove(&image).await?;
+        let (fresh, old) = (unfinished(&image), replaced(&image));
+        try_join(ceph.remove(&fresh), ceph.remove(&old)).await?;
+        self.schedule_cleanup()?;
         self.storage.layout.remove_remote_volume(volume)
     }
 
-    async fn copy(&self, _: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
+    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         match &from.pool {
-            Some(source_pool) => self.copy_in_pool(source_pool, from.volume, to).await,
-            None => self.copy_to_pool(from.volume, to).await,
+            Some(pool) if driver::pool::is_nfs(pool) => fill::from_nfs_volume(self, pool, from.volume, to).await,
+            Some(pool) => {
+                copy::from_volume(self, writer, &Rbd::new(self.storage, pool.clone(), 0), from.volume, to).await
+            }
+            None => fill::from_local_volume(self, from.volume, to).await,
         }
     }
 
+    async fn capture(&self, writer: Writer<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {
+        capture::create(self, writer, volume, id).await
+    }
+
+    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+        capture::open(self, volume, id, since).await
+    }
+
+    async fn retain_captures(&self, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {
+        capture::retain(self, volume, keep).await
+    }
+
     /// The volume is detached, so the copy is compared with it.
-    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
-        let _space = self.storage.reserve("the volume", self.extent(volume).await?.used_bytes)?;
-        self.export_snapshot(volume, ImageFormat::Qcow2, into).await?;
+    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
+        let bytes = if self.storage.layout.contains(into) { self.extent(volume).await?.used_bytes } else { 0 };
+        let _space = self.storage.reserve("the volume", bytes)?;
+        self.export_snapshot(writer, volume, ImageFormat::Qcow2, into).await?;
         let (ceph, image) = self.image(volume)?;
         self.storage.img.compare(into, &ceph.address(&image)).await
     }
 
-    async fn export(&self, _: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
-        let _space = self.storage.reserve_export(self.extent(volume).await?, (format, 1))?;
-        self.export_snapshot(volume, format, into).await
+    async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
+        let _space = self.storage.reserve_export(self.extent(volume).await?, 1)?;
+        self.export_snapshot(writer, volume, format, into).await
     }
 
     async fn ceph_key(&self) -> Result<Option<String>> {
@@ -134,7 +175,7 @@ impl Backend for Rbd<'_> {
             locked.context("cannot lock the volume")?;
         }
         let (ceph, image) = self.image(volume)?;
-        if ceph.attachment_epoch(&image).await?.number != self.attachment_epoch {
+        if ceph.attachment_epoch(&image).await? != self.attachment_epoch {
             return Err(refused!("the volume {volume} has since been attached to another server"));
         }
         Ok(())
@@ -147,110 +188,70 @@ impl Backend for Rbd<'_> {
     }
 }
 
-impl Rbd<'_> {
+impl<'a> Rbd<'a> {
+    pub(super) fn new(storage: &'a NodeStorage, pool: String, attachment_epoch: u64) -> Rbd<'a> {
+        Rbd { storage, pool, attachment_epoch, ensured: OnceLock::new() }
+    }
+
     fn image(&self, volume: VolumeId) -> Result<(&Ceph, String)> {
-        Ok((self.storage.ceph()?, crate::ceph::image(&self.pool, volume)))
+        Ok((self.storage.ceph()?, image_of(&self.pool, volume)))
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {
         refused!("the volume {volume} is not in the pool {}", self.pool)
     }
 
-    /// Writes a volume's source to the pool. The data is staged on this node's disk, so the process that reads tenant
-    /// files never has the Ceph key.
-    async fn fill(&self, volume: &Volume, image: &str, images: &dyn ImageSource) -> Result<()> {
-        let source = volume.image.as_ref();
-        if let Some(source) = source.filter(|source| Some(source.virtual_size_bytes) > bytes_of(volume.gib).ok()) {
-            return Err(too_small(volume, source.virtual_size_bytes));
-        }
-        let (ceph, fresh) = (self.storage.ceph()?, unfinished(image));
-        let here = self.storage.layout.volume(volume.id).join("image.new");
-        std::fs::create_dir_all(self.storage.layout.volume(volume.id)).context("cannot create the volume")?;
-        ceph.remove(&fresh).await?;
-        self.storage.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
-        let written = async {
-            match source {
-                Some(source) => self.storage.copy_image(source, images, &here).await?,
-                None => self.storage.img.create_empty(&here, bytes_of(volume.gib)?).await?,
-            }
-            self.storage.encrypt(volume, &here, source.is_none()).await?;
-            let words = ["convert", "-q", "-f", "qcow2", "-O", "raw"];
-            self.storage
-                .img
-                .image_tool("cannot write the volume to its pool", &words, &[&here, &ceph.address(&fresh)])
-                .await
-        };
-        let written = written.await;
-        let _may_not_exist = std::fs::remove_file(&here);
-        written?;
-        ceph.grow(&fresh, volume.gib).await?;
-        ceph.finish(image).await
+    /// Describes the image of a volume, which must exist.
+    async fn info(&self, volume: VolumeId) -> Result<ImageInfo> {
+        let (ceph, image) = self.image(volume)?;
+        ceph.info(&image).await?.ok_or_else(|| self.missing(volume))
     }
 
-    /// Creates `to` as a point-in-time copy of a volume in this pool or another.
-    async fn copy_in_pool(&self, source_pool: &str, from: VolumeId, to: &Volume) -> Result<()> {
-        let ((ceph, image), from) = (self.image(to.id)?, crate::ceph::image(source_pool, from));
-        let exists = ceph.bytes(&image).await?.is_some();
-        if exists && to.fresh {
-            return Ok(());
-        }
-        let fresh = unfinished(&image);
-        ceph.remove(&fresh).await?;
-        // Named after the copy, so that after a crash the next agent continues with the same snapshot.
-        let snapshot = ceph.create_snapshot(&from, &format!("copy-{}", to.id)).await?;
-        let copied = async {
-            ceph.copy(&snapshot, &fresh).await?;
-            ceph.grow(&fresh, to.gib).await?;
-            if exists {
-                // Fence any stale writer first; it stays fenced on the new image.
-                let epoch = ceph.attachment_epoch(&image).await?.number + 1;
-                ceph.acquire(&image, epoch).await?;
-                ceph.acquire(&fresh, epoch).await?;
-                ceph.remove(&image).await?;
-            }
-            ceph.finish(&image).await
-        };
-        let copied = copied.await;
-        ceph.remove_snapshot(&snapshot).await?;
-        copied
+    /// Whether the cell is at format 3. Release 0.1.0 cannot remove an image that has clones.
+    fn uses_clones(&self) -> bool {
+        self.storage.layers.is_enabled()
     }
 
-    /// Creates `to` as a copy of an unattached volume on this node's disk.
-    async fn copy_to_pool(&self, from: VolumeId, to: &Volume) -> Result<()> {
-        let (ceph, image) = self.image(to.id)?;
-        if ceph.bytes(&image).await?.is_some() {
-            return Ok(());
+    fn schedule_cleanup(&self) -> Result<()> {
+        if self.uses_clones() {
+            self.storage.pool_tasks.schedule_cleanup(self.storage.ceph()?, &self.pool);
         }
-        let fresh = unfinished(&image);
-        ceph.remove(&fresh).await?;
-        // Any remote guest has already detached it.
-        self.storage.exports.reclaim(from, u64::MAX).await?;
-        self.storage.img.check_file(&self.storage.layout.volume_disk(from), from).await?;
-        let words = ["convert", "-q", "-f", "qcow2", "-O", "raw"];
-        let (file, image_there) = (self.storage.layout.volume_disk(from), ceph.address(&fresh));
-        self.storage.img.image_tool("cannot write the volume to its pool", &words, &[&file, &image_there]).await?;
-        self.storage.img.compare(&file, &image_there).await?;
-        ceph.grow(&fresh, to.gib).await?;
-        ceph.finish(&image).await
+        Ok(())
+    }
+
+    /// Creates an RBD snapshot with all writes that QEMU has acknowledged. Returns the clone depth of the volume.
+    async fn snapshot(&self, writer: Writer<'_>, volume: VolumeId, info: &ImageInfo, name: &str) -> Result<usize> {
+        // Otherwise the holder of the lock takes the snapshot, and flushes its cache first.
+        if !info.has_feature("exclusive-lock")
+            && let Some(running) = writer.await?
+            && let AttachState::Attached(_) = running.attach_state(Drive(volume)).await?
+        {
+            running.flush(Drive(volume)).await?;
+        }
+        let (ceph, image) = self.image(volume)?;
+        ceph.create_snapshot(&image, info, name).await
     }
 
     async fn extent(&self, volume: VolumeId) -> Result<Extent> {
-        let (ceph, image) = self.image(volume)?;
-        let virtual_bytes = ceph.bytes(&image).await?.ok_or_else(|| self.missing(volume))?;
-        Ok(Extent { used_bytes: ceph.used_bytes(&image).await?.min(virtual_bytes), virtual_bytes })
+        let ((ceph, image), info) = (self.image(volume)?, self.info(volume).await?);
+        Ok(Extent { used_bytes: ceph.used_bytes(&image, &info).await?.min(info.bytes), virtual_bytes: info.bytes })
     }
 
     /// Writes a point-in-time copy of a volume to the file `into`.
-    async fn export_snapshot(&self, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
+    async fn export_snapshot(
+        &self,
+        writer: Writer<'_>,
+        volume: VolumeId,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
-        ceph.bytes(&image).await?.ok_or_else(|| self.missing(volume))?;
-        let snapshot = ceph
-            .create_snapshot(&image, &format!("export-{:08x}", u32::from_le_bytes(self.storage.world.random())))
-            .await?;
+        let name = format!("export-{:08x}", u32::from_le_bytes(self.storage.world.random()));
+        self.snapshot(writer, volume, &self.info(volume).await?, &name).await?;
         let words = [&["convert", "-q", "-f", "raw"], conversion(format).unwrap_or(&["-O", "qcow2"])].concat();
-        let written =
-            self.storage.img.image_tool("cannot export the volume", &words, &[&ceph.address(&snapshot), into]).await;
-        ceph.remove_snapshot(&snapshot).await?;
+        let source = ceph.address(&format!("{image}@{name}"));
+        let written = self.storage.img.image_tool("cannot export the volume", &words, &[&source, into]).await;
+        ceph.remove_snapshot(&image, &name).await?;
         written.map(drop)
     }
 }

@@ -1,0 +1,112 @@
+//! Snapshots, clones and reverts of volumes in pools.
+//!
+//! Each is an image of its own, which is built under a temporary name. From format 3 it is a clone of an RBD snapshot
+//! of its source. It is a full copy before that, in another pool, and if the source lacks the feature `layering`.
+
+use driver::{Volume, VolumeId};
+use futures_util::future::{ready, try_join};
+use qemu::{Result, failed};
+
+use super::Rbd;
+use crate::backend::Writer;
+use crate::ceph::cleanup::new_pin;
+use crate::ceph::clones::{BASE, DEPTH_MAX};
+use crate::ceph::image::{ImageInfo, replaced, unfinished};
+
+/// An RBD snapshot that is being copied.
+struct Source<'a> {
+    image: &'a str,
+    snapshot: &'a str,
+    depth: usize,
+}
+
+/// Creates `to` from one of the cloud's snapshots, which is an image that never changes.
+pub(super) async fn from_snapshot(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) -> Result<()> {
+    let info = rbd.info(from).await?;
+    if !can_clone(rbd, rbd, &info) {
+        return from_volume(rbd, Box::pin(ready(Ok(None))), rbd, from, to).await;
+    }
+    let ((ceph, image), (_, source)) = (rbd.image(to.id)?, rbd.image(from)?);
+    let depth = ceph.create_snapshot(&source, &info, BASE).await?;
+    clone(rbd, &Source { image: &source, snapshot: BASE, depth }, to).await?;
+    ceph.finish(&image).await
+}
+
+/// Creates `to` as a point-in-time copy of a volume in the pool `origin`. If `to` is not fresh, its data is replaced.
+pub(super) async fn from_volume(
+    rbd: &Rbd<'_>,
+    writer: Writer<'_>,
+    origin: &Rbd<'_>,
+    from: VolumeId,
+    to: &Volume,
+) -> Result<()> {
+    let ((ceph, image), (_, source)) = (rbd.image(to.id)?, origin.image(from)?);
+    // Named after the copy, so that after a crash the next agent continues with the same snapshot.
+    let (snapshot, fresh) = (format!("copy-{}", to.id), unfinished(&image));
+    let (existing, info) = try_join(ceph.info(&image), ceph.info(&source)).await?;
+    if existing.is_some() && to.fresh {
+        return ceph.remove_snapshot(&source, &snapshot).await;
+    }
+    let info = info.ok_or_else(|| origin.missing(from))?;
+    rbd.schedule_cleanup()?;
+    let depth = origin.snapshot(writer, from, &info, &snapshot).await?;
+    let copied = async {
+        if can_clone(rbd, origin, &info) {
+            return clone(rbd, &Source { image: &source, snapshot: &snapshot, depth }, to).await;
+        }
+        ceph.copy_snapshot(&source, &snapshot, &fresh).await?;
+        ceph.grow(&fresh, to.gib).await.map(drop)
+    };
+    let copied = copied.await;
+    let installed = async {
+        copied?;
+        if to.fresh { ceph.finish(&image).await } else { replace(rbd, to.id, existing.is_some()).await }
+    };
+    let (installed, removed) = tokio::join!(installed, ceph.remove_snapshot(&source, &snapshot));
+    installed.and(removed)
+}
+
+fn can_clone(rbd: &Rbd<'_>, origin: &Rbd<'_>, source: &ImageInfo) -> bool {
+    rbd.uses_clones() && rbd.pool == origin.pool && source.has_feature("layering")
+}
+
+/// Builds the unfinished image of `to` as a clone, and schedules its flatten if it is too deep.
+async fn clone(rbd: &Rbd<'_>, source: &Source<'_>, to: &Volume) -> Result<()> {
+    let (ceph, image) = rbd.image(to.id)?;
+    let fresh = unfinished(&image);
+    let pin = (source.depth + 1 >= DEPTH_MAX).then(|| new_pin(&rbd.storage.world, &rbd.pool, to.id));
+    for into in pin.iter().chain([&fresh]) {
+        if !ceph.clone_snapshot(source.image, source.snapshot, into).await? {
+            return Err(failed!("cannot copy the volume: the snapshot of {} was removed", source.image));
+        }
+    }
+    ceph.grow(&fresh, to.gib).await?;
+    if let Some(pin) = pin {
+        rbd.storage.pool_tasks.schedule_flatten(ceph, &rbd.pool, to.id, pin);
+    }
+    Ok(())
+}
+
+/// Replaces the image of a volume with its unfinished one. A stale writer is fenced first, and stays fenced.
+async fn replace(rbd: &Rbd<'_>, volume: VolumeId, exists: bool) -> Result<()> {
+    let (ceph, image) = rbd.image(volume)?;
+    let (fresh, old) = (unfinished(&image), replaced(&image));
+    if exists {
+        let epoch = ceph.attachment_epoch(&image).await?.saturating_add(1);
+        ceph.acquire(&image, epoch).await?;
+        ceph.inherit_epoch(&fresh, &image, epoch).await?;
+        if !rbd.uses_clones() {
+            ceph.remove(&image).await?;
+            return ceph.finish(&image).await;
+        }
+        // A removal may empty the image before it fails, so the image is renamed first.
+        if ceph.info(&old).await?.is_some() {
+            ceph.remove(&old).await?;
+        }
+        ceph.rename(&image, &old).await?;
+    } else if ceph.info(&old).await?.is_some() {
+        ceph.inherit_epoch(&fresh, &image, ceph.attachment_epoch(&old).await?).await?;
+    }
+    ceph.finish(&image).await?;
+    ceph.remove(&old).await
+}

@@ -1,0 +1,181 @@
+//! Volumes whose data comes from outside the pools: from images, backups, local volumes and NFS.
+//!
+//! From format 3, a pool caches each image, and unencrypted volumes are clones of it. A node that finds no copy writes
+//! one under a name of its own, and marks it as complete with the snapshot [`BASE`]. So nodes need no lock, and never
+//! wait for a node that has died. If several finish at once, all use the first by name and remove the others. Abandoned
+//! and unused copies are evicted by [`crate::ceph::cleanup`].
+
+use std::path::Path;
+
+use driver::{ImageRef, ImageSource, Volume, VolumeId};
+use qemu::{Context, Result, failed};
+
+use super::Rbd;
+use crate::backend::nfs::Nfs;
+use crate::blocking;
+use crate::ceph::clones::BASE;
+use crate::ceph::image::{CACHED, unfinished};
+use crate::qemu_img::{bytes_of, too_small};
+
+/// Creates a volume from its image or backup, or an empty one that is encrypted.
+pub(super) async fn from_image(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
+    let source = volume.image.as_ref();
+    if let Some(source) = source.filter(|source| Some(source.virtual_size_bytes) > bytes_of(volume.gib).ok()) {
+        return Err(too_small(volume, source.virtual_size_bytes));
+    }
+    let (ceph, image) = rbd.image(volume.id)?;
+    let fresh = unfinished(&image);
+    let encrypts = volume.encryption.is_some_and(|encryption| encryption.encrypts_source);
+    match source {
+        Some(backup) if backup.is_streamed_backup() && !encrypts => {
+            ceph.remove(&fresh).await?;
+            if !ceph.create(&fresh, volume.gib).await? {
+                return Err(failed!("another process is creating the volume {}", volume.id));
+            }
+            rbd.storage.restore_backup(backup, images, ceph.tool_disk(&fresh, None)).await?;
+        }
+        Some(source) if rbd.uses_clones() && volume.encryption.is_none() => {
+            clone_image(rbd, volume, source, images, &fresh).await?;
+        }
+        Some(_) | None => {
+            ceph.remove(&fresh).await?;
+            write(rbd, volume, images, &fresh).await?;
+        }
+    }
+    ceph.grow(&fresh, volume.gib).await?;
+    ceph.finish(&image).await
+}
+
+/// Creates `to` as a copy of an unattached volume on this node's disk.
+pub(super) async fn from_local_volume(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) -> Result<()> {
+    let (ceph, image) = rbd.image(to.id)?;
+    if ceph.info(&image).await?.is_some() {
+        return Ok(());
+    }
+    let fresh = unfinished(&image);
+    ceph.remove(&fresh).await?;
+    // Any remote guest has already detached it.
+    rbd.storage.exports.reclaim(from, u64::MAX).await?;
+    let chain = rbd.storage.layers.read(from).await?;
+    let file = chain.source();
+    upload(rbd, &file, &fresh).await?;
+    rbd.storage.img.compare(&file, &ceph.address(&fresh)).await?;
+    ceph.grow(&fresh, to.gib).await?;
+    ceph.finish(&image).await
+}
+
+/// Creates `to` as a copy of an unattached volume in an NFS pool.
+pub(super) async fn from_nfs_volume(rbd: &Rbd<'_>, pool: &str, from: VolumeId, to: &Volume) -> Result<()> {
+    let (ceph, image) = rbd.image(to.id)?;
+    if ceph.info(&image).await?.is_some() {
+        return Ok(());
+    }
+    let (fresh, source) =
+        (unfinished(&image), Nfs { storage: rbd.storage, pool: pool.to_owned(), attachment_epoch: 0 });
+    ceph.remove(&fresh).await?;
+    let copied = blocking::wait(async {
+        let dir = source.existing(from).await?;
+        rbd.storage.img.check_file(&dir.disk(), from).await?;
+        upload(rbd, &dir.disk(), &fresh).await?;
+        rbd.storage.img.compare(&dir.disk(), &ceph.address(&fresh)).await
+    });
+    copied.await?;
+    ceph.grow(&fresh, to.gib).await?;
+    ceph.finish(&image).await
+}
+
+/// The beginning of the names of an image's copies. The same file is another disk in another format.
+fn cache_prefix(image: &ImageRef) -> String {
+    let packed = if image.packed { "-packed" } else { "" };
+    format!("{CACHED}{}-{:?}{packed}.", image.sha256, image.format).to_lowercase()
+}
+
+/// Creates the image `into` as a clone of the pool's copy of `source`, which is written first if there is none.
+async fn clone_image(
+    rbd: &Rbd<'_>,
+    volume: &Volume,
+    source: &ImageRef,
+    images: &dyn ImageSource,
+    into: &str,
+) -> Result<()> {
+    let (ceph, prefix) = (rbd.storage.ceph()?, cache_prefix(source));
+    if clone_cached(rbd, &prefix, into).await? {
+        return Ok(());
+    }
+    let lock = rbd.storage.pool_tasks.lock_fill(format!("{}/{prefix}", rbd.pool)).await;
+    if first_complete(rbd, &prefix).await?.is_none() {
+        let own = format!("{}/{prefix}{:016x}", rbd.pool, u64::from_le_bytes(rbd.storage.world.random()));
+        let filled = async {
+            write(rbd, volume, images, &own).await?;
+            if first_complete(rbd, &prefix).await?.is_none() {
+                ceph.create_root_snapshot(&own, BASE).await?;
+            }
+            first_complete(rbd, &prefix).await
+        };
+        let first = filled.await;
+        if !matches!(&first, Ok(Some(first)) if *first == own)
+            && let Err(error) = ceph.remove(&own).await
+        {
+            tracing::info!(image = own, %error, "an unused copy of an image is left to the cleanup of its pool");
+        }
+        first?;
+    }
+    drop(lock);
+    if clone_cached(rbd, &prefix, into).await? {
+        return Ok(());
+    }
+    Err(failed!("the image was evicted from the pool {} before it was cloned", rbd.pool))
+}
+
+/// Clones the first complete copy. Returns false if there is none.
+async fn clone_cached(rbd: &Rbd<'_>, prefix: &str, into: &str) -> Result<bool> {
+    for copy in copies(rbd, prefix).await? {
+        if rbd.storage.ceph()?.clone_snapshot(&copy, BASE, into).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn first_complete(rbd: &Rbd<'_>, prefix: &str) -> Result<Option<String>> {
+    for copy in copies(rbd, prefix).await? {
+        if rbd.storage.ceph()?.snapshots(&copy).await?.iter().any(|snapshot| snapshot.name == BASE) {
+            return Ok(Some(copy));
+        }
+    }
+    Ok(None)
+}
+
+/// The pool's copies of an image, complete or not, by name.
+async fn copies(rbd: &Rbd<'_>, prefix: &str) -> Result<Vec<String>> {
+    let mut names = rbd.storage.ceph()?.names(&rbd.pool).await?;
+    names.retain(|name| name.starts_with(prefix));
+    names.sort_unstable();
+    Ok(names.iter().map(|name| format!("{}/{name}", rbd.pool)).collect())
+}
+
+/// Writes a volume's initial content to the new image `into`. The data is staged on this node's disk, so the process
+/// that reads tenant files never has the Ceph key.
+async fn write(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource, into: &str) -> Result<()> {
+    let (storage, source) = (rbd.storage, volume.image.as_ref());
+    let staged = storage.layout.volume(volume.id).join("image.new");
+    std::fs::create_dir_all(storage.layout.volume(volume.id)).context("cannot create the volume")?;
+    storage.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
+    let written = async {
+        match source {
+            Some(source) => storage.copy_image(source, images, &staged).await?,
+            None => storage.img.create_empty(&staged, bytes_of(volume.gib)?).await?,
+        }
+        storage.encrypt(volume, &staged, source.is_none()).await?;
+        upload(rbd, &staged, into).await
+    };
+    let written = written.await;
+    let _may_not_exist = std::fs::remove_file(&staged);
+    written
+}
+
+/// Writes a qcow2 file to the new image `into`.
+async fn upload(rbd: &Rbd<'_>, file: &Path, into: &str) -> Result<()> {
+    let (words, address) = (["convert", "-q", "-f", "qcow2", "-O", "raw"], rbd.storage.ceph()?.address(into));
+    rbd.storage.img.image_tool("cannot write the volume to its pool", &words, &[file, &address]).await.map(drop)
+}

@@ -1,0 +1,146 @@
+//! RBD images: their names, creation and removal. An argument `image` is `POOL/NAME`.
+
+use std::path::PathBuf;
+
+use driver::VolumeId;
+use qemu::{RbdImage, Result};
+use serde::Deserialize;
+
+use super::{Ceph, EXISTS, NOT_FOUND, USER, read};
+use crate::capture::ToolDisk;
+use crate::qemu_img::bytes_of;
+
+/// The prefix of a volume's image name, followed by its id.
+pub(super) const VOLUME: &str = "volume-";
+/// The prefix of a copy of one of the cloud's images, from which volumes are cloned.
+pub(crate) const CACHED: &str = "mainstay-image-";
+
+/// The description of an image.
+#[derive(Deserialize)]
+pub(crate) struct ImageInfo {
+    #[serde(rename = "size")]
+    pub(crate) bytes: u64,
+    /// Including deleted snapshots that clones still use.
+    #[serde(default)]
+    pub(super) snapshot_count: u64,
+    #[serde(default)]
+    features: Vec<String>,
+    #[serde(default)]
+    op_features: Vec<String>,
+    pub(super) parent: Option<Parent>,
+}
+
+/// The image from which another was cloned. It may be in the trash.
+#[derive(Clone, Deserialize)]
+pub(super) struct Parent {
+    pub(super) pool: String,
+    pub(super) image: String,
+    pub(super) id: String,
+}
+
+impl ImageInfo {
+    pub(crate) fn has_feature(&self, name: &str) -> bool {
+        self.features.iter().chain(&self.op_features).any(|feature| feature == name)
+    }
+}
+
+/// The image of a volume.
+pub(crate) fn image_of(pool: &str, volume: VolumeId) -> String {
+    format!("{pool}/{VOLUME}{volume}")
+}
+
+/// The temporary name of an image under construction.
+pub(crate) fn unfinished(image: &str) -> String {
+    format!("{image}.new")
+}
+
+/// The temporary name of an image that a revert has replaced.
+pub(crate) fn replaced(image: &str) -> String {
+    format!("{image}.old")
+}
+
+impl Ceph {
+    /// Describes an image; `None` if it does not exist.
+    pub(crate) async fn info(&self, image: &str) -> Result<Option<ImageInfo>> {
+        self.inspect(&[image]).await
+    }
+
+    /// The same for the image that these arguments select.
+    pub(super) async fn inspect(&self, image: &[&str]) -> Result<Option<ImageInfo>> {
+        let arguments = [&["info", "--format", "json"], image].concat();
+        self.unless("cannot inspect the volume", NOT_FOUND, &arguments).await?.map(|text| read(&text)).transpose()
+    }
+
+    /// The names of the images in a pool, without those in its trash.
+    pub(crate) async fn names(&self, pool: &str) -> Result<Vec<String>> {
+        read(&self.require("cannot list the pool", &["ls", "--format", "json", pool]).await?)
+    }
+
+    /// The volumes in a pool.
+    pub async fn volumes(&self, pool: &str) -> Result<Vec<VolumeId>> {
+        Ok(self.names(pool).await?.iter().filter_map(|name| name.strip_prefix(VOLUME)?.parse().ok()).collect())
+    }
+
+    /// Creates an empty image. Returns false if it exists.
+    pub(crate) async fn create(&self, image: &str, gib: u64) -> Result<bool> {
+        let size = format!("{gib}G");
+        Ok(self.unless("cannot create the volume", EXISTS, &["create", "--size", &size, image]).await?.is_some())
+    }
+
+    /// Ensures that an image has at least this size. Returns whether it exists.
+    pub(crate) async fn grow(&self, image: &str, gib: u64) -> Result<bool> {
+        let Some(info) = self.info(image).await? else { return Ok(false) };
+        if info.bytes < bytes_of(gib)? {
+            let size = format!("{gib}G");
+            self.require("cannot extend the volume", &["resize", "--no-progress", "--size", &size, image]).await?;
+        }
+        Ok(true)
+    }
+
+    /// Renames a completed image to its final name.
+    pub(crate) async fn finish(&self, image: &str) -> Result<()> {
+        self.ensure("cannot create the volume", EXISTS, &["rename", &unfinished(image), image]).await
+    }
+
+    pub(crate) async fn rename(&self, image: &str, to: &str) -> Result<()> {
+        self.require("cannot rename the volume", &["rename", image, to]).await.map(drop)
+    }
+
+    /// Removes an image with its snapshots. One that has clones moves to the trash, and Ceph removes it with the last.
+    pub(crate) async fn remove(&self, image: &str) -> Result<()> {
+        let cannot = "cannot remove the volume";
+        if let Some(info) = self.info(image).await?.filter(|info| info.snapshot_count > 0) {
+            self.ensure(cannot, NOT_FOUND, &["snap", "purge", "--no-progress", image]).await?;
+            // Frees the data that is newer than the clones. Shrinking a clone would copy its parent's data instead.
+            if info.has_feature("clone-parent") && info.parent.is_none() && info.bytes > 0 {
+                let shrink = ["resize", "--no-progress", "--allow-shrink", "--size", "0", image];
+                self.ensure(cannot, NOT_FOUND, &shrink).await?;
+            }
+        }
+        // This also completes an interrupted removal, whose image cannot be opened any more.
+        let remove = ["rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove", "true", image];
+        self.ensure(cannot, NOT_FOUND, &remove).await
+    }
+
+    /// The image of a volume, as QEMU opens it.
+    pub(crate) fn rbd_image(&self, pool: &str, volume: VolumeId) -> RbdImage {
+        RbdImage { conf: self.conf.clone(), user: USER, pool: pool.to_owned(), image: format!("{VOLUME}{volume}") }
+    }
+
+    /// The address of an image for QEMU's tools.
+    pub(crate) fn address(&self, image: &str) -> PathBuf {
+        let escaped = self.conf.replace('\\', "\\\\").replace(':', "\\:");
+        format!("rbd:{image}:id={USER}:conf={escaped}:client_mount_timeout=30:rados_osd_op_timeout=60").into()
+    }
+
+    /// An image or one of its snapshots, for a tool that takes `--image-opts`.
+    pub(crate) fn tool_disk(&self, image: &str, snapshot: Option<&str>) -> ToolDisk {
+        let (pool, name) = image.rsplit_once('/').unwrap_or(("", image));
+        let values = [("pool", pool), ("image", name), ("user", USER), ("conf", self.conf.as_str())];
+        let values = values.into_iter().chain(snapshot.map(|snapshot| ("snapshot", snapshot)));
+        let values: Vec<String> =
+            values.map(|(key, value)| format!("file.{key}={}", value.replace(',', ",,"))).collect();
+        let options = format!("driver=raw,file.driver=rbd,{}", values.join(","));
+        ToolDisk { options, needs_credentials: true, ..ToolDisk::default() }
+    }
+}
