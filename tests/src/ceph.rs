@@ -10,6 +10,9 @@ pub const POOL: &str = "volumes";
 /// The Ceph user that the documentation instructs operators to create.
 const USER: &str = "client.mainstay";
 
+/// The prefix of the names of cached images.
+const CACHED: &str = "mainstay-image-";
+
 /// A cluster, which is stopped on drop.
 pub struct Ceph {
     dir: PathBuf,
@@ -73,9 +76,30 @@ impl Ceph {
         self.dir.join("clients.conf")
     }
 
-    /// The images in the pool.
+    /// The images in the pool, except the cached ones.
     pub fn images(&self) -> Vec<String> {
-        self.tool("rbd", &["ls", POOL]).lines().map(str::to_owned).collect()
+        self.tool("rbd", &["ls", POOL]).lines().filter(|name| !name.starts_with(CACHED)).map(str::to_owned).collect()
+    }
+
+    /// The pool's copies of the cloud's images.
+    pub fn cached_images(&self) -> Vec<String> {
+        self.tool("rbd", &["ls", POOL]).lines().filter(|name| name.starts_with(CACHED)).map(str::to_owned).collect()
+    }
+
+    /// The entries of the pool's trash, which holds removed images that have clones.
+    pub fn trash(&self) -> Vec<String> {
+        self.tool("rbd", &["trash", "ls", "--all", POOL]).lines().map(str::to_owned).collect()
+    }
+
+    /// Whether an image has a parent.
+    pub fn is_clone(&self, name: &str) -> bool {
+        self.tool("rbd", &["info", &format!("{POOL}/{name}")]).contains("parent: ")
+    }
+
+    /// A `qemu-io` that opens an image.
+    pub fn qemu_io(&self, name: &str) -> Command {
+        let image = format!("rbd:{POOL}/{name}:conf={}", self.path("ceph.conf"));
+        self.command("qemu-io", &["-f", "raw", "-t", "writeback", "-d", "unmap", &image])
     }
 
     /// Makes the cluster reject writes as if its disks were full, or accept them again.

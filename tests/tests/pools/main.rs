@@ -1,5 +1,6 @@
 //! Volumes in a Ceph pool while hosts fail and recover: only the attached server has access to the data.
 
+mod clones;
 mod fencing;
 
 use std::path::Path;
@@ -206,6 +207,6 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     storage.delete("snapshot", &snapshot);
     storage.delete("volume", &volume);
     storage.delete("backup", &backup);
-    let left = ceph.images();
+    let left = [ceph.images(), ceph.trash()].concat();
     assert!(left.is_empty(), "nothing is left in the pool: {left:?}");
 }
