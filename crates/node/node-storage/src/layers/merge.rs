@@ -30,13 +30,13 @@ const UNFINISHED: &str = "merge-";
 const EMPTY_BYTES_MAX: u64 = 64 << 20;
 
 /// A layered volume, with the inodes of its lower layers by name.
-struct Surveyed {
+struct LayeredVolume {
     dir: VolumeDir,
     record: Record,
     inodes: BTreeMap<String, Inode>,
 }
 
-impl Surveyed {
+impl LayeredVolume {
     fn chains(&self) -> impl Iterator<Item = &[String]> {
         [self.record.immutable()].into_iter().chain(self.record.captures.values().map(Vec::as_slice))
     }
@@ -85,13 +85,13 @@ impl Layers {
     }
 
     /// The layered volumes. A damaged one is left out, so its links count as unexplained.
-    fn survey(&self) -> Result<Vec<Surveyed>> {
+    fn survey(&self) -> Result<Vec<LayeredVolume>> {
         let survey = |volume: VolumeId| {
             let dir = self.dir(volume);
             let record = dir.stored().ok()??;
             let inode = |name: &String| Some((name.clone(), dir.layer(name).metadata().ok()?.ino()));
             let inodes = record.shared().into_iter().map(inode).collect::<Option<_>>()?;
-            Some(Surveyed { dir, record, inodes })
+            Some(LayeredVolume { dir, record, inodes })
         };
         Ok(ids_in(&self.dir).context("cannot list the volumes")?.into_iter().filter_map(survey).collect())
     }
