@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use images::packs::PackPage;
 use images::{Image, Object, Replica, Sha256};
 use networks::Port;
 use parking_lot::Mutex;
@@ -293,7 +294,18 @@ fn pending_replicas(cell: &Cell) -> Vec<String> {
     let locations = cell.size.control.players(pki::Role::Api).len() + usize::from(cell.size.bucket);
     let wanted = COPIES.min(locations);
     let mut pending = Vec::new();
-    let named: BTreeSet<Sha256> = images.flat_map(|(image, _)| image.blobs()).map(|blob| blob.hash).collect();
+    let images: Vec<Image> = images.map(|(image, _)| image).collect();
+    let mut named: BTreeSet<Sha256> = images.iter().flat_map(Image::blobs).map(|blob| blob.hash).collect();
+    for (page, _) in all(PackPage::all()).iter().filter_map(|(_, entry)| PackPage::decode_entry(entry).ok()) {
+        let id = page.id();
+        let needs = |image: &Image| {
+            image.layout.page_ids().contains(&id) || (image.id == page.image && image.content().is_none())
+        };
+        if !images.iter().any(needs) {
+            pending.push(format!("the page {id} is stored for no backup"));
+        }
+        named.extend(page.blobs().map(|blob| blob.hash));
+    }
     for hash in &named {
         let have = holders.remove(hash).unwrap_or(0);
         if have != wanted && !cell.damage.lock().destroyed.contains(hash) {

@@ -70,6 +70,11 @@ impl Files for ProcessFiles {
         Ok(())
     }
 
+    fn size(&self, path: &Path) -> io::Result<u64> {
+        let size = self.scratch.files.lock().get(path).map(|content| content.len() as u64);
+        Ok(size.ok_or(io::ErrorKind::NotFound)?)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Chunks> {
         let found = self.scratch.files.lock().get(path).cloned();
         let mut content = found.ok_or(io::ErrorKind::NotFound)?;

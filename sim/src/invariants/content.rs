@@ -22,7 +22,8 @@ fn complaint(scene: &Scene<'_>, volume: &VolumeRecord) -> Option<String> {
         // A backup that was restored has replaced the content.
         let image = volume.backing_image().and_then(|image| scene.reader.get::<Image>(&image).ok().flatten());
         let is_destroyed = |blob: &images::BlobRef| scene.files.damage.destroyed.contains(&blob.hash);
-        let is_readable = image.is_some_and(|(image, _)| !image.blobs().iter().any(is_destroyed));
+        let is_readable =
+            image.is_some_and(|(image, _)| !images::packs::blobs(scene.reader, &image).iter().any(is_destroyed));
         let is_lost = volume.resource_kind() == ResourceKind::Volumes
             && acknowledged > 0
             && !is_readable

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use images::packs::{self, PackPage};
 use images::{Image, Object, ObjectState, Replica, Status};
 
 use super::{Scene, all};
@@ -22,14 +23,21 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         Ok(objects) => objects,
         Err(error) => return vec![format!("a record of an object cannot be read: {error}")],
     };
+    let pages = match all::<PackPage>(scene.reader) {
+        Ok(pages) => pages,
+        Err(error) => return vec![format!("a page of packs cannot be read: {error}")],
+    };
     let mut complaints = Vec::new();
-    let mut named = BTreeSet::new();
+    let mut named: BTreeSet<String> =
+        pages.iter().flat_map(PackPage::blobs).map(|blob| format!("{BLOBS}{}", blob.hash)).collect();
     for image in &images {
         if matches!(image.status, Status::Saving(_)) && scene.files.restarted {
             complaints.push(format!("image {} is saving for ever", image.id));
         }
-        // Chunked data consists of several blobs, which other images may share.
-        for blob in image.blobs() {
+        let missing = image.layout.page_ids().iter().filter(|id| scene.reader.entry_of::<PackPage>(id).is_none());
+        complaints.extend(missing.map(|id| format!("image {} lacks the page {id}", image.id)));
+        // A backup consists of several blobs, which other images may share.
+        for blob in packs::blobs(scene.reader, image) {
             let path = format!("{BLOBS}{}", blob.hash);
             let mut copies: Vec<_> = scene.files.images.iter().filter_map(|(_, files)| files.get(&path)).collect();
             let of_it = |object: &&Object| object.hash == blob.hash && object.state == ObjectState::Complete;

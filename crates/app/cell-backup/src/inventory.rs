@@ -6,6 +6,7 @@ use std::io::Read;
 use audit_archive::backup::BlockSelection;
 use blobstore::{BlobRef, Sha256};
 use identity::record::UserCredential;
+use images::packs::PackPage;
 use images::{Image, Object, ObjectState, Replica};
 use members::Member;
 use pki::Role;
@@ -32,7 +33,7 @@ pub struct Counts {
     pub volume_backups: u64,
     /// Volumes and their snapshots on the disks of nodes.
     pub volumes_on_nodes: u64,
-    /// Volumes and their snapshots in Ceph.
+    /// Volumes and their snapshots in pools.
     pub volumes_in_ceph: u64,
 }
 
@@ -42,7 +43,7 @@ impl Counts {
         [
             format!("the disks of guests ({}), which are on the nodes", count(self.servers, "server")),
             format!(
-                "volumes and their snapshots ({} on nodes, {} in Ceph)",
+                "volumes and their snapshots ({} on nodes, {} in pools)",
                 self.volumes_on_nodes, self.volumes_in_ceph
             ),
         ]
@@ -78,6 +79,9 @@ pub struct Inventory {
     pub control_members: Vec<(Role, String)>,
     /// By the id of the image record.
     contents: BTreeMap<String, StoredContent>,
+    /// The packs in each page, and the pages of each streamed backup by the id of its image record.
+    pages: BTreeMap<String, Vec<BlobRef>>,
+    page_ids: BTreeMap<String, Vec<String>>,
     /// The descriptions of volume backups, by the id of their image record.
     volume_backups: BTreeMap<String, String>,
     /// The image services with a replica of each blob.
@@ -109,6 +113,8 @@ impl Inventory {
             secrets_keys: BTreeSet::new(),
             control_members: Vec::new(),
             contents: BTreeMap::new(),
+            pages: BTreeMap::new(),
+            page_ids: BTreeMap::new(),
             volume_backups: BTreeMap::new(),
             holders: BTreeMap::new(),
             buckets: BTreeMap::new(),
@@ -121,6 +127,13 @@ impl Inventory {
                 break;
             }
             page.iter().for_each(|(key, entry)| inventory.add(key, entry));
+        }
+        let pages = std::mem::take(&mut inventory.pages);
+        for (image, ids) in std::mem::take(&mut inventory.page_ids) {
+            if let Some(content) = inventory.contents.get_mut(&image) {
+                content.blobs.extend(ids.iter().filter_map(|id| pages.get(id)).flatten());
+                inventory.unreadable_images += u64::from(ids.iter().any(|id| !pages.contains_key(id)));
+            }
         }
         for (image, description) in std::mem::take(&mut inventory.volume_backups) {
             if let Some(content) = inventory.contents.get_mut(&image) {
@@ -140,6 +153,9 @@ impl Inventory {
             let description = format!("image {:?} ({})", image.name.as_deref().unwrap_or_default(), image.id);
             let content = StoredContent { description, is_volume_backup: false, blobs: image.blobs() };
             self.contents.extend((!content.blobs.is_empty()).then(|| (image.id.to_string(), content)));
+            self.page_ids.extend(image.layout.packs.map(|packs| (image.id.to_string(), packs.pages)));
+        } else if let Some(page) = decode::<PackPage>(key, entry) {
+            self.pages.insert(page.id(), page.blobs().collect());
         } else if is_in::<Image>(key) {
             self.unreadable_images += 1;
         } else if let Some(replica) = decode::<Replica>(key, entry) {

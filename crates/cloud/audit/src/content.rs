@@ -47,7 +47,8 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
         hashes.iter().for_each(|hash| _ = users.entry(*hash).or_default().insert(user.clone()));
     };
     for image in all::<Image>(reader) {
-        let hashes: Vec<Sha256> = image.blobs().iter().map(|it| it.hash).filter(|it| blobs.contains(it)).collect();
+        let referenced = images::packs::blobs(reader, &image);
+        let hashes: Vec<Sha256> = referenced.iter().map(|it| it.hash).filter(|it| blobs.contains(it)).collect();
         if hashes.is_empty() {
             continue;
         }

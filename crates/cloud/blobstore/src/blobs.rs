@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -29,6 +29,10 @@ pub const DAMAGED: &str = "damaged";
 
 /// Bytes buffered before a write; together with the write in progress, the memory use of one upload.
 const PART_BYTES: usize = 1 << 20;
+
+/// The space that blobs leave free, because the store may be on the same disk; on a small disk, one part in this many.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+const FREE_SHARE_MIN: u64 = 50;
 
 /// Blobs that are unpacked at the same time; others wait. Each may need [`unpack::MEMORY_BYTES_MAX`].
 const UNPACKED_AT_ONCE: usize = 2;
@@ -136,11 +140,17 @@ impl Blobs {
         }
     }
 
+    /// Refuses a blob of this size if the directory lacks the space.
+    pub fn check_space(&self, bytes: u64) -> Result<(), BlobError> {
+        check_space(self.directory.as_ref().map(|directory| directory.dir.as_path()), bytes)
+    }
+
     /// Starts receiving a blob under a unique name.
     pub async fn receive(&self, token: &str) -> Result<Receiver, BlobError> {
         let path = incoming(token);
         let upload = self.files.put_multipart(&path).await.map_err(BlobError::from)?;
-        Ok(Receiver { upload, path, buffer: BytesMut::new(), total_bytes: 0 })
+        let dir = self.directory.as_ref().map(|directory| directory.dir.clone());
+        Ok(Receiver { upload, path, dir, buffer: BytesMut::new(), total_bytes: 0 })
     }
 
     /// Reads received data for the format check. `range` must be inside it.
@@ -163,12 +173,13 @@ impl Blobs {
         let dir = directory.dir.join(INCOMING);
         let unpack = move || {
             // An unnamed file, so that nothing is left behind however this process ends.
-            let into = tempfile::tempfile_in(dir).map_err(UnpackError::Io)?;
-            let size_bytes = unpack::unpack(&from, &into, max_bytes, u64::MAX)?;
+            let into = tempfile::tempfile_in(&dir).map_err(UnpackError::Io)?;
+            let size_bytes = unpack::unpack(&from, &into, max_bytes, usable_bytes(&dir))?;
             Ok(UnpackedBlob { file: Arc::new(into), size_bytes })
         };
         match run_blocking(unpack).await.map_err(|error| BlobError::from(failure(error)))? {
             Err(UnpackError::Io(error)) => Err(failure(error).into()),
+            Err(UnpackError::NoSpace) => Err(BlobError::Full),
             unpacked => Ok(unpacked),
         }
     }
@@ -242,6 +253,17 @@ impl Blobs {
     }
 }
 
+/// The bytes that blobs may still use in `dir`. If that is unknown, only a failed write limits them.
+fn usable_bytes(dir: &Path) -> u64 {
+    let Some(disk) = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0) else { return u64::MAX };
+    let reserved = FREE_BYTES_MIN.min(disk.f_blocks.saturating_mul(disk.f_frsize) / FREE_SHARE_MIN);
+    disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserved)
+}
+
+fn check_space(dir: Option<&Path>, bytes: u64) -> Result<(), BlobError> {
+    if dir.is_some_and(|dir| usable_bytes(dir) < bytes) { Err(BlobError::Full) } else { Ok(()) }
+}
+
 /// Wraps an error as a failure of the blob directory.
 pub fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> object_store::Error {
     object_store::Error::Generic { store: "image directory", source: source.into() }
@@ -313,6 +335,8 @@ fn blob_path(hash: Sha256) -> object_store::path::Path {
 pub struct Receiver {
     upload: Box<dyn MultipartUpload>,
     path: object_store::path::Path,
+    /// The directory whose free space limits it.
+    dir: Option<PathBuf>,
     buffer: BytesMut,
     total_bytes: u64,
 }
@@ -348,6 +372,7 @@ impl Receiver {
 
     async fn flush(&mut self) -> Result<(), BlobError> {
         let part = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(PART_BYTES)).freeze();
+        check_space(self.dir.as_deref(), part.len() as u64)?;
         self.total_bytes += part.len() as u64;
         self.upload.put_part(PutPayload::from_bytes(part)).await.map_err(BlobError::from)
     }

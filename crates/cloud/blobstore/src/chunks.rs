@@ -199,7 +199,7 @@ impl Table {
     }
 }
 
-/// The number of chunks in `bytes`. Data has at most 64 GiB, well below the 256 TiB that can be counted.
+/// The number of chunks in `bytes`. Chunked data has at most 64 GiB, well below the 256 TiB that can be counted.
 fn count(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX)
 }

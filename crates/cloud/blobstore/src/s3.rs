@@ -35,7 +35,7 @@ const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
 /// Services other than Amazon's accept this region by default.
 const DEFAULT_REGION: &str = "us-east-1";
-/// The timeout for the start of a response.
+/// The timeout for the start of a response. Each MiB of the request adds a second.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request with a transient failure is retried.
 const RETRY_SPAN: Duration = Duration::from_secs(30);
@@ -140,7 +140,8 @@ impl fmt::Debug for Connections {
 #[async_trait]
 impl HttpService for Connections {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.world.timeout(RESPONSE_TIMEOUT, self.client.request(request)).await;
+        let timeout = RESPONSE_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 >> 20);
+        let response = self.world.timeout(timeout, self.client.request(request)).await;
         let response = response.map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?;
         let response = response.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };

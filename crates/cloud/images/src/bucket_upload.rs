@@ -27,8 +27,9 @@ use crate::service::Images;
 use crate::state::{ActiveUpload, BlobPin, BucketUpload};
 use crate::verify::UNLIMITED;
 
-/// The multipart upload part size. S3 accepts up to 10,000 parts, and none but the last below 5 MiB.
-const PART_BYTES: usize = 8 << 20;
+/// S3 accepts up to 10,000 parts in a multipart upload, and none but the last below 5 MiB.
+const PARTS_MAX: u64 = 10_000;
+const PART_BYTES_MIN: u64 = 8 << 20;
 /// The maximum number of parts of one blob in flight.
 const PARTS_AT_ONCE: usize = 2;
 
@@ -123,6 +124,7 @@ impl Images {
         let mut bytes = self.open_blob(request.hash, None).await?.bytes;
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
         let mut upload = files.put_multipart(&object.path()).await.map_err(failed)?;
+        let part_bytes = part_bytes(request.size_bytes);
         let sent = async {
             let (mut gathered, mut parts) = (BytesMut::new(), FuturesUnordered::new());
             loop {
@@ -131,8 +133,8 @@ impl Images {
                 let chunk = chunk.unwrap_or_default();
                 digest.update(&chunk);
                 gathered.extend_from_slice(&chunk);
-                while gathered.len() >= PART_BYTES || (is_last && !gathered.is_empty()) {
-                    let part: Bytes = gathered.split_to(gathered.len().min(PART_BYTES)).freeze();
+                while gathered.len() >= part_bytes || (is_last && !gathered.is_empty()) {
+                    let part: Bytes = gathered.split_to(gathered.len().min(part_bytes)).freeze();
                     parts.push(upload.put_part(PutPayload::from_bytes(part)));
                     if parts.len() >= PARTS_AT_ONCE {
                         parts.next().await.transpose().map_err(failed)?;
@@ -237,6 +239,24 @@ impl Images {
     }
 }
 
+/// The size of the parts of a blob's upload.
+fn part_bytes(size_bytes: u64) -> usize {
+    size_bytes.div_ceil(PARTS_MAX).max(PART_BYTES_MIN) as usize
+}
+
 fn unusable(bucket: &str, error: &object_store::Error) -> ReplicaError {
     ReplicaError::Bucket { address: bucket.to_owned(), reason: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_blob_fits_the_limits_of_s3() {
+        for size_bytes in [1, 80 << 30, (5 << 40) + 1, 40 << 40] {
+            let part = part_bytes(size_bytes) as u64;
+            assert!(size_bytes.div_ceil(part) <= 10_000 && ((5 << 20)..=(5 << 30)).contains(&part), "{size_bytes}");
+        }
+    }
 }

@@ -27,8 +27,8 @@ use crate::verify::{self};
 
 use proto::image::v1 as wire;
 
-/// A transfer that takes longer is aborted and retried.
-const TRANSFER_MAX: Duration = Duration::from_secs(4 * 3600);
+/// The shortest deadline of a transfer. That of a large blob follows from its size.
+const TRANSFER_TIME: Duration = Duration::from_secs(4 * 3600);
 
 struct Service {
     images: Arc<Images>,
@@ -107,8 +107,9 @@ impl RpcPeers {
         reachable.filter(|listing| listing.takes_calls() && listing.identity != self.own)
     }
 
-    fn client(&self, peer: &str) -> Result<CopiesServiceClient<Channel>, PeerError> {
-        self.channel(peer, TRANSFER_MAX).map(CopiesServiceClient::new)
+    fn client(&self, peer: &str, hash: Sha256, size_bytes: u64) -> Result<CopiesServiceClient<Channel>, PeerError> {
+        let time = verify::time_for(BlobRef { hash, size_bytes }, verify::UNLIMITED);
+        self.channel(peer, time.max(TRANSFER_TIME)).map(CopiesServiceClient::new)
     }
 
     fn channel(&self, peer: &str, time: Duration) -> Result<Channel, PeerError> {
@@ -147,7 +148,8 @@ impl PeerServices for RpcPeers {
             size_bytes: replica.size_bytes,
             from: replica.from.clone(),
         };
-        self.client(peer)?.hold(request).await.map_err(|status| refused(peer, status)).map(drop)
+        let mut client = self.client(peer, replica.hash, replica.size_bytes)?;
+        client.hold(request).await.map_err(|status| refused(peer, status)).map(drop)
     }
 
     async fn verify(&self, peer: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, PeerError> {
@@ -162,7 +164,8 @@ impl PeerServices for RpcPeers {
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError> {
         let request = wire::ReadRequest { sha256: hash.to_string(), start: range.start, end: range.end };
-        let stream = self.client(peer)?.read(request).await.map_err(|status| refused(peer, status))?;
+        let mut client = self.client(peer, hash, range.end)?;
+        let stream = client.read(request).await.map_err(|status| refused(peer, status))?;
         let peer = peer.to_owned();
         let chunks = stream.into_inner().map(move |chunk| match chunk {
             Ok(chunk) => Ok(chunk.data),

@@ -17,6 +17,7 @@ use store::{KeyRange, Reader, Record, Revision};
 use world::Wall;
 
 use crate::image::{Image, ImageId, Status, Upload};
+use crate::pack_page::PackPage;
 
 /// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
 /// under another name.
@@ -96,7 +97,7 @@ impl Object {
 /// reference its blob.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaIndex {
-    /// The blobs that images reference, with their sizes.
+    /// The blobs that images and pages of packs reference, with their sizes.
     pub(crate) referenced: BTreeMap<Sha256, u64>,
     /// The services and buckets that hold each blob.
     pub(crate) replicas: BTreeMap<Sha256, BTreeSet<String>>,
@@ -128,6 +129,12 @@ impl ReplicaIndex {
                 Status::StagedData(staged) => index.staged.push((image.id, staged.since)),
             }
         }
+        for found in reader.all::<PackPage>() {
+            match readable(found) {
+                Some(page) => index.referenced.extend(page.blobs().map(|blob| (blob.hash, blob.size_bytes))),
+                None => index.complete = false,
+            }
+        }
         for replica in reader.all::<Replica>().filter_map(readable) {
             index.replicas.entry(replica.hash).or_default().insert(replica.holder);
         }
@@ -157,10 +164,10 @@ fn readable<R: Record>(found: Result<(R, store::Revision), store::DecodeError>) 
 }
 
 /// The tables behind [`ReplicaIndex`].
-pub(crate) const TABLES: [&str; 4] = [Image::TABLE, Replica::TABLE, Holder::TABLE, Object::TABLE];
+pub(crate) const TABLES: [&str; 5] = [Image::TABLE, PackPage::TABLE, Replica::TABLE, Holder::TABLE, Object::TABLE];
 
 /// A fingerprint of the records in [`TABLES`]: equal as long as none of them has changed.
-pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 4] {
+pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 5] {
     TABLES.map(|table| {
         let range = KeyRange::prefix(table.as_bytes());
         reader.range(range).fold((0, 0), |(count, newest), (_, entry)| (count + 1, newest.max(entry.modified.as_u64())))

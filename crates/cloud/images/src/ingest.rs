@@ -32,6 +32,7 @@ use blobstore::chunks::Hasher;
 use blobstore::peers::ReplicaRequest;
 use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
+use config::keys;
 use disk_format::{Check, DiskFormat, DiskInfo, FormatError, Step};
 use futures_util::future::{Either, select};
 use futures_util::stream::BoxStream;
@@ -42,7 +43,7 @@ use world::Wall;
 
 use self::measured::UploadDigests;
 use crate::error::ImageError;
-use crate::image::{ContainerFormat, Content, Image, ImageId, Purpose, StagedData, Status, Upload};
+use crate::image::{ContainerFormat, Content, Image, ImageId, Project, Purpose, StagedData, Status, Upload};
 use crate::import::{Outcome, failed};
 use crate::layout::Layout;
 use crate::replica::copy_wait;
@@ -59,9 +60,17 @@ const RELEASE_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// store is unreachable.
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
 /// How long an upload waits for a slot. Clients do not retry.
-const SLOT_WAIT_MAX: Duration = Duration::from_secs(50);
+pub(crate) const SLOT_WAIT_MAX: Duration = Duration::from_secs(50);
 /// The interval between checks that an image still awaits its upload.
 const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// An upload of unknown size is compared with its project's quota at each GiB beyond this.
+const UNMETERED_GIB: u64 = 64;
+/// Larger data gets no chunk hashes, which are held in memory.
+const CHUNKED_BYTES_MAX: u64 = 64 << 30;
+/// Packed data may unpack to this size, or to this multiple of its own, which exceeds the best ratio of gzip. That
+/// bounds the CPU time that a small file can cost.
+const UNPACKED_BYTES: u64 = 64 << 30;
+const UNPACKED_RATIO: u64 = 1100;
 
 /// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +151,7 @@ pub type Body = BoxStream<'static, Result<Bytes, String>>;
 /// An upload's claim on an image.
 pub(crate) struct UploadClaim {
     pub(crate) id: ImageId,
+    owner: Project,
     token: String,
     purpose: Purpose,
     format: DiskFormat,
@@ -165,6 +175,7 @@ impl UploadClaim {
         let (layout, is_retained, new_blobs) = (image.layout.clone(), needed::is_retained(image), OnceLock::new());
         Some(UploadClaim {
             id: image.id,
+            owner: image.owner.clone(),
             token,
             purpose,
             format,
@@ -184,6 +195,9 @@ pub(crate) fn claim_for_upload(image: &Image, upload: &Upload, now: Wall) -> Res
         Status::Saving(_) | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) => {
             return Err(IngestError::NotQueued { status: image.status.name() });
         }
+    }
+    if image.layout.packs.is_some() {
+        return Err(IngestError::NotQueued { status: "a volume backup" });
     }
     if image.container_format.is_none() {
         return Err(IngestError::FormatMissing { what: "container_format" });
@@ -255,10 +269,17 @@ impl Images {
         answer.await.unwrap_or_else(|_| Err(IngestError::Broken { reason: "the upload's task ended".into() }))
     }
 
-    /// Refuses data that is announced to be too large.
-    pub(crate) fn check_size(&self, announced: Option<u64>) -> Result<(), IngestError> {
-        let max_bytes = self.limits.upload_bytes_max;
-        if announced.is_some_and(|bytes| bytes > max_bytes) { Err(IngestError::TooLarge { max_bytes }) } else { Ok(()) }
+    /// Refuses data whose announced size exceeds the limit or the free space.
+    pub fn check_size(&self, announced: Option<u64>) -> Result<(), IngestError> {
+        let (Some(bytes), max_bytes) = (announced, self.bytes_max()) else { return Ok(()) };
+        if bytes > max_bytes {
+            return Err(IngestError::TooLarge { max_bytes });
+        }
+        Ok(self.blobs.check_space(bytes)?)
+    }
+
+    fn bytes_max(&self) -> u64 {
+        self.limits.upload_bytes_max.min(self.context.settings.get(&keys::IMAGE_SIZE_MAX_GIB) << 30)
     }
 
     /// Claims a queued image for one upload, of the announced size if known, and applies `also` to it.
@@ -288,15 +309,13 @@ impl Images {
         announced: Option<u64>,
         body: Body,
     ) -> Result<Image, IngestError> {
-        let within = self.limits.upload_span_max;
         let receiving = async {
             match select(pin!(self.receive(claim, body)), pin!(self.claim_lost(claim))).await {
                 Either::Left((received, _)) => received,
                 Either::Right(((), _)) => Err(IngestError::Gone),
             }
         };
-        let received = self.world.timeout(within, receiving).await;
-        let (received, mut measured) = received.map_err(|_| IngestError::Slow { within })??;
+        let (received, mut measured) = receiving.await?;
         let checked = match announced {
             Some(expected) if expected != received.size_bytes => {
                 Err(IngestError::Length { expected, received: received.size_bytes })
@@ -338,6 +357,7 @@ impl Images {
         let mut receiver = self.blobs.receive(&claim.token).await?;
         let mut measured = Box::new(UploadDigests::new(claim.is_retained.then(Hasher::default)));
         let (idle, hashing) = (self.limits.upload_idle_max, &self.upload_slots.hashing);
+        let (start, max_bytes, mut metered_gib) = (self.world.now(), self.bytes_max(), UNMETERED_GIB);
         loop {
             let next = self.world.timeout(idle, body.next()).await;
             let bytes = match next.map_err(|_| IngestError::Idle { after: idle })? {
@@ -345,8 +365,21 @@ impl Images {
                 None => return Ok((receiver.finish().await?, *measured.flush(hashing).await?)),
             };
             measured = measured.add(&bytes, hashing).await?;
-            if measured.bytes > self.limits.upload_bytes_max {
-                return Err(IngestError::TooLarge { max_bytes: self.limits.upload_bytes_max });
+            let (total, within) = (measured.bytes, self.limits.upload_time(measured.bytes));
+            if total > max_bytes {
+                return Err(IngestError::TooLarge { max_bytes });
+            }
+            if self.world.now().since(start) > within {
+                return Err(IngestError::Slow { within });
+            }
+            if total > CHUNKED_BYTES_MAX {
+                measured.chunks = None;
+            }
+            if total >> 30 >= metered_gib {
+                metered_gib += 1;
+                // An outage of the store must not end a long upload.
+                let checked = self.view.read(|reader| quota::check_upload(reader, &claim.owner, claim.purpose, total));
+                checked.await.unwrap_or(Ok(()))?;
             }
             receiver.write(&bytes).await?;
         }
@@ -364,8 +397,9 @@ impl Images {
             (ContainerFormat::Compressed, None) => return Err(UnpackError::NotPacked.into()),
             (ContainerFormat::Bare | ContainerFormat::Compressed | ContainerFormat::Ova, _) => {}
         }
+        let max_bytes = received.size_bytes.saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES).min(self.bytes_max());
         let unpacked = match packing {
-            Some(_) => Some(self.blobs.unpack(received, self.limits.upload_bytes_max).await??),
+            Some(_) => Some(self.blobs.unpack(received, max_bytes).await??),
             None => None,
         };
         let bytes = unpacked.as_ref().map_or(received.size_bytes, |unpacked| unpacked.size_bytes);
@@ -440,7 +474,7 @@ impl Images {
             };
             // From here on it references only the blobs of its own data.
             let (table, parts) = (arrival.table, arrival.parts.clone());
-            let layout = Layout { is_incremental: image.layout.is_incremental, base: None, table, parts };
+            let layout = Layout { is_incremental: image.layout.is_incremental, base: None, table, parts, packs: None };
             Ok(Image { layout, ..image.ended(status, Outcome::Succeeded, now) })
         };
         let record_replicas = |_: &Reader<'_>, txn: &mut Txn, _: &Image| {
@@ -454,22 +488,26 @@ impl Images {
         self.rewrite_with(&Viewer::CLOUD, claim.id, active, record_replicas).await
     }
 
-    /// Replicates the blob to as many peers as configured, within a timeout.
-    async fn replicate(self: &Arc<Self>, hash: Sha256, size_bytes: u64) {
+    /// The holders that could replicate a local blob, best first, and how many of them should.
+    pub(crate) fn replica_targets(&self, hash: Sha256) -> (Vec<String>, usize) {
         let membership = self.current_membership();
         let mut holders = self.recorded_holders(hash);
         holders.insert(self.context.name.clone());
         let targets = membership.reachable.len() + usize::from(membership.bucket.is_some());
         let needed = membership.copies.min(targets).saturating_sub(1);
-        if needed == 0 {
-            return;
-        }
         // Recorded holders are called too: they only have to confirm.
         let present =
             holders.iter().filter(|peer| **peer != self.context.name && membership.reachable.contains_key(*peer));
         let present = membership.bucket.iter().chain(present).cloned();
-        let order: Vec<String> =
-            present.chain(membership.candidates(hash, &holders).into_iter().map(str::to_owned)).collect();
+        (present.chain(membership.candidates(hash, &holders).into_iter().map(str::to_owned)).collect(), needed)
+    }
+
+    /// Replicates the blob to as many peers as configured, within a timeout.
+    async fn replicate(self: &Arc<Self>, hash: Sha256, size_bytes: u64) {
+        let (order, needed) = self.replica_targets(hash);
+        if needed == 0 {
+            return;
+        }
         let request = ReplicaRequest { hash, size_bytes, from: vec![self.context.name.clone()] };
         let mut created = 0;
         let replicating = async {

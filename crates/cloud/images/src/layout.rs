@@ -10,7 +10,7 @@
 use blobstore::BlobRef;
 use store::{Record, Revision, Txn};
 
-use crate::image::{Image, Status};
+use crate::image::{Image, ImageId, Status};
 
 /// How the data of an image is stored. For most images: in one unshared blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +23,28 @@ pub struct Layout {
     pub table: Option<BlobRef>,
     /// The blobs with its chunks; empty if it is stored in one blob.
     pub parts: Vec<BlobRef>,
+    /// The packs of a streamed backup.
+    pub packs: Option<Box<PackLayout>>,
+}
+
+impl Layout {
+    /// The ids of the pages with the packs of a complete streamed backup.
+    pub fn page_ids(&self) -> &[String] {
+        self.packs.as_ref().map(|packs| packs.pages.as_slice()).unwrap_or_default()
+    }
+}
+
+/// The packs of a streamed backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PackLayout {
+    /// The size of the volume.
+    pub volume_bytes: u64,
+    /// The only node that may store its packs and complete it.
+    pub writer: String,
+    /// The backup whose packs it may reference, until it is complete.
+    pub parent: Option<ImageId>,
+    /// The ids of the pages with all packs that it needs, once it is complete.
+    pub pages: Vec<String>,
 }
 
 /// The data of an earlier backup.
@@ -37,19 +59,25 @@ pub struct BaseData {
 }
 
 impl Image {
-    /// The blobs that this image references.
+    /// The blobs that this record references. `packs::blobs` adds those of its pages.
     pub fn blobs(&self) -> Vec<BlobRef> {
         let Layout { base, table, parts, .. } = &self.layout;
-        let own = self.stored_content().map(|content| BlobRef { hash: content.sha256, size_bytes: content.size_bytes });
+        let own = self.stored_content().filter(|content| !content.is_empty());
+        let own = own.map(|content| BlobRef { hash: content.sha256, size_bytes: content.size_bytes });
         let own = own.map(|content| named(content, table.as_ref(), parts));
         let earlier = base.as_ref().map(|base| named(base.content, base.table.as_ref(), &base.parts));
         own.into_iter().chain(earlier).flatten().collect()
     }
 
+    /// The layout of a streamed backup that is not complete yet.
+    pub(crate) fn pending_packs(&self) -> Option<&PackLayout> {
+        self.layout.packs.as_deref().filter(|_| self.content().is_none())
+    }
+
     /// Lets a backup's image share blobs with the image of an earlier backup. `txn` creates the new record, so it
     /// requires the earlier one to be unchanged.
     pub fn share(&mut self, earlier: &Image, revision: Revision, txn: &mut Txn) {
-        let Status::Active(content) = &earlier.status else { return };
+        let (Status::Active(content), None) = (&earlier.status, &earlier.layout.packs) else { return };
         let content = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
         let Layout { table, parts, .. } = earlier.layout.clone();
         self.layout.base = Some(BaseData { content, table, parts });

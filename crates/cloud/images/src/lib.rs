@@ -16,14 +16,17 @@
 //!   when to act, [`replica`] acts. [`exchange`]: the calls between services, over gRPC.
 //! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `share` stores the new
 //!   chunks, and reassembles the data.
+//! - [`packs`]: streamed backups, whose data nodes store and read as opaque blobs; `pack_page` lists them.
 //! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
 //! - [`verify`]: checksums of stored blobs, and the repair of bad replicas.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
+//! - [`assembled`]: images of whole servers, which an operation completes.
 //! - [`needed`]: images that are retained because other resources still have to read them.
 //!
 //! Deliberately absent: HTTP, nodes, files (`blobstore`) and format checks (`disk-format`).
 //! The code that serves blobs to nodes calls [`Images::open_blob`].
 
+pub mod assembled;
 mod bucket_upload;
 mod buckets;
 mod context;
@@ -39,6 +42,8 @@ pub mod layout;
 pub mod list;
 pub mod metadefs;
 pub mod needed;
+mod pack_page;
+pub mod packs;
 pub mod quota;
 pub mod reconciler;
 mod record;
@@ -87,5 +92,5 @@ pub use web::{Web, WebError};
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: Image, holders::Holder, holders::Replica, holders::Object, Namespace
+    pub TABLES: Image, holders::Holder, holders::Replica, holders::Object, packs::PackPage, Namespace
 }

@@ -1,7 +1,7 @@
 //! Image quotas: per-project limits under Glance's names, stored by the identity service.
 //!
 //! They apply to new requests only, and never remove anything. An upload's size is often unknown until it ends: it then
-//! counts as zero, so one upload may exceed the limit, and the next is rejected.
+//! counts as zero, so one upload of up to 64 GiB may exceed the limit, and the next is rejected.
 
 use auth::ProjectId;
 use identity::image_limits;
@@ -84,11 +84,21 @@ pub(crate) fn charge_data(
     announced: Option<u64>,
 ) -> Result<(), ImageError> {
     charge(reader, txn, owner, Resource::Uploading, 1)?;
+    check_upload(reader, owner, purpose, announced.unwrap_or_default())
+}
+
+/// Fails if an upload of `bytes` would exceed the quota of `owner`.
+pub(crate) fn check_upload(
+    reader: &Reader<'_>,
+    owner: &Project,
+    purpose: Purpose,
+    bytes: u64,
+) -> Result<(), ImageError> {
     let resource = match purpose {
         Purpose::Data | Purpose::Import => Resource::Data,
         Purpose::Staging => Resource::Staged,
     };
-    check(reader, owner, resource, announced.unwrap_or_default() / MIB).map(drop)
+    check(reader, owner, resource, bytes / MIB).map(drop)
 }
 
 /// Fails if `owner` is already over its data quota.

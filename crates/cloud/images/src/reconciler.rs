@@ -1,6 +1,6 @@
 //! The image reconciler: creates missing replicas, drops surplus ones, removes the blobs of deleted images, and
 //! releases images whose upload died with its process or whose staged data has expired. Deletes retained images that
-//! are no longer needed.
+//! are no longer needed, and their pages of packs.
 //!
 //! It is level-triggered: each pass examines all records and all image services, and does this service's part. A pass
 //! runs when one of them has changed or a timer is due.
@@ -17,11 +17,11 @@ use blobstore::Sha256;
 use blobstore::peers::ReplicaRequest;
 use config::keys;
 use futures_util::future::select;
-use store::{Reader, View};
+use store::{Reader, Record, View};
 use world::{Mono, Wall, World};
 
 use crate::error::ImageError;
-use crate::holders::{Object, ObjectState, ReplicaIndex, TABLES, fingerprint};
+use crate::holders::{Object, ObjectState, Replica, ReplicaIndex, TABLES, fingerprint};
 use crate::image::{Image, ImageId, Status, Upload};
 use crate::needed::{has_retained, unneeded};
 use crate::replica::{ReplicaError, unconfirmed};
@@ -34,6 +34,8 @@ use crate::state::{BlobPin, PULLS_MAX};
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Changes within this time are handled in one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
+/// A pass examines every replica record. So that it uses little of a core, the debounce time grows with each thousand.
+const DEBOUNCE_PER_THOUSAND: Duration = Duration::from_millis(50);
 /// How long staged data waits to be imported. Then its blob is removed, as if it had never been sent.
 const STAGED_SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -71,13 +73,14 @@ pub(crate) async fn run(images: Weak<Images>) {
                 let _changed = changed.await;
             }
         }
-        world.sleep(DEBOUNCE).await;
+        let thousands = view.peek(|reader| reader.count(Replica::all())) / 1000;
+        world.sleep(DEBOUNCE + DEBOUNCE_PER_THOUSAND * u32::try_from(thousands).unwrap_or(u32::MAX)).await;
     }
 }
 
 /// A fingerprint of a pass's inputs: equal as long as no relevant record has changed and all retained images are still
 /// needed.
-type Fingerprint = ([(usize, u64); 4], usize, bool);
+type Fingerprint = ([(usize, u64); 5], usize, bool);
 
 fn input_fingerprint(reader: &Reader<'_>) -> Fingerprint {
     (fingerprint(reader), unneeded(reader).len(), reader.has_unreadable())
@@ -129,6 +132,7 @@ impl Images {
         }
         let Ok(stale) = self.release_stale(&index).await else { return again };
         let Ok(()) = self.drop_unneeded().await else { return again };
+        let Ok(()) = self.collect_pages().await else { return again };
         self.state.awaiting.lock().retain(|hash, _| !index.referenced.contains_key(hash));
         if index.complete {
             let unnamed = index.held_by(&self.context.name).filter(|hash| !index.referenced.contains_key(hash));

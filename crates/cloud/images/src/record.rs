@@ -3,6 +3,7 @@
 mod import;
 mod layout;
 mod metadef;
+mod pack_page;
 
 use std::collections::BTreeSet;
 

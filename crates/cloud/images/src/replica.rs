@@ -13,16 +13,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blobstore::Sha256;
 use blobstore::blobs::{Blob, BlobError, ReceivedBlob};
 use blobstore::peers::ReplicaRequest;
 use blobstore::relay::relay;
+use blobstore::{BlobRef, Sha256};
 use futures_util::StreamExt;
 use store::{DecideError, Key, ReadError, Reader, Record, Revision};
 
 use crate::error::ImageError;
 use crate::holders::{Object, Replica, ReplicaIndex};
 use crate::image::Image;
+use crate::pack_page::{self, PackPage};
 use crate::replication::is_bucket;
 use crate::service::{BY_BLOB, Images};
 use crate::state::BlobPin;
@@ -269,11 +270,7 @@ impl Images {
     }
 
     fn recorded_size(&self, hash: Sha256) -> Option<u64> {
-        let term = hash.to_string();
-        self.view.peek(|reader| {
-            let mut named = reader.by::<Image>(BY_BLOB, &term).filter_map(Result::ok);
-            named.find_map(|(image, _)| image.blobs().iter().find(|blob| blob.hash == hash).map(|blob| blob.size_bytes))
-        })
+        self.view.peek(|reader| find_blob(reader, hash)).map(|blob| blob.size_bytes)
     }
 
     /// Commits this service's replica of a blob that is in place. The caller holds the blob lock.
@@ -372,6 +369,22 @@ impl Images {
 /// Whether an image references a blob, or an unreadable record might.
 pub(crate) fn may_be_named(reader: &Reader<'_>, hash: Sha256) -> bool {
     reader.has_unreadable() || reader.keys_by(BY_BLOB, &hash.to_string()).next().is_some()
+}
+
+/// The blob `hash`, if an image or a page of packs references it.
+pub(crate) fn find_blob(reader: &Reader<'_>, hash: Sha256) -> Option<BlobRef> {
+    reader.keys_by(BY_BLOB, &hash.to_string()).find_map(|key| {
+        let (entry, is_wanted) = (reader.entry(key)?, |blob: &BlobRef| blob.hash == hash);
+        match pack_page::id_in(key) {
+            Some(_) => PackPage::decode_entry(entry).ok()?.0.blobs().find(is_wanted),
+            None => Image::decode_entry(entry).ok()?.0.blobs().into_iter().find(is_wanted),
+        }
+    })
+}
+
+/// Whether a service or a bucket has a recorded replica of a blob.
+pub(crate) fn has_holder(reader: &Reader<'_>, hash: Sha256) -> bool {
+    reader.range(Replica::of(hash)).next().is_some() || !Object::buckets(reader, hash).is_empty()
 }
 
 /// All recorded holders of a blob: services and buckets.

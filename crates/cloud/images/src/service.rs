@@ -21,13 +21,14 @@ use crate::error::{ImageError, UpdateError};
 use crate::image::{Image, ImageId, Project, Status, Visibility};
 use crate::import_queue::ImportQueue;
 use crate::layout::Layout;
+use crate::pack_page::{BY_PAGE, BY_WRITER, PackPage};
 use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
 use crate::upload_slots::UploadSlots;
 use crate::usage::{self, Usages};
 use crate::{list, needed, quota, record, tasks, tombstone};
 
-/// The index from a blob's hash to the images that reference it.
+/// The index from a blob's hash to the images and the pages of packs that reference it.
 pub(crate) const BY_BLOB: &str = "image-by-blob";
 /// The index from the hash of chunked data to its images.
 pub(crate) const IN_CHUNKS: &str = "image in pieces";
@@ -41,32 +42,46 @@ pub fn indexes() -> Vec<Index> {
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
         tombstone::index(),
+        Index::of::<PackPage>(BY_BLOB, |page, terms| terms.extend(page.blobs().map(|blob| blob.hash))),
+        Index::of::<Image>(BY_PAGE, |image, terms| terms.extend(image.layout.page_ids())),
+        Index::of::<Image>(BY_WRITER, |image, terms| terms.extend(image.pending_packs().map(|it| &it.writer))),
+        Index::of::<Image>(needed::NEEDED, |image, terms| terms.extend(image.pending_packs().and_then(|it| it.parent))),
     ]
 }
 
 /// The limits of one image service.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of one image.
+    /// Bytes of one image; `image.size_max_gib` may lower it.
     pub upload_bytes_max: u64,
     /// The maximum number of concurrent uploads; each needs about 2 MiB of memory. One project gets a quarter.
     pub uploads_max: usize,
     /// How long an upload may pause.
     pub upload_idle_max: Duration,
-    /// The time limit of an upload, so that a trickling client cannot block others.
+    /// The time limit of an upload, so that a trickling client cannot block others. Each MiB adds a second.
     pub upload_span_max: Duration,
+}
+
+impl Limits {
+    /// The time within which this many bytes of an upload must have arrived.
+    pub(crate) fn upload_time(&self, bytes: u64) -> Duration {
+        self.upload_span_max + Duration::from_secs(bytes >> 20)
+    }
 }
 
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            upload_bytes_max: 64 << 30,
+            upload_bytes_max: 64 << 40,
             uploads_max: 64,
             upload_idle_max: Duration::from_secs(60),
             upload_span_max: Duration::from_secs(4 * 3600),
         }
     }
 }
+
+/// Adds the deletion of an image's parts in other tables to the transaction that deletes it.
+pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image) -> Result<(), ImageError>;
 
 /// The image service.
 #[derive(Clone)]
@@ -78,6 +93,8 @@ pub struct Images {
     /// Identifies this run of the process in the uploads that it receives.
     pub(crate) run: String,
     pub(crate) upload_slots: Arc<UploadSlots>,
+    /// Slots for the packs of backups, which must not delay tenants' uploads.
+    pub(crate) pack_slots: Arc<UploadSlots>,
     /// This service's identity and peers.
     pub(crate) context: ServiceContext,
     /// The revision at which this process registered its name.
@@ -199,16 +216,32 @@ impl Images {
     /// Deletes an image, and then its blobs that no other image references. A running upload fails. Its id cannot be
     /// reused.
     pub async fn delete(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.remove(viewer, id, true).await
+        self.delete_with(viewer, id, |_, _, _| Ok(())).await
+    }
+
+    /// The same; `also` may add to the transaction or reject the deletion.
+    pub async fn delete_with(
+        self: &Arc<Self>,
+        viewer: &Viewer,
+        id: ImageId,
+        also: DeletionHook,
+    ) -> Result<(), ImageError> {
+        self.remove(viewer, id, true, also).await
     }
 
     /// Deletes an image that was created for a request that was then rejected. A retry of that request uses the same
     /// id.
     pub async fn withdraw(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.remove(viewer, id, false).await
+        self.remove(viewer, id, false, |_, _, _| Ok(())).await
     }
 
-    async fn remove(self: &Arc<Self>, viewer: &Viewer, id: ImageId, retires_id: bool) -> Result<(), ImageError> {
+    async fn remove(
+        self: &Arc<Self>,
+        viewer: &Viewer,
+        id: ImageId,
+        retires_id: bool,
+        also: DeletionHook,
+    ) -> Result<(), ImageError> {
         let deleted = self.view.decide(|reader, txn| {
             let (image, revision) = visible(reader, viewer, id)?;
             viewer.may_change(&image)?;
@@ -216,6 +249,7 @@ impl Images {
                 return Err(ImageError::Protected);
             }
             needed::release(reader, &image, txn)?;
+            also(reader, txn, &image)?;
             txn.remove(image.key(), revision);
             // No tenant has seen the id of a backup's data as an image id.
             if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {

@@ -105,6 +105,7 @@ impl Images {
             context,
             registration,
             upload_slots: Arc::new(crate::upload_slots::UploadSlots::new(limits.uploads_max)),
+            pack_slots: Arc::new(crate::upload_slots::UploadSlots::new(crate::packs::UPLOADS_MAX)),
             blob_lock: Arc::default(),
             state: Arc::default(),
             imports: Arc::default(),

@@ -17,11 +17,11 @@ use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use store::{Reader, Record};
+use store::Reader;
 
 use crate::holders::Object;
 use crate::image::Image;
-use crate::replica::{ReplicaError, holders_of, unconfirmed};
+use crate::replica::{ReplicaError, find_blob, has_holder, holders_of, unconfirmed};
 use crate::replication::is_bucket;
 use crate::service::{BY_BLOB, Images};
 use crate::state::BlobPin;
@@ -49,16 +49,13 @@ pub(crate) fn time_for(blob: BlobRef, bytes_per_second: u64) -> Duration {
 
 /// Whether a blob of `image` has no recorded replica.
 pub fn is_lost(reader: &Reader<'_>, image: &Image) -> bool {
-    image.blobs().iter().any(|blob| holders_of(reader, blob.hash).is_empty())
+    crate::pack_page::blobs(reader, image).iter().any(|blob| !has_holder(reader, blob.hash))
 }
 
 /// The first blob after `last`, in the order of hashes, that an image needs.
 pub fn next_blob(reader: &Reader<'_>, last: Option<Sha256>) -> Option<BlobRef> {
     let last = last.map(|hash| hash.to_string());
-    reader.terms_under(BY_BLOB, "", (last.as_deref(), None)).find_map(|(hash, key)| {
-        let (image, _) = Image::decode_entry(reader.entry(key)?).ok()?;
-        image.blobs().into_iter().find(|blob| blob.hash.to_string() == hash)
-    })
+    reader.terms_under(BY_BLOB, "", (last.as_deref(), None)).find_map(|(hash, _)| find_blob(reader, hash.parse().ok()?))
 }
 
 impl Images {

@@ -14,6 +14,7 @@ use prost::Message;
 use proto::compute::state::v1::{self as stored, ServerOperation};
 use proto::image::v1 as wire;
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
+use proto::image::v1::packs_service_server::{PacksService, PacksServiceServer};
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, View};
 use tonic::{Request, Response, Status, Streaming};
@@ -33,6 +34,11 @@ struct Service {
 /// The service over `images`; `view` is used to authorize downloads and uploads.
 pub fn service(images: &Arc<Images>, view: &Arc<View>) -> BlobsServiceServer<impl BlobsService + use<>> {
     BlobsServiceServer::new(Service { images: Arc::clone(images), view: Arc::clone(view) })
+}
+
+/// The service for the packs of backups. A node may read those of a backup whose manifest it may download.
+pub fn pack_service(images: &Arc<Images>) -> PacksServiceServer<impl PacksService + use<>> {
+    images::packs::rpc::service(images, needs_content)
 }
 
 #[async_trait::async_trait]
@@ -76,6 +82,8 @@ impl BlobsService for Service {
             // A retry after a lost response: the image has its content.
             return Ok(Response::new(wire::UploadResponse { sha256: content.sha256.to_string() }));
         }
+        let fits = self.images.check_size(Some(first.size_bytes));
+        fits.map_err(|error| Status::from(upload_error(error)))?;
         let rest = futures_util::stream::unfold(chunks, |mut chunks| async move {
             match chunks.message().await {
                 Ok(Some(chunk)) => Some((Ok::<Bytes, Status>(chunk.data), chunks)),
@@ -93,20 +101,25 @@ impl BlobsService for Service {
     }
 }
 
-/// Whether `node` may download the content with this hash: a server that uses it is placed or being built there, or a
-/// volume is being populated from it there.
+/// Whether `node` may download the content with this hash.
 fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
+    needs_content(reader, node, &|content| content == sha256)
+}
+
+/// Whether `node` needs content whose hash `is_wanted`: a server that uses it is placed or being built there, or a
+/// volume is being populated from it there.
+fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bool) -> bool {
     let placed = reader.by::<Server>(BY_NODE, node).filter_map(Result::ok);
     if placed
         .into_iter()
-        .any(|(server, _)| [Some(server.content), server.rescue].iter().flatten().any(|it| it.sha256 == sha256))
+        .any(|(server, _)| [Some(server.content), server.rescue].iter().flatten().any(|it| is_wanted(&it.sha256)))
     {
         return true;
     }
     // Scan the operations, which are few; there may be many unplaced servers and volumes.
     let operations = reader.all::<Operation>().filter_map(Result::ok);
     operations.into_iter().any(|(operation, _)| {
-        let starts = |volume: &VolumeRecord| volume.image.as_ref().is_some_and(|image| image.sha256 == sha256);
+        let starts = |volume: &VolumeRecord| volume.image.as_ref().is_some_and(|image| is_wanted(&image.sha256));
         let starts_here = |volume: &VolumeRecord| volume.node.as_deref() == Some(node) && starts(volume);
         let volume = |id: &str| reader.get::<VolumeRecord>(&id).ok().flatten().map(|(volume, _)| volume);
         if operation.kind == VOLUME_ATTACH {
@@ -116,7 +129,7 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
             return volume(&operation.subject).is_some_and(|volume| starts(&volume))
                 && exporter(reader, &operation).as_deref() == Some(node);
         }
-        let has_hash = |content: Option<stored::Content>| content.is_some_and(|content| content.sha256 == sha256);
+        let has_hash = |content: Option<stored::Content>| content.is_some_and(|content| is_wanted(&content.sha256));
         if operation.kind == CHANGE {
             let server = reader.get::<Server>(&operation.subject).ok().flatten().and_then(|(server, _)| server.node);
             return server.as_deref() == Some(node)
@@ -137,7 +150,7 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
         }
         let server = reader.get::<Server>(&operation.subject).ok().flatten().map(|(server, _)| server);
         server.is_some_and(|server| {
-            server.content.sha256 == sha256 && location::node_of(reader, &server).as_deref() == Some(node)
+            is_wanted(&server.content.sha256) && location::node_of(reader, &server).as_deref() == Some(node)
         })
     })
 }
@@ -170,6 +183,10 @@ fn may_upload(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
         let (awaiting, data_node) = match operation.kind.as_str() {
             SNAPSHOT | SHELVE => (
                 ServerOperation::decode(operation.input.clone()).map(|input| input.image),
+                root_disk_node(reader, &operation.subject),
+            ),
+            crate::operation::BACKUP => (
+                Ok(state::<stored::ServerImageState>(reader, &operation).unwrap_or_default().root_image),
                 root_disk_node(reader, &operation.subject),
             ),
             VOLUME_UPLOAD => {
@@ -238,11 +255,6 @@ mod tests {
     use super::*;
     use crate::ServerId;
     use dispatch::VERSION;
-
-    #[test]
-    fn nodes_and_image_services_have_the_same_size_limit() {
-        assert_eq!(images::Limits::default().upload_bytes_max, node_spec::EXPORT_BYTES_MAX);
-    }
 
     #[test]
     fn node_may_fetch_only_images_of_its_servers() {

@@ -29,7 +29,11 @@ pub(crate) fn write(headers: &mut HeaderMap, cx: &Cx) {
     let mut values = Vec::with_capacity(VALUES_BYTES);
     let micros = u64::try_from(cx.left().as_micros()).unwrap_or(u64::MAX).max(1);
     // gRPC allows eight digits; larger values need a coarser unit.
-    let (number, unit) = if micros < 100_000_000 { (micros, 'u') } else { ((micros / 1000).min(99_999_999), 'm') };
+    let (number, unit) = match micros {
+        0..100_000_000 => (micros, 'u'),
+        100_000_000..100_000_000_000 => (micros / 1000, 'm'),
+        _ => ((micros / 1_000_000).min(99_999_999), 'S'),
+    };
     let _infallible = write!(values, "{number}{unit}");
     let timeout = 0..values.len();
     values.extend_from_slice(b"00-");

@@ -1,14 +1,18 @@
 //! Transfer of image content between this node and the image service.
 
+mod packs;
+
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::ImageId;
-use driver::{DriverError, ImageRef, ImageSource};
+use driver::{DriverError, ImageRef, ImageSource, PackStore};
+use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use names::Directory;
 use pki::Role;
@@ -18,11 +22,16 @@ use rpc::{Channel, Peers, Target, Verdict};
 use telemetry::{Cx, Ring};
 use throttle::{BudgetSettings, RetryBudget};
 use tokio::sync::oneshot;
+use world::World;
 
 use crate::files::{Chunks, Files};
 
-/// The timeout of a transfer, after which it is retried.
-const TRANSFER_MAX: Duration = Duration::from_secs(3600);
+/// A transfer without progress for this long is abandoned, and retried.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// The slowest rate at which an image service checks and replicates an upload before it responds.
+const COMMIT_BYTES_PER_SECOND: u64 = 8 << 20;
+/// The deadline that every call needs. It is longer than any transfer that makes progress.
+const TRANSFER_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The budget for repeating a failed transfer with another image service.
 const RETRIES: BudgetSettings = BudgetSettings { burst: 20, per_second: 2, ..BudgetSettings::DEFAULT };
 
@@ -107,9 +116,16 @@ impl Blobs {
     async fn upload_to(&self, target: &Target, cx: &Cx, image: ImageId, path: &Path) -> Result<(), DriverError> {
         let chunks = self.files.read(path).map_err(|error| unreadable(&error))?;
         let (broken, breakage) = oneshot::channel();
-        let first = UploadRequest { image: Bytes::copy_from_slice(image.as_uuid().as_bytes()), data: Bytes::new() };
-        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk);
-        let requests = futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest);
+        let size_bytes = self.files.size(path).map_err(|error| unreadable(&error))?;
+        let image = Bytes::copy_from_slice(image.as_uuid().as_bytes());
+        let first = UploadRequest { image, data: Bytes::new(), size_bytes };
+        let sent = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&sent);
+        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk).map(move |request| {
+            counter.fetch_add(request.data.len() as u64, Ordering::Relaxed);
+            request
+        });
+        let requests = futures_util::stream::iter([first]).chain(rest);
         let mut client = self.client(target, cx);
         let call = pin!(client.upload(requests));
         let breakage = pin!(async {
@@ -119,12 +135,30 @@ impl Blobs {
                 Err(_) => std::future::pending().await,
             }
         });
-        match select(call, breakage).await {
+        let stall = pin!(upload_stall(self.ring.world(), &sent, size_bytes));
+        match select(call, select(breakage, stall)).await {
             Either::Left((Ok(_), _)) => Ok(()),
             Either::Left((Err(status), _)) => Err(refusal("the image service did not accept the snapshot", status)),
-            Either::Right((error, _)) => Err(unreadable(&error)),
+            Either::Right((Either::Left((error, _)), _)) => Err(unreadable(&error)),
+            Either::Right((Either::Right(_), _)) => Err(stalled("the upload of the snapshot")),
         }
     }
+}
+
+/// Returns when `sent` has stopped growing, or the response to a complete upload is overdue.
+async fn upload_stall(world: &World, sent: &AtomicU64, size_bytes: u64) {
+    loop {
+        let before = sent.load(Ordering::Relaxed);
+        let commit_seconds = if before >= size_bytes { size_bytes / COMMIT_BYTES_PER_SECOND } else { 0 };
+        world.sleep(STALL_TIMEOUT + Duration::from_secs(commit_seconds)).await;
+        if sent.load(Ordering::Relaxed) == before {
+            return;
+        }
+    }
+}
+
+fn stalled(transfer: &str) -> DriverError {
+    DriverError::Failed(format!("{transfer} made no progress for {} seconds", STALL_TIMEOUT.as_secs()))
 }
 
 type UploadState = (Chunks, Option<oneshot::Sender<std::io::Error>>);
@@ -133,7 +167,7 @@ type UploadState = (Chunks, Option<oneshot::Sender<std::io::Error>>);
 async fn next_chunk((mut chunks, broken): UploadState) -> Option<(UploadRequest, UploadState)> {
     match chunks.recv().await {
         None => None,
-        Some(Ok(data)) => Some((UploadRequest { image: Bytes::new(), data }, (chunks, broken))),
+        Some(Ok(data)) => Some((UploadRequest { data, ..UploadRequest::default() }, (chunks, broken))),
         Some(Err(error)) => {
             if let Some(broken) = broken {
                 let _call_ended = broken.send(error);
@@ -158,6 +192,10 @@ fn refusal(context: &str, status: tonic::Status) -> DriverError {
 
 #[async_trait]
 impl ImageSource for TracedBlobs<'_> {
+    fn packs(&self) -> Result<&dyn PackStore, DriverError> {
+        Ok(self)
+    }
+
     async fn fetch(&self, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
         let (cx, mut span) = self.cx.span("agent.fetch");
         let mut last = DriverError::Failed("no image service is known to this node".into());
@@ -177,10 +215,14 @@ impl TracedBlobs<'_> {
     async fn fetch_from(&self, target: &Target, cx: &Cx, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
         let lost = |status| refusal(&format!("image {} could not be fetched", image.sha256), status);
         let request = FetchRequest { sha256: image.sha256.clone() };
-        let mut stream = self.blobs.client(target, cx).fetch(request).await.map_err(lost)?.into_inner();
+        let (world, silent) =
+            (self.blobs.ring.world(), |_| stalled(&format!("the download of image {}", image.sha256)));
+        let mut client = self.blobs.client(target, cx);
+        let opened = world.timeout(STALL_TIMEOUT, client.fetch(request)).await.map_err(silent)?;
+        let mut stream = opened.map_err(lost)?.into_inner();
         let (chunks, written) = self.blobs.files.write(into).map_err(|error| unwritable(&error))?;
         let mut bytes = 0;
-        while let Some(chunk) = stream.message().await.map_err(lost)? {
+        while let Some(chunk) = world.timeout(STALL_TIMEOUT, stream.message()).await.map_err(silent)?.map_err(lost)? {
             bytes += chunk.data.len() as u64;
             if bytes > image.size_bytes || chunks.send(chunk.data).await.is_err() {
                 break;
@@ -204,5 +246,23 @@ fn unwritable(error: &std::io::Error) -> DriverError {
         DriverError::Refused("no space left on the node's disk for the image".into())
     } else {
         DriverError::Failed(format!("the image cache cannot be written: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_upload_is_abandoned_only_when_it_stalls() {
+        world_sim::run(async {
+            let (world, sent) = (world_sim::world(), AtomicU64::new(0));
+            let mut stall = pin!(upload_stall(&world, &sent, 1 << 40));
+            for _ in 0..100 {
+                sent.fetch_add(1, Ordering::Relaxed);
+                assert!(world.timeout(STALL_TIMEOUT / 2, stall.as_mut()).await.is_err());
+            }
+            assert!(world.timeout(STALL_TIMEOUT * 3, stall).await.is_ok());
+        });
     }
 }

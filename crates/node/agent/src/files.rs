@@ -27,6 +27,9 @@ pub trait Files: Send + Sync {
     /// Creates the directory, unless it exists.
     fn create_dir(&self, dir: &Path) -> std::io::Result<()>;
 
+    /// The size of the file at `path`.
+    fn size(&self, path: &Path) -> std::io::Result<u64>;
+
     /// Reads the file at `path`.
     fn read(&self, path: &Path) -> std::io::Result<Chunks>;
 
@@ -51,6 +54,10 @@ impl Files for OnDisk {
 
     fn create_dir(&self, dir: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(dir)
+    }
+
+    fn size(&self, path: &Path) -> std::io::Result<u64> {
+        Ok(std::fs::metadata(path)?.len())
     }
 
     fn read(&self, path: &Path) -> std::io::Result<Chunks> {

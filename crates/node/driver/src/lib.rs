@@ -8,6 +8,9 @@
 
 mod calls;
 mod diagnostics;
+mod extents;
+mod packs;
+mod quiesce;
 pub mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,21 +21,28 @@ use tokio::sync::mpsc;
 
 pub use calls::{Driver, Hypervisor, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
+pub use extents::Extents;
+pub use node_spec::QuiesceId;
+pub use node_spec::backup::{BackupJob, CaptureId, PackHash};
 pub use node_spec::connection;
 pub use node_spec::health::IO_FALLBACKS;
+pub use node_spec::local_disk;
 pub use node_spec::numa;
 pub use node_spec::pci;
+pub use node_spec::pool;
 pub use node_spec::security::{self, FirmwareState, Security};
 pub use node_spec::{
-    Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption,
-    Exporter, FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat,
-    ImageId, ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet,
-    MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic,
-    ObservedState, OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol,
-    Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet,
-    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model,
-    hardware, network, port, router, underlay,
+    Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, Encryption, Exporter,
+    FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,
+    ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet, MigrationControl,
+    MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic, ObservedState,
+    OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol, Reconfigure,
+    Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet, Underlay,
+    VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model, hardware,
+    network, port, router, underlay,
 };
+pub use packs::{Pack, PackPart, PackStore, StoredPacks};
+pub use quiesce::{Freeze, Quiesce};
 
 /// Why a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +70,11 @@ pub enum DriverError {
 pub trait ImageSource: Send + Sync {
     /// Writes the whole image with this hash to `into`, replacing any existing file. The caller verifies the hash.
     async fn fetch(&self, image: &ImageRef, into: &std::path::Path) -> Result<(), DriverError>;
+
+    /// The storage of streamed backups.
+    fn packs(&self) -> Result<&dyn PackStore, DriverError> {
+        Err(DriverError::Refused("this source of images has no backups".into()))
+    }
 }
 
 /// The outcome of storing data that a guest has posted.

@@ -6,8 +6,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use driver::{EXPORT_BYTES_MAX, ImageFormat};
-use qemu::{Context, Result, failed, refused};
+use qemu::{Result, failed, refused};
 use serde::Deserialize;
 
 use crate::images::FREE_BYTES_MIN;
@@ -65,16 +64,8 @@ impl NodeStorage {
         ))
     }
 
-    /// Reserves the space for an export in `copies` files, or refuses one that no image service would accept.
-    pub fn reserve_export(&self, extent: Extent, (format, copies): (ImageFormat, u64)) -> Result<Reservation<'_>> {
-        match format {
-            ImageFormat::Raw | ImageFormat::Iso => check_size(extent.virtual_bytes)?,
-            ImageFormat::Qcow2 | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
-                check_size(extent.used_bytes)?
-            }
-            // Compressed: its size is known only afterwards.
-            ImageFormat::Vmdk => {}
-        }
+    /// Reserves the space for an export in `copies` files, or refuses.
+    pub fn reserve_export(&self, extent: Extent, copies: u64) -> Result<Reservation<'_>> {
         self.reserve("the export", extent.used_bytes.saturating_mul(copies))
     }
 }
@@ -88,21 +79,4 @@ impl QemuImg {
             serde_json::from_str(&text).map_err(|error| failed!("qemu-img measure: {error}"))?;
         Ok(Extent { used_bytes: measured.required, virtual_bytes: self.virtual_bytes(disk).await? })
     }
-}
-
-/// Refuses an exported file that is too large to be uploaded.
-pub fn check_exported(file: &Path) -> Result<()> {
-    check_size(std::fs::metadata(file).context("cannot read the exported disk")?.len())
-}
-
-fn check_size(bytes: u64) -> Result<()> {
-    if bytes <= EXPORT_BYTES_MAX {
-        return Ok(());
-    }
-    Err(refused!(
-        "the disk has {} GiB of data, and a backup, an image or a shelved server can have {} GiB: free and trim space in the \
-         guest, or use a volume snapshot",
-        bytes.div_ceil(1 << 30),
-        EXPORT_BYTES_MAX >> 30
-    ))
 }

@@ -2,7 +2,7 @@
 
 use blobstore::BlobRef;
 
-use crate::layout::{BaseData, Layout};
+use crate::layout::{BaseData, Layout, PackLayout};
 use proto::image::state::v1 as stored;
 
 /// `None` for the default layout, which earlier releases also use.
@@ -16,6 +16,12 @@ pub(super) fn layout_to(layout: &Layout) -> Option<stored::Layout> {
         }),
         table: layout.table.as_ref().map(BlobRef::to_stored),
         parts: layout.parts.iter().map(BlobRef::to_stored).collect(),
+        packs: layout.packs.as_ref().map(|packs| stored::PackLayout {
+            volume_bytes: packs.volume_bytes,
+            writer: packs.writer.clone(),
+            parent: packs.parent.map(|parent| parent.to_string()).unwrap_or_default(),
+            pages: packs.pages.clone(),
+        }),
     };
     (stored != stored::Layout::default()).then_some(stored)
 }
@@ -35,5 +41,13 @@ pub(super) fn layout_from(layout: stored::Layout) -> Result<Layout, String> {
         base: layout.base.map(earlier).transpose()?,
         table: layout.table.map(BlobRef::from_stored).transpose()?,
         parts: all(layout.parts)?,
+        packs: layout.packs.map(packs_from).transpose()?,
     })
+}
+
+fn packs_from(packs: stored::PackLayout) -> Result<Box<PackLayout>, String> {
+    let stored::PackLayout { volume_bytes, writer, parent, pages } = packs;
+    let parent = (!parent.is_empty()).then(|| parent.parse()).transpose();
+    let parent = parent.map_err(|error: world::ids::BadId| error.to_string())?;
+    Ok(Box::new(PackLayout { volume_bytes, writer, parent, pages }))
 }

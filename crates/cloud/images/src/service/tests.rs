@@ -3,6 +3,7 @@
 mod backups;
 mod buckets;
 mod imports;
+mod packs;
 mod several;
 mod verify;
 
@@ -172,6 +173,20 @@ async fn rejected_upload_leaves_queued_image_and_no_file() {
     assert!(home.files("blobs").is_empty());
     until("the removal of leftovers", || home.files("incoming").is_empty()).await;
     upload(&images, id, b"at last").await.unwrap();
+}
+
+#[tokio::test]
+async fn announced_size_is_limited_by_space_and_setting() {
+    let hub = several::Hub::new();
+    let images = hub.start("a").await;
+    let id = queued(&images).await.id;
+    let announce = async |bytes: u64| {
+        images.ingest(&owner(), id, Some(bytes), stream::pending::<Result<Bytes, String>>()).await.unwrap_err()
+    };
+    assert!(matches!(announce(64 << 40).await, IngestError::Blob(BlobError::Full)));
+    hub.configure(&[("image.size_max_gib", "2")]);
+    assert!(matches!(announce(3 << 30).await, IngestError::TooLarge { max_bytes } if max_bytes == 2 << 30));
+    assert_eq!(images.get(&owner(), id).await.unwrap().status, Status::Queued);
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{GuestId, GuestSpec, Power, Run, Volume};
-use node_storage::check_exported;
 use qemu::files::ids_in;
 use qemu::{Context, Phase, Result, Running, failed, io_error, process, refused};
 
@@ -114,7 +113,8 @@ impl Guests {
             lock,
             time_limit: None,
         };
-        let process = start.start()?;
+        let is_on_nfs = spec.volumes.iter().any(Volume::is_on_nfs);
+        let process = if is_on_nfs { node_storage::blocking::call(|| start.start()) } else { start.start() }?;
         let running = self.track(spec.id, dir, process, run, Phase::Starting)?;
         running.wait_until_up().await?;
         let released = self.finish_start(spec, &running).await;
@@ -155,6 +155,8 @@ impl Guests {
 
     pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<()> {
         if let Some(running) = self.find_running(guest).await? {
+            // A frozen guest cannot shut down. One that cannot be released is stopped anyway.
+            let _unquiesced = if graceful.is_some() { self.quiesces.exclude(guest, &running).await.ok() } else { None };
             running.stop(graceful).await?;
         }
         tpm::end_if_orphaned(&self.world, &self.layout.guest(guest)).await?;
@@ -162,13 +164,16 @@ impl Guests {
     }
 
     pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<()> {
-        self.find_running(guest).await?.ok_or_else(|| failed!("the guest does not run"))?.pause(paused).await
+        let running = self.find_running(guest).await?.ok_or_else(|| failed!("the guest does not run"))?;
+        let _unquiesced = self.quiesces.exclude(guest, &running).await?;
+        running.pause(paused).await
     }
 
     pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         self.stop(guest, None).await?;
         self.reserve_devices(guest, &driver::Assignment::default()).await?;
         self.outgoing.forget(guest);
+        self.quiesces.forget(guest);
         self.firmware.forget_key(guest);
         let dir = self.layout.guest(guest);
         for volume in HardwareRecord::volumes_in(&dir)? {
@@ -191,7 +196,7 @@ impl Guests {
             return Err(failed!("the guest has no disk on this node"));
         }
         let extent = self.storage.img.extent(&disk).await?;
-        let _space = self.storage.reserve_export(extent, (driver::ImageFormat::Qcow2, 1))?;
+        let _space = self.storage.reserve_export(extent, 1)?;
         match self.find_running(guest).await? {
             Some(running) => {
                 self.storage.img.create_empty(into, extent.virtual_bytes).await?;
@@ -199,7 +204,7 @@ impl Guests {
             }
             None => self.storage.img.flatten(&disk, into).await?,
         }
-        check_exported(into)
+        Ok(())
     }
 
     /// Removes the guests of interrupted self-checks, and the KVM test guests of an earlier release.

@@ -190,7 +190,7 @@ async fn volume_copies_are_complete_and_independent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn export_above_the_size_limit_is_refused_at_once() {
+async fn large_sparse_volume_is_exported() {
     let dir = tempfile::tempdir().unwrap();
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
     let source = File(tiny());
@@ -200,6 +200,6 @@ async fn export_above_the_size_limit_is_refused_at_once() {
     driver.ensure_attached(&spec, &volume, &source).await.unwrap();
     driver.export_volume(None, &volume.location(), driver::ImageFormat::Qcow2, &into).await.unwrap();
     std::fs::remove_file(&into).unwrap();
-    refused(driver.export_volume(None, &volume.location(), driver::ImageFormat::Raw, &into).await, "70 GiB of data");
-    assert!(!into.exists());
+    driver.export_volume(None, &volume.location(), driver::ImageFormat::Raw, &into).await.unwrap();
+    assert_eq!(std::fs::metadata(&into).unwrap().len(), 70 << 30);
 }

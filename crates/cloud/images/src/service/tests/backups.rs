@@ -12,7 +12,7 @@ use crate::{BlobRef, Layout, Sha256, needed};
 use super::*;
 
 /// Records that need images, as those of backups do. The rest of a key is the image's id.
-const BACKUPS: &str = "backup/";
+pub(super) const BACKUPS: &str = "backup/";
 const CHUNK: usize = CHUNK_BYTES as usize;
 
 /// The indexes of a cell with backups.
@@ -57,7 +57,7 @@ async fn back_up(images: &Arc<Images>, base: Option<&Image>, bytes: &[u8]) -> Im
 }
 
 /// Deletes a backup, and waits until the reconciler has deleted its image.
-async fn delete(images: &Images, backup: &Image) {
+pub(super) async fn delete(images: &Images, backup: &Image) {
     let key = Key::from(format!("{BACKUPS}{}", backup.id));
     let deleted = images.view.decide(|reader, txn| {
         txn.remove(key.clone(), reader.entry(&key).unwrap().modified);
