@@ -14,7 +14,7 @@ const RECIPE: Recipe = Recipe {
     name: "on-hardware",
     release: "trixie",
     installed: "linux-image-amd64,iproute2,nftables,conntrack,wireguard-tools,procps,openssh-client,pciutils,\
-                qemu-system-x86,qemu-utils,ovmf,swtpm,busybox-static",
+                qemu-system-x86,qemu-utils,ovmf,swtpm,busybox-static,nfs-kernel-server",
     disk_size: "20G",
     script: "export PATH=/usr/sbin:/usr/bin HOME=/root
 export MAINSTAY_BIN=/payload/mainstay MAINSTAY_TINY=/payload/tiny.qcow2

@@ -4,5 +4,6 @@ mod check;
 mod debian_12;
 mod dedicated;
 mod kvm;
+mod nfs;
 mod passthrough;
 mod site;

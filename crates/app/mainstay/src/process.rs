@@ -26,6 +26,7 @@ mod metrics;
 mod offers_file;
 mod otlp;
 mod overload;
+mod pool_settings;
 mod request_metrics;
 mod shared_machine;
 mod signatures;

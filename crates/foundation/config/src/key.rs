@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::clients::ClientKeys;
 use crate::networks::Networks;
 use crate::scope::Level;
-use crate::value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
+use crate::value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
 
 /// The description of a key, except for the Rust type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,7 +139,12 @@ pub(crate) const fn client_keys(most: usize) -> Shape<ClientKeys> {
     Shape::new(ValueKind::ClientKeys { most }, Value::Text(""))
 }
 
-/// Ceph pools; none by default.
+/// NFS pools; none by default.
+pub(crate) const fn nfs_pools(most: usize) -> Shape<NfsPools> {
+    Shape::new(ValueKind::NfsPools { most }, Value::Text(""))
+}
+
+/// Names of pools; none by default.
 pub(crate) const fn pools(most: usize) -> Shape<Pools> {
     Shape::new(ValueKind::Pools { most }, Value::Text(""))
 }
@@ -182,6 +187,7 @@ typed! {
     Networks: Text(text) => Networks::parse(text)?;
     Physnets: Text(text) => Physnets::parse(text)?;
     ClientKeys: Text(text) => ClientKeys::parse(text)?;
+    NfsPools: Text(text) => NfsPools::parse(text)?;
     Pools: Text(text) => Pools::parse(text)?;
     Option<Bucket>: Text(text) => if text.is_empty() { None } else { Some(Bucket::parse(text)?) };
     Option<Syslog>: Text(text) => if text.is_empty() { None } else { Some(Syslog::parse(text)?) };

@@ -6,7 +6,7 @@
 //!
 //! - [`keys`]: the table. [`key`], [`value`], [`scope`]: a key's definition, its values, and where it can be set. **The
 //!   most specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`]:
-//!   values that name addresses. [`clients`]: values that name keys. [`pools`]: the configured Ceph pools.
+//!   values that name addresses. [`clients`]: values that name keys. [`pools`]: the configured volume pools.
 //! - [`document`]: all values, and which of them a release understands. [`explain`]: the origin of an effective value.
 //! - [`plan`]: turns a change request and the current state into one transaction, or a refusal that lists the allowed
 //!   values. Pure. [`mod@change`]: commits it. [`stored`]: the tables, and the history of changes.
@@ -41,7 +41,7 @@ pub use scope::{ConfigLocation, Level, Scope};
 pub use settings::Settings;
 pub use source::Source;
 pub use stored::carry;
-pub use value::{Bucket, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
+pub use value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@
 //! Every transaction rewrites the head, which must be unchanged since it was read. So all changes are serialized, and
 //! one with an unknown outcome can be retried.
 
+use proto::release::Format;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
@@ -72,6 +73,12 @@ pub enum Refusal {
         text: String,
         /// The value that it accepts.
         allowed: String,
+    },
+    /// The previous release would misinterpret the results of this key.
+    #[error("{key} cannot be set while the previous release may still run: run `mainstay upgrade finish` first")]
+    UpgradeUnfinished {
+        /// The key.
+        key: &'static str,
     },
     /// Too many values are set.
     #[error(
@@ -189,6 +196,9 @@ fn target(
 ) -> Result<Result<Values, Refusal>, DecodeError> {
     let mut values = document.values.clone();
     match request {
+        ChangeRequest::Set(slot, _) if slot.key == keys::NFS_POOLS.spec().name && document.format < Format::V3 => {
+            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::NFS_POOLS.spec().name }));
+        }
         ChangeRequest::Set(slot, text) => match check(slot, text) {
             Ok(configured) => drop(values.insert(slot.clone(), configured)),
             Err(refusal) => return Ok(Err(refusal)),

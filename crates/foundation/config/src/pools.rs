@@ -1,4 +1,6 @@
-//! The configured Ceph pools, as read from the store.
+//! The configured volume pools, as read from the store.
+//!
+//! The id of a Ceph pool is its name, and the id of an NFS pool is `nfs:NAME`.
 
 use std::collections::BTreeSet;
 
@@ -6,25 +8,51 @@ use store::Reader;
 
 use crate::document::Layers;
 use crate::key::FromValue;
-use crate::scope::ConfigLocation;
+use crate::scope::{ConfigLocation, Scope};
+use crate::stored::ValueRecord;
 pub use crate::value::LOCAL;
-use crate::value::Pools;
+use crate::value::{NfsPools, Pools};
 use crate::{keys, source};
 
-/// The pools that any node may reach in the state that `reader` shows.
-pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
-    source::values_anywhere(reader, &keys::POOLS).into_iter().flat_map(Pools::into_names).collect()
+fn nfs_id(name: &str) -> String {
+    format!("nfs:{name}")
 }
 
-/// The pools that the node at `location` can access.
-pub fn at(reader: &Reader<'_>, location: &ConfigLocation) -> Pools {
+fn nfs_ids(pools: &NfsPools) -> impl Iterator<Item = String> {
+    pools.all().map(|(name, _)| nfs_id(name))
+}
+
+/// The ids of the pools that any node may reach in the state that `reader` shows.
+pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
+    let ceph = source::values_anywhere(reader, &keys::POOLS).into_iter().flat_map(Pools::into_names);
+    ceph.chain(source::values_anywhere(reader, &keys::NFS_POOLS).iter().flat_map(nfs_ids)).collect()
+}
+
+/// The id of the pool that an operator has named. If both kinds have the name, it is the Ceph pool.
+pub fn id_of(reader: &Reader<'_>, name: &str) -> String {
+    let known = known(reader);
+    Some(nfs_id(name)).filter(|id| known.contains(id) && !known.contains(name)).unwrap_or_else(|| name.to_owned())
+}
+
+/// The ids of the pools that the node at `location` can access.
+pub fn at(reader: &Reader<'_>, location: &ConfigLocation) -> BTreeSet<String> {
     let layers = Layers::of(&source::document(reader));
-    Pools::from_value(&layers.winner(keys::POOLS.spec(), location).0).unwrap_or_default()
+    let ceph = Pools::from_value(&layers.winner(keys::POOLS.spec(), location).0).unwrap_or_default();
+    let nfs = NfsPools::from_value(&layers.winner(keys::NFS_POOLS.spec(), location).0).unwrap_or_default();
+    ceph.into_names().into_iter().chain(nfs_ids(&nfs)).collect()
+}
+
+/// The pool for the root disks of new servers; `None`: the hosts' local disks. Allocates nothing in that case.
+pub fn root_disk_pool(reader: &Reader<'_>) -> Option<String> {
+    let spec = keys::ROOT_DISK_POOL.spec();
+    let (set, _) = reader.get::<ValueRecord>(&format_args!("{}@{}", spec.name, Scope::Cell)).ok()??;
+    let named = Pools::from_value(&spec.read(set.configured.schema, &set.configured.text)?)?;
+    named.into_names().into_iter().next().map(|name| id_of(reader, &name))
 }
 
 /// The default pool for new volumes whose type names no backend; `None`: the hosts' local disks.
 pub fn default_pool(reader: &Reader<'_>) -> Option<String> {
     let layers = Layers::of(&source::document(reader));
     let named = Pools::from_value(&layers.winner(keys::DEFAULT_POOL.spec(), &ConfigLocation::default()).0);
-    named.unwrap_or_default().into_names().into_iter().next()
+    named.unwrap_or_default().into_names().into_iter().next().map(|name| id_of(reader, &name))
 }

@@ -3,6 +3,7 @@
 //! Text is the stored form: a person can read it in the store, and a release that does not know a key can still show it.
 
 mod bucket;
+mod nfs_pools;
 mod physnets;
 mod pools;
 mod syslog;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::bucket::Bucket;
+pub use self::nfs_pools::NfsPools;
 pub use self::physnets::Physnets;
 pub use self::pools::{LOCAL, Pools};
 pub use self::syslog::Syslog;
@@ -236,7 +238,12 @@ pub enum ValueKind {
         /// The maximum count.
         most: usize,
     },
-    /// Ceph pools; stored as text.
+    /// NFS pools with their directories; stored as text.
+    NfsPools {
+        /// The maximum count.
+        most: usize,
+    },
+    /// Names of pools; stored as text.
     Pools {
         /// The maximum count.
         most: usize,
@@ -332,6 +339,10 @@ impl ValueKind {
                 let clients = ClientKeys::parse(text).filter(|clients| clients.0.len() <= most);
                 clients.map(|clients| Value::Text(clients.to_string().into()))
             }
+            ValueKind::NfsPools { most } => {
+                let pools = NfsPools::parse(text).filter(|pools| pools.count() <= most);
+                pools.map(|pools| Value::Text(pools.to_string().into()))
+            }
             ValueKind::Pools { most } => {
                 let pools = Pools::parse(text).filter(|pools| pools.count() <= most);
                 pools.map(|pools| Value::Text(pools.to_string().into()))
@@ -360,6 +371,7 @@ impl ValueKind {
                 | ValueKind::Networks { .. }
                 | ValueKind::Physnets { .. }
                 | ValueKind::ClientKeys { .. }
+                | ValueKind::NfsPools { .. }
                 | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
             },
             Value::Boolean(yes) => yes.to_string(),
@@ -385,7 +397,7 @@ impl ValueKind {
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
             ValueKind::ClientKeys { .. } => "keys",
-            ValueKind::Pools { .. } => "pools",
+            ValueKind::NfsPools { .. } | ValueKind::Pools { .. } => "pools",
         }
     }
 
@@ -402,6 +414,7 @@ impl ValueKind {
             | ValueKind::Networks { .. }
             | ValueKind::Physnets { .. }
             | ValueKind::ClientKeys { .. }
+            | ValueKind::NfsPools { .. }
             | ValueKind::Pools { .. } => "",
         }
     }
@@ -425,6 +438,7 @@ impl ValueKind {
             ValueKind::Networks { most } => format!("up to {most} addresses or networks"),
             ValueKind::Physnets { most } => format!("up to {most} physical networks, each as NAME:BRIDGE"),
             ValueKind::ClientKeys { most } => format!("up to {most} keys, each as NAME=SHA256"),
+            ValueKind::NfsPools { most } => format!("up to {most} pools, each as NAME:DIRECTORY"),
             ValueKind::Pools { most: 1 } => "the name of a pool, nothing".into(),
             ValueKind::Pools { most } => format!("up to {most} names of pools"),
         }
@@ -480,7 +494,11 @@ impl ValueKind {
             ValueKind::ClientKeys { most } => format!(
                 "up to {most} keys with commas between, each as NAME=SHA256 of the public key in hexadecimal, or nothing"
             ),
-            ValueKind::Pools { most: 1 } => "the name of a pool of Ceph, or nothing; no pool is called local".into(),
+            ValueKind::NfsPools { most } => format!(
+                "up to {most} pools with commas between, each as NAME:DIRECTORY with the absolute path where the nodes have \
+                 mounted its share, or nothing; no pool is called local"
+            ),
+            ValueKind::Pools { most: 1 } => "the name of a pool, or nothing; no pool is called local".into(),
             ValueKind::Pools { most } => format!(
                 "up to {most} names of pools of Ceph, each once, with commas between, or nothing; no pool is called local"
             ),

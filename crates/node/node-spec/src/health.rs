@@ -106,7 +106,7 @@ pub fn io_fallbacks(facts: &BTreeMap<String, String>) -> Option<String> {
 }
 
 /// The start of `text`, without characters that control a terminal or the direction of text.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let is_hidden = |char: char| char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.trim().chars().take(ERROR_CHARS_MAX).map(|char| if is_hidden(char) { ' ' } else { char }).collect()
 }

@@ -15,7 +15,7 @@ use driver::{CaptureId, Exporter, ImageFormat, ImageSource, Volume, VolumeId, Vo
 use futures_util::future::BoxFuture;
 use qemu::{Drive, Result, Running, VolumeData};
 
-use crate::capture::Captured;
+use crate::capture::OpenCapture;
 use crate::qemu_img::lost;
 use crate::remote_volume::{RemoteLocation, RemoteVolume};
 use crate::storage::NodeStorage;
@@ -69,7 +69,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Opens a capture for reading, with the changes since an earlier one. It and the reading overlap any other call.
-    async fn open_capture(&self, volume: VolumeId, _: CaptureId, _since: Option<CaptureId>) -> Result<Captured> {
+    async fn open_capture(&self, volume: VolumeId, _: CaptureId, _since: Option<CaptureId>) -> Result<OpenCapture> {
         Err(lost(volume))
     }
 

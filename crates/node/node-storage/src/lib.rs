@@ -36,7 +36,7 @@ mod space;
 mod storage;
 
 pub use backend::{Backend, Writer};
-pub use capture::{Captured, ToolDisk};
+pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};

@@ -6,7 +6,7 @@ use std::fmt;
 use super::physnets::is_plain;
 
 /// The maximum length of a pool's name here.
-const NAME_MAX: usize = 64;
+pub(super) const NAME_MAX: usize = 64;
 /// The reserved pool name for the hosts' local disks.
 pub const LOCAL: &str = "local";
 

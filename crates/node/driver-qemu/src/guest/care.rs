@@ -149,6 +149,12 @@ impl Guests {
             full.any(|disk| disk.inserted.as_ref().is_some_and(|node| node.node_name == Drive(*volume).top()))
         };
         let volumes = HardwareRecord::volumes_in(&self.layout.guest(guest)).unwrap_or_default();
+        let is_on_nfs = |volume: &&VolumeId| self.storage.recorded(**volume).is_ok_and(|backend| backend.is_on_nfs());
+        if let Some(volume) = volumes.iter().filter(is_on_nfs).find(|volume| is_full(volume)) {
+            return format!(
+                "the pool of its volume {volume} is full: the server is paused and continues when there is space"
+            );
+        }
         let is_remote = |volume: &VolumeId| self.layout.storage.is_on_another_node(*volume) == Ok(true);
         match volumes.into_iter().filter(is_full).find(is_remote) {
             Some(volume) => format!(

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use driver::hardware::Bus;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
+use node_storage::blocking;
 use qemu::{AttachOptions, AttachState, Drive, Result, Running, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::io::NFS_IO;
 use crate::guest::scsi;
 use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
 use crate::layout::GuestDir;
@@ -167,7 +169,7 @@ impl Guests {
         recorded.write(&dir)?;
         let limits = Drive(volume).limits(&self.storage.layout.volume_limits(volume)?);
         let plugged = async {
-            let disk_io = self.io.disk_io(&recorded);
+            let disk_io = if backend.is_on_nfs() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
             let is_read_only = self.storage.layout.is_read_only(volume);
             running
                 .open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only, disk_io })
@@ -175,7 +177,7 @@ impl Guests {
             backend.confirm(dir.path(), running, volume).await?;
             running.insert(&disk).await
         };
-        let plugged = plugged.await;
+        let plugged = if backend.is_on_nfs() { blocking::wait(Box::pin(plugged)).await } else { plugged.await };
         if plugged.is_err() {
             let _the_first_error_counts = running.close(Drive(volume)).await;
         }

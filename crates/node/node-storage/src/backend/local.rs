@@ -16,7 +16,7 @@ use driver::{CaptureId, DriverError, ImageFormat, ImageRef, ImageSource, Volume,
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData};
 
 use crate::backend::{Backend, Writer, image_layer};
-use crate::capture::Captured;
+use crate::capture::OpenCapture;
 use crate::content::conversion;
 use crate::layers::Chain;
 use crate::qemu_img::{bytes_of, lost, too_small};
@@ -124,7 +124,7 @@ impl Backend for Local<'_> {
         self.storage.layers.capture(volume, self.holder(writer, volume).await?.as_deref(), id).await
     }
 
-    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<OpenCapture> {
         self.storage.layers.open_capture(volume, id, since).await
     }
 

@@ -27,7 +27,7 @@ use qemu::commands::BlockResize;
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
 
 use crate::backend::{Backend, Writer};
-use crate::capture::Captured;
+use crate::capture::OpenCapture;
 use crate::ceph::Ceph;
 use crate::ceph::image::{ImageInfo, image_of, replaced, unfinished};
 use crate::content::conversion;
@@ -118,7 +118,7 @@ impl Backend for Rbd<'_> {
         capture::create(self, writer, volume, id).await
     }
 
-    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+    async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<OpenCapture> {
         capture::open(self, volume, id, since).await
     }
 

@@ -1,0 +1,21 @@
+//! Passes the configured volume pools to the driver of a node.
+
+use std::sync::Arc;
+
+use config::{Settings, keys};
+use driver::pool::nfs_id;
+use driver_qemu::QemuDriver;
+use world::World;
+
+pub fn follow(world: &World, settings: &Arc<Settings>, driver: &QemuDriver) {
+    let driver = driver.clone();
+    settings.follow(world, move |settings| {
+        // The defaults, which have no pools, would make the node forget its shares.
+        if settings.revision() == 0 {
+            return;
+        }
+        let (ceph, nfs) = (settings.get(&keys::POOLS), settings.get(&keys::NFS_POOLS));
+        let nfs = nfs.all().map(|(name, path)| (nfs_id(name), Some(path.into())));
+        driver.set_pools(ceph.into_names().into_iter().map(|name| (name, None)).chain(nfs).collect());
+    });
+}

@@ -1,0 +1,172 @@
+//! Two nodes with one NFS pool. A tmpfs stands in for the share, and the guests have no OS.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use driver::pool::PoolReport;
+use driver::{CaptureId, DriverError, GuestId, GuestSpec, ImageRef, ImageSource, Run, Volume, VolumeId};
+use qemu::Cgroups;
+use world::World;
+
+use crate::guest::guests::Guests;
+use crate::tests_support::{self, rerun_in_namespaces};
+
+const POOL: &str = "nfs:filer";
+const SHARE: &str = "/mnt/share";
+const PREPARE: &str = "mount -t tmpfs -o size=800m none /mnt && mkdir /mnt/share";
+
+struct NoImages;
+
+#[async_trait]
+impl ImageSource for NoImages {
+    async fn fetch(&self, _: &ImageRef, _: &Path) -> Result<(), DriverError> {
+        Err(DriverError::Refused("there are no images".into()))
+    }
+}
+
+#[track_caller]
+fn shell(script: &str) {
+    assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
+}
+
+/// A node writes the marker only to real NFS.
+fn mount_share(marker: &str) {
+    shell(&format!(
+        "mount -t tmpfs -o size=64m none {SHARE}; cd {SHARE}; mkdir volumes; echo {marker} > mainstay-pool"
+    ));
+}
+
+fn world() -> World {
+    world::os::OsHost::world(tokio::runtime::Handle::current(), Path::new("/mnt"))
+}
+
+/// A node that has reported on the pool.
+async fn node(world: &World, name: &str) -> Arc<Guests> {
+    let mut guests = tests_support::guests(world, &Path::new("/mnt").join(name));
+    (guests.root, guests.cgroups) = (false, Cgroups::default());
+    let (changed, mut changes) = tokio::sync::mpsc::unbounded_channel();
+    let config = [(POOL.to_owned(), Some(SHARE.into()))].into();
+    guests.storage.pools.configure(config, None, move || {
+        let _may_be_closed = changed.send(());
+    });
+    changes.recv().await.unwrap();
+    Arc::new(guests)
+}
+
+fn report(node: &Guests) -> PoolReport {
+    PoolReport::of(&node.storage.pools.facts(), POOL).unwrap()
+}
+
+fn new_volume(world: &World) -> Volume {
+    Volume { pool: Some(POOL.into()), fresh: true, ..tests_support::volume(VolumeId::random(world)) }
+}
+
+fn disk(volume: &Volume) -> String {
+    format!("{SHARE}/volumes/{}/disk.qcow2", volume.id)
+}
+
+fn booting_from(world: &World, volume: &Volume, attachment_epoch: u64) -> GuestSpec {
+    let volumes = vec![Volume { is_root: true, attachment_epoch, ..volume.clone() }];
+    GuestSpec { id: GuestId::random(world), nics: Vec::new(), volumes, ..tests_support::spec() }
+}
+
+#[track_caller]
+fn fails_with<T>(result: Result<T, DriverError>, text: &str) {
+    let error = result.err().expect("it has succeeded").to_string();
+    assert!(error.contains(text), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volume_has_one_writer_among_nodes() {
+    if rerun_in_namespaces("hotplug::nfs_tests::volume_has_one_writer_among_nodes", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let (one, two, volume) = (node(&world, "one").await, node(&world, "two").await, new_volume(&world));
+    let (first, second) = (booting_from(&world, &volume, 5), booting_from(&world, &volume, 9));
+    one.prepare(&first, &NoImages).await.unwrap();
+    shell(&format!("qemu-io -c 'write -q -P 7 1M 64k' {}", disk(&volume)));
+    one.run(&first, Run(1)).await.unwrap();
+
+    let (here, there, snapshot) = (one.storage.backend(&volume), two.storage.backend(&volume), new_volume(&world));
+    fails_with(there.copy(two.writer(None), &volume.location(), &snapshot).await, "has the volume open");
+    here.copy(one.writer(Some(first.id)), &volume.location(), &snapshot).await.unwrap();
+    shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' {}", disk(&snapshot)));
+    fails_with(there.remove(volume.id).await, "open");
+    let waited = world.timeout(Duration::from_millis(100), there.acquire(&second.volumes[0])).await;
+    assert!(waited.is_err(), "a later attachment waits for the lock");
+    assert!(here.acquire(&first.volumes[0]).await.unwrap(), "the running guest retains its epoch");
+
+    one.stop(first.id, None).await.unwrap();
+    assert!(there.acquire(&second.volumes[0]).await.unwrap());
+    fails_with(one.run(&first, Run(2)).await, "has since been attached");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn captures_and_reverts_retain_the_content() {
+    if rerun_in_namespaces("hotplug::nfs_tests::captures_and_reverts_retain_the_content", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let (node, snapshot, capture) = (node(&world, "one").await, new_volume(&world), CaptureId::random(&world));
+    let volume = Volume { attachment_epoch: 5, ..new_volume(&world) };
+    let backend = node.storage.backend(&volume);
+    backend.ensure(&volume, &NoImages).await.unwrap();
+    shell(&format!("qemu-io -c 'write -q -P 7 1M 64k' {}", disk(&volume)));
+    backend.copy(node.writer(None), &volume.location(), &snapshot).await.unwrap();
+    backend.capture(node.writer(None), volume.id, capture).await.unwrap();
+    shell(&format!("qemu-io -c 'write -q -P 8 1M 64k' -c 'write -q 512M 64k' {}", disk(&volume)));
+    backend.grow(volume.id, 2).await.unwrap();
+
+    let captured = backend.open_capture(volume.id, capture, None).await.unwrap();
+    assert_eq!(
+        (captured.bytes, [1 << 20, 512 << 20].map(|at| captured.allocated.contains(at))),
+        (1 << 30, [true, false])
+    );
+    backend.retain_captures(volume.id, &[]).await.unwrap();
+    fails_with(backend.open_capture(volume.id, capture, None).await, "is not in the pool");
+
+    let reverted = Volume { fresh: false, gib: 2, ..volume.clone() };
+    backend.copy(node.writer(None), &snapshot.location(), &reverted).await.unwrap();
+    shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' -c 'read -q -P 0 1G 64k' {}", disk(&volume)));
+    assert!(!backend.acquire(&volume).await.unwrap(), "the revert has ended the earlier attachment");
+    assert!(backend.acquire(&Volume { attachment_epoch: 6, ..reverted }).await.unwrap());
+    backend.remove(volume.id).await.unwrap();
+    assert_eq!(node.storage.pools.nfs_volumes(POOL).await.unwrap(), [snapshot.id]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_or_wrong_share_is_refused() {
+    if rerun_in_namespaces("hotplug::nfs_tests::missing_or_wrong_share_is_refused", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 5-a");
+    let world = world();
+    let (one, volume) = (node(&world, "one").await, new_volume(&world));
+    assert_eq!(report(&one).space.map(|space| space.total_bytes), Some(64 << 20));
+    let backend = one.storage.backend(&volume);
+
+    shell(&format!("umount --lazy {SHARE}"));
+    fails_with(backend.ensure(&volume, &NoImages).await, "no NFS share is mounted at /mnt/share");
+    fails_with(backend.remove(volume.id).await, "no NFS share is mounted");
+    assert!(report(&*node(&world, "two").await).error.is_some());
+    assert_eq!(std::fs::read_dir(SHARE).unwrap().count(), 0, "nothing is written beneath the mount");
+
+    mount_share("other 5-a");
+    fails_with(backend.ensure(&volume, &NoImages).await, "belongs to the pool other");
+    mount_share("filer 6-a");
+    fails_with(backend.ensure(&volume, &NoImages).await, "another share than before");
+    let restarted = report(&*node(&world, "one").await);
+    assert_eq!((restarted.marker.as_deref(), restarted.error.is_some()), (Some("5-a"), true));
+
+    mount_share("filer 5-a");
+    shell(&format!("fallocate -l 63M {SHARE}/filler"));
+    fails_with(backend.ensure(&volume, &NoImages).await, "no space left in the pool filer");
+    shell(&format!("rm {SHARE}/filler"));
+    backend.ensure(&volume, &NoImages).await.unwrap();
+}

@@ -1,0 +1,265 @@
+//! The pools that are configured for this node, and its reports about them.
+//!
+//! Each pool is measured periodically by its own task. A report changes only significantly, since each change is a write
+//! to the store. Reports are also stored locally, so that a restarted agent still knows the marker of each share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use driver::VolumeId;
+use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs};
+use parking_lot::Mutex;
+use qemu::files::{self, off_thread};
+use qemu::{Result, failed, refused};
+use tokio::sync::watch;
+use world::World;
+
+use crate::blocking;
+use crate::ceph::Ceph;
+use crate::layout::Layout;
+use crate::nfs::Share;
+
+const REPORTS: &str = "pools.json";
+const NFS_INTERVAL: Duration = Duration::from_secs(15);
+/// Each measurement starts a tool, and is a request to the monitors.
+const CEPH_INTERVAL: Duration = Duration::from_secs(60);
+/// The time after which an NFS server counts as hung.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a command waits for the configuration after the agent has started.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(20);
+const HUNG: &str = "the NFS server does not respond";
+
+/// The pools of a node by their ids, each NFS pool with its directory.
+pub type PoolConfig = BTreeMap<String, Option<PathBuf>>;
+
+/// The pools of this node.
+pub struct Pools {
+    world: World,
+    file: PathBuf,
+    /// `None` until the configuration has arrived.
+    config: watch::Sender<Option<PoolConfig>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    reports: BTreeMap<String, PoolReport>,
+    /// The pools that have a task.
+    monitored: BTreeSet<String>,
+    /// The pools whose current measurement is overdue.
+    hung: BTreeSet<String>,
+    on_change: Option<Arc<dyn Fn() + Send + Sync>>,
+}
+
+struct Measurement {
+    space: Option<PoolSpace>,
+    marker: Option<String>,
+}
+
+impl Pools {
+    pub(crate) fn open(world: &World, layout: &Layout) -> Pools {
+        let file = layout.root().join(REPORTS);
+        let facts: BTreeMap<String, String> = files::read(&file).ok().flatten().unwrap_or_default();
+        let reports = PoolReport::all(&facts).map(|(pool, report)| (pool.to_owned(), report)).collect();
+        let state = Mutex::new(State { reports, ..State::default() });
+        Pools { world: world.clone(), file, config: watch::Sender::new(None), state }
+    }
+
+    /// Uses and measures these pools from now on. `on_change` is called whenever [`Pools::facts`] have changed.
+    pub fn configure(
+        self: &Arc<Self>,
+        mut config: PoolConfig,
+        ceph: Option<&Ceph>,
+        on_change: impl Fn() + Send + Sync + 'static,
+    ) {
+        config.retain(|pool, _| is_nfs(pool) || ceph.is_some());
+        if self.config.borrow().as_ref() == Some(&config) {
+            return;
+        }
+        self.update(|state| {
+            state.on_change = Some(Arc::new(on_change));
+            state.reports.retain(|pool, _| config.contains_key(pool));
+            self.config.send_replace(Some(config.clone()));
+            for pool in config.into_keys().filter(|pool| state.monitored.insert(pool.clone())) {
+                self.world.spawn("pool monitor", monitor(Arc::downgrade(self), pool, ceph.cloned()));
+            }
+        });
+    }
+
+    /// The reports, as facts of the node.
+    pub fn facts(&self) -> BTreeMap<String, String> {
+        self.state.lock().facts()
+    }
+
+    /// The volumes in an NFS pool.
+    pub async fn nfs_volumes(&self, pool: &str) -> Result<Vec<VolumeId>> {
+        self.configured().await;
+        blocking::call(|| self.share(pool)?.volumes())
+    }
+
+    /// Waits for the first configuration, for a limited time.
+    pub(crate) async fn configured(&self) {
+        let mut config = self.config.subscribe();
+        let arrived = async { config.wait_for(Option::is_some).await.is_ok() };
+        let _reported_by_share = self.world.timeout(CONFIG_TIMEOUT, arrived).await;
+    }
+
+    /// Opens the share of an NFS pool. Blocks if its server has just begun to hang.
+    pub(crate) fn share(&self, pool: &str) -> Result<Share> {
+        let name = display_name(pool);
+        let cannot = format!("this node cannot use the pool {name}");
+        if self.config.borrow().is_none() {
+            return Err(failed!("{cannot}: it has not received its configuration yet"));
+        }
+        if self.state.lock().hung.contains(pool) {
+            return Err(failed!("{cannot}: {HUNG}"));
+        }
+        let path = self.directory(pool).ok_or_else(|| refused!("{cannot}: it is not in volume.nfs_pools"))?;
+        Share::open(name, &path, self.marker(pool).as_deref(), None).map_err(|error| refused!("{cannot}: {error}"))
+    }
+
+    fn directory(&self, pool: &str) -> Option<PathBuf> {
+        self.config.borrow().as_ref()?.get(pool)?.clone()
+    }
+
+    fn is_configured(&self, pool: &str) -> bool {
+        self.config.borrow().as_ref().is_some_and(|config| config.contains_key(pool))
+    }
+
+    fn marker(&self, pool: &str) -> Option<String> {
+        self.state.lock().reports.get(pool)?.marker.clone()
+    }
+
+    /// A hung server blocks one thread, until it responds.
+    async fn measure_share(&self, pool: &str, path: PathBuf) {
+        let (name, known) = (display_name(pool).to_owned(), self.marker(pool));
+        let new = format!("{:020}-{:016x}", self.world.wall().as_micros(), u64::from_le_bytes(self.world.random()));
+        let mut measurement = pin!(off_thread("measure a pool", move || {
+            let share = Share::open(&name, &path, known.as_deref(), Some(&new))?;
+            Ok(Measurement { space: Some(share.space()?), marker: Some(share.marker) })
+        }));
+        let measured = if let Ok(measured) = self.world.timeout(RESPONSE_TIMEOUT, &mut measurement).await {
+            measured
+        } else {
+            self.state.lock().hung.insert(pool.to_owned());
+            self.record(pool, Err(failed!("{HUNG}")));
+            let measured = measurement.await;
+            self.state.lock().hung.remove(pool);
+            measured
+        };
+        self.record(pool, measured);
+    }
+
+    fn record(&self, pool: &str, measured: Result<Measurement>) {
+        self.update(|state| {
+            let before = state.reports.get(pool).cloned().unwrap_or_default();
+            if let Some(report) = next_report(&before, measured, is_nfs(pool)).filter(|_| self.is_configured(pool)) {
+                if let Some(error) = &report.error {
+                    tracing::warn!(pool, error, "this node cannot use a pool");
+                }
+                state
+                    .reports
+                    .insert(pool.to_owned(), PoolReport { measured_us: self.world.wall().as_micros(), ..report });
+            }
+        });
+    }
+
+    /// Applies `change`, and stores and announces the reports if it has changed them.
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        let before = state.reports.clone();
+        change(&mut state);
+        if state.reports == before {
+            return;
+        }
+        if let Err(error) = files::write(&self.file, &state.facts()) {
+            tracing::warn!(%error, "cannot store the reports about pools");
+        }
+        let on_change = state.on_change.clone();
+        drop(state);
+        if let Some(on_change) = on_change {
+            on_change();
+        }
+    }
+
+    /// Whether a pool's task continues.
+    fn stays_monitored(&self, pool: &str) -> bool {
+        let mut state = self.state.lock();
+        let stays = self.is_configured(pool);
+        if !stays {
+            state.monitored.remove(pool);
+        }
+        stays
+    }
+}
+
+impl State {
+    fn facts(&self) -> BTreeMap<String, String> {
+        self.reports.iter().map(|(pool, report)| report.to_fact(pool)).collect()
+    }
+}
+
+/// The report that replaces `before`, without its time; `None` if the difference is insignificant. Ceph's errors contain
+/// times, so they are not `is_stable`, and only the first is reported.
+fn next_report(before: &PoolReport, measured: Result<Measurement>, is_stable: bool) -> Option<PoolReport> {
+    match measured {
+        Ok(Measurement { space, marker }) => {
+            let differs =
+                space.zip(before.space).map_or(space != before.space, |(now, before)| now.differs_from(before));
+            let has_changed = differs || marker != before.marker || before.error.is_some();
+            has_changed.then(|| PoolReport { space, marker, ..PoolReport::default() })
+        }
+        Err(error) => {
+            let error = error.to_string();
+            let has_changed = before.error.as_ref().is_none_or(|before| is_stable && *before != error);
+            has_changed.then(|| PoolReport {
+                error: Some(error),
+                marker: before.marker.clone(),
+                ..PoolReport::default()
+            })
+        }
+    }
+}
+
+/// Measures a pool as long as it is configured.
+async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
+    while let Some(pools) = pools.upgrade() {
+        let (world, mut config) = (pools.world.clone(), pools.config.subscribe());
+        if !pools.stays_monitored(&pool) {
+            return;
+        }
+        if let Some(path) = pools.directory(&pool) {
+            pools.measure_share(&pool, path).await;
+        } else if let Some(ceph) = ceph.as_ref().filter(|_| !is_nfs(&pool)) {
+            // A cluster without statistics is usable.
+            let measured = ceph.capacity(&pool).await;
+            pools.record(&pool, measured.map(|space| Measurement { space, marker: None }));
+        }
+        drop(pools);
+        let interval = if is_nfs(&pool) { NFS_INTERVAL } else { CEPH_INTERVAL };
+        let _either_way = world.timeout(interval, config.changed()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_pool_causes_no_report() {
+        let measured = |free_bytes| {
+            Ok(Measurement { space: Some(PoolSpace { total_bytes: 10_000, free_bytes }), marker: Some("1-a".into()) })
+        };
+        let first = next_report(&PoolReport::default(), measured(5000), true).unwrap();
+        assert_eq!(next_report(&first, measured(4950), true), None);
+
+        let down = next_report(&first, Err(failed!("down")), true).unwrap();
+        assert_eq!((down.space, &down.marker), (None, &first.marker));
+        assert_eq!(next_report(&down, Err(failed!("down")), true), None);
+        assert_eq!(next_report(&down, Err(failed!("down at 12:01")), false), None);
+        assert_eq!(next_report(&down, measured(5000), true), Some(first));
+    }
+}
