@@ -27,7 +27,9 @@ use crate::exec::points::{Boundary, Failure};
 use crate::rng::Rng;
 
 pub use report::{ScriptResult, Table};
-pub use script::{Change, Data, DedicatedCase, DeviceCase, Script, Wide};
+pub use script::{
+    Change, Data, DedicatedCase, DeviceCase, NfsCase, RootDiskCase, Script, ServerBackupCase, StreamedCase, Wide,
+};
 use trial::{FaultKind, Injection, Trial};
 
 /// Number of failures in a persistent fault: more than any retry limit.

@@ -2,8 +2,8 @@
 //!
 //! `Destroy` (call): the node deletes the guest. An unresponsive node does not block the tenant: the server disappears
 //! and its quota is refunded, while claims, addresses and the port quota stay with the operation until the node
-//! confirms. Its volumes in pools and on other nodes are released: the next attachment fences the guest. `Release`
-//! (store): releases all of the server's resources, in as many transactions as needed.
+//! confirms. Its volumes in pools and on other nodes are released: the next attachment fences the guest. Those on
+//! NFS wait until the node is fenced. `Release` (store): releases all of the server's resources, in as many transactions as needed.
 
 mod accept;
 mod retain;
@@ -25,6 +25,7 @@ use world::Wall;
 use crate::accept::charge::refund;
 use crate::action::Action as InstanceAction;
 use crate::deleted::record_deletion;
+use crate::fence::Fence;
 use crate::migration::{Migration, MigrationStage};
 use crate::operation::DELETE;
 use crate::server::{Server, ServerId, VmState};
@@ -78,7 +79,7 @@ impl Step<ServerOperationState> for Destroy {
             state.vanished = true;
             return Ok(Advance::Again(txn));
         }
-        if let Some(txn) = cx.view.read(|reader| release_remote_volumes(cx, reader, id)).await?? {
+        if let Some(txn) = cx.view.read(|reader| release_remote_volumes(cx, reader, id, &node)).await?? {
             return Ok(Advance::Again(txn));
         }
         Err(StepError::Retry { reason, unknown: true })
@@ -93,20 +94,28 @@ fn claimed_node(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, Ste
 
 /// Releases a batch of the server's volumes that are not on its node, except those deleted with it; `None` if none is
 /// left.
-fn release_remote_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
+fn release_remote_volumes(
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    id: ServerId,
+    node: &str,
+) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
+    let is_fenced = Fence::require(reader, node, &mut txn)?;
+    let preconditions = txn.operations();
     for (attachment, revision) in step::attached(reader, id)? {
         if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
             break;
         }
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.map(|(volume, _)| volume);
         let stays = attachment.phase != Phase::Attaching && !attachment.delete_on_termination;
-        if stays && (attachment.export.is_some() || volume.is_some_and(|volume| volume.pool.is_some())) {
+        let is_releasable = |volume: VolumeRecord| volume.pool.is_some() && (is_fenced || !volume.is_on_nfs());
+        if stays && (attachment.export.is_some() || volume.is_some_and(is_releasable)) {
             txn.remove(attachment.key(), revision);
             txn.merge(forget::ended(cx, reader, &attachment)?);
         }
     }
-    Ok((txn.operations() > 0).then_some(txn))
+    Ok((txn.operations() > preconditions).then_some(txn))
 }
 
 /// Hides the server from its tenant, and transfers its claim to the operation; `None` if already done.

@@ -1,11 +1,11 @@
 //! Fencing: a node is known to be off because its power was cut or an operator confirmed it. Only then may its servers
-//! start elsewhere.
+//! start elsewhere, and their volumes on NFS be released.
 //!
 //! Liveness says nothing about guests, and a timeout is not a fence. A fence ends when the node's agent reconnects.
 
 use placement::Node;
 use proto::compute::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
 use world::Wall;
 
 /// The record that a node is powered off.
@@ -26,6 +26,17 @@ impl Fence {
     pub fn of(reader: &Reader<'_>, node: &str) -> Result<Option<(Fence, Revision)>, DecodeError> {
         let incarnation = reader.get::<Node>(&node)?.map(|(node, _)| node.incarnation);
         Ok(reader.get::<Fence>(&node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
+    }
+
+    /// Whether `node` is fenced. If so, `txn` commits only while it is.
+    pub(crate) fn require(reader: &Reader<'_>, node: &str, txn: &mut Txn) -> Result<bool, DecodeError> {
+        let (Some((fence, revision)), Some((node, node_revision))) =
+            (Fence::of(reader, node)?, reader.get::<Node>(&node)?)
+        else {
+            return Ok(false);
+        };
+        txn.unchanged(fence.key(), revision).unchanged(node.key(), node_revision);
+        Ok(true)
     }
 }
 

@@ -4,21 +4,41 @@ use auth::Caller;
 use config::{ConfigLocation, pools};
 use node_spec::CEPH;
 use node_spec::commands::Level;
+use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs};
 use pki::Role;
 use placement::Node;
 use store::{DecodeError, Reader};
 
-/// Why `node` cannot use volumes in `pool`, if it cannot.
-pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
+/// Whether the configuration gives `node` access to `pool`.
+pub(crate) fn is_configured(reader: &Reader<'_>, node: &Node, pool: &str) -> bool {
     let scope =
         ConfigLocation { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) };
-    if !pools::at(reader, &scope).has(pool) {
-        return Some(format!("{} does not reach the pool {pool}, according to volume.pools", node.name));
+    pools::at(reader, &scope).contains(pool)
+}
+
+/// Why `node` cannot use volumes in `pool`, if it cannot.
+pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
+    let unreachable = |why: &str| format!("{} does not reach the pool {}{why}", node.name, display_name(pool));
+    if !is_configured(reader, node, pool) {
+        let key = if is_nfs(pool) { "volume.nfs_pools" } else { "volume.pools" };
+        return Some(unreachable(&format!(", according to {key}")));
+    }
+    if is_nfs(pool) {
+        let fault = match PoolReport::of(&node.facts, pool) {
+            Some(report) => crate::pool::fault(report, crate::pool::marker(reader, pool).as_deref()),
+            None => (!node.facts.contains_key(SIMULATED)).then(|| "it has not checked the share yet".to_owned()),
+        };
+        return fault.map(|fault| unreachable(&format!(": {fault}")));
     }
     let has_programs = node.facts.contains_key(CEPH);
     (!has_programs).then(|| {
         format!("{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra", node.name)
     })
+}
+
+/// Whether the node with this name can use volumes in `pool`.
+pub(crate) fn has_access(reader: &Reader<'_>, node: &str, pool: &str) -> Result<bool, DecodeError> {
+    Ok(reader.get::<Node>(&node)?.is_some_and(|(node, _)| pool_obstacle(reader, &node, pool).is_none()))
 }
 
 /// The nodes that can use volumes in `pool`.

@@ -1,14 +1,14 @@
 //! Volume types: settings that an administrator defines for volumes, and the projects that may use them.
 //!
 //! Every cell has a built-in type that has no record and cannot be changed: [`VolumeType::built_in`]. Extra specs are
-//! stored verbatim, and select the backend ([`VolumeType::storage`]). A volume is rejected if no backend satisfies its
+//! stored verbatim, and select the backend ([`VolumeType::backends`]). A volume is rejected if no backend satisfies its
 //! type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{Caller, ProjectId};
 use config::pools::LOCAL;
-use node_spec::CEPH;
+use node_spec::pool::{display_name, protocol};
 use proto::volume::state::v1 as stored;
 use store::{About, DecodeError, Events, Reader, Record, RecordLimit, Revision, WrittenBy};
 
@@ -29,8 +29,8 @@ const BUILT_IN_ID: u128 = 0x6d61_696e_7374_4179_8000_766f_6c75_6d65;
 /// The capabilities of a pool, or of the hosts' local disks, under their extra spec names.
 fn capabilities(pool: Option<&str>) -> [(&str, &str); 4] {
     [
-        ("volume_backend_name", pool.unwrap_or(LOCAL)),
-        ("storage_protocol", if pool.is_some() { CEPH } else { LOCAL }),
+        ("volume_backend_name", pool.map_or(LOCAL, display_name)),
+        ("storage_protocol", pool.map_or(LOCAL, protocol)),
         ("vendor_name", "Mainstay"),
         ("multiattach", "false"),
     ]
@@ -87,18 +87,18 @@ impl VolumeType {
         self.public || has_access || caller.is_admin()
     }
 
-    /// The backend for its volumes: one of `pools`, or `None` for the hosts' local disks. `default` is the default
-    /// backend. The error is an extra spec that no backend satisfies.
-    pub fn storage(&self, default: Option<String>, pools: BTreeSet<String>) -> Result<Option<String>, String> {
+    /// The backends that it matches, in this order: `default`, `None` for the hosts' local disks, and `pools`. The error
+    /// is an extra spec that no backend satisfies.
+    pub fn backends(&self, default: Option<String>, pools: BTreeSet<String>) -> Result<Vec<Option<String>>, String> {
         let all = [default, None].into_iter().chain(pools.into_iter().map(Some));
-        let mut unmet = None;
+        let (mut matched, mut unmet) = (Vec::new(), None);
         for pool in all {
             match self.unmet(pool.as_deref()) {
                 Some(spec) => unmet = unmet.or(Some(spec)),
-                None => return Ok(pool),
+                None => matched.push(pool),
             }
         }
-        Err(unmet.unwrap_or_default())
+        if matched.is_empty() { Err(unmet.unwrap_or_default()) } else { Ok(matched) }
     }
 
     /// An extra spec that this backend does not satisfy, if any.
@@ -208,7 +208,8 @@ mod tests {
                 specs: BTreeMap::from([(name.to_owned(), spec_value.to_owned())]),
                 ..VolumeType::built_in()
             };
-            volume_type.storage(default.map(str::to_owned), ["fast".to_owned(), "slow".to_owned()].into())
+            let pools = ["fast", "nfs:filer", "slow"].map(str::to_owned).into();
+            volume_type.backends(default.map(str::to_owned), pools).map(|mut all| all.remove(0))
         };
         for (name, spec_value) in [
             ("volume_backend_name", "local"),
@@ -230,6 +231,8 @@ mod tests {
         assert_eq!(storage("volume_backend_name", "slow", Some("fast")), there("slow"));
         assert_eq!(storage("vendor_name", "Mainstay", Some("slow")), there("slow"));
         assert_eq!(storage("storage_protocol", "ceph", None), there("fast"));
+        assert_eq!(storage("storage_protocol", "NFS", Some("slow")), there("nfs:filer"));
+        assert_eq!(storage("volume_backend_name", "filer", None), there("nfs:filer"));
         assert_eq!(storage("storage_protocol", "local", Some("slow")), Ok(None));
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use driver::FirmwareState;
 use driver::connection::{Connection, Flow, PortConnection};
 use driver::stats::{GuestStats, NodeStats};
+use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
 use driver::{
     CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
     Hardware, Hypervisor, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, Network,
@@ -49,6 +49,7 @@ impl FakeDriver {
             facts: BTreeMap::from([
                 ("acceleration".into(), "none: guests are not run".into()),
                 (CEPH.into(), "none: pools are simulated".into()),
+                (driver::pool::SIMULATED.into(), "nfs".into()),
                 (ENCRYPTION.into(), "none: encryption is simulated".into()),
             ]),
             traits: ["COMPUTE_NODE", "HW_ARCH_X86_64", "COMPUTE_ARCH_X86_64"]
@@ -83,6 +84,7 @@ impl FakeDriver {
     ) -> Result<T, DriverError> {
         let faulty = async {
             let outcome = self.machine.inject_faults(call).await?;
+            self.machine.write_busy_volumes();
             effect.await.and_then(|value| outcome.map(|()| value))
         };
         let Some(hook) = &self.hook else { return faulty.await };
@@ -109,7 +111,7 @@ impl FakeDriver {
         let content = match format {
             ImageFormat::Qcow2 => qcow2::with_version(version),
             ImageFormat::Raw | ImageFormat::Iso => vec![0; RAW_DISK_BYTES],
-            ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
+            ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi | ImageFormat::Backup => {
                 return Err(DriverError::Refused("fake volumes can be exported only as raw or qcow2 images".into()));
             }
         };
@@ -121,6 +123,9 @@ impl FakeDriver {
     /// Fetches the source image of a fresh volume.
     async fn content(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
         match &volume.image {
+            Some(image) if volume.fresh && image.is_streamed_backup() => {
+                Box::pin(self.machine.restore(image, images.packs()?)).await
+            }
             Some(image) if volume.fresh => self.image(image, images).await,
             Some(_) | None => Ok(()),
         }
@@ -295,6 +300,9 @@ impl Hypervisor for FakeDriver {
         self.call("reconfigure", DriverCall::Reconfigure, async {
             self.machine.parts.lock().release(&self.node, guest.id);
             self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
+            if let Some(root) = guest.root_volume().filter(|root| root.is_server_disk && *disk == DiskChange::Grow) {
+                self.machine.resize((&self.node, Some(guest.id)), &root.location(), root.gib)?;
+            }
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
             }
@@ -358,6 +366,14 @@ impl Hypervisor for FakeDriver {
     async fn set_password(&self, guest: GuestId, _user: &str, _password: &str) -> Result<(), DriverError> {
         let runs = matches!(self.observed(guest), Some(ObservedState::Running(_)));
         if runs { Ok(()) } else { Err(DriverError::Refused("the guest does not run".into())) }
+    }
+
+    async fn quiesce(&self, guest: GuestId, request: Quiesce) -> Result<(), DriverError> {
+        self.call("quiesce", DriverCall::Pause, async { self.machine.quiesce(&self.node, guest, request) }).await
+    }
+
+    async fn unquiesce(&self, guest: GuestId, id: QuiesceId) -> Result<bool, DriverError> {
+        self.call("unquiesce", DriverCall::Pause, async { Ok(self.machine.unquiesce(&self.node, guest, id)) }).await
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
@@ -452,6 +468,7 @@ impl Hypervisor for FakeDriver {
             if self.observed(guest).is_none() {
                 return Err(DriverError::Refused("this node has no such guest".into()));
             }
+            self.machine.note_copy_started(guest);
             let failed =
                 |error| DriverError::Failed(format!("the disk cannot be written to {}: {error}", into.display()));
             self.machine.write(into, qcow2::empty(qcow2::EMPTY_DISK_BYTES)).map_err(failed)
@@ -510,6 +527,24 @@ impl Storage for FakeDriver {
     fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
         self.machine.set_volume_key(volume, key);
         Ok(())
+    }
+
+    async fn ensure_captured(
+        &self,
+        _guest: Option<GuestId>,
+        volume: &VolumeLocation,
+        capture: CaptureId,
+    ) -> Result<(), DriverError> {
+        self.call("capture", DriverCall::Capture, async { self.machine.capture(&self.node, volume, capture) }).await
+    }
+
+    async fn ensure_backed_up(&self, job: &BackupJob, store: &dyn PackStore) -> Result<(), DriverError> {
+        self.call("back up", DriverCall::BackUp, Box::pin(self.machine.back_up(&self.node, job, store))).await
+    }
+
+    async fn retain_capture(&self, volume: &VolumeLocation, capture: Option<CaptureId>) -> Result<(), DriverError> {
+        let retain = async { self.machine.retain_capture(&self.node, volume, capture) };
+        self.call("retain capture", DriverCall::Capture, retain).await
     }
 
     async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {

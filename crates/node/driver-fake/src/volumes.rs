@@ -4,13 +4,13 @@
 //! of the volume; without data that state is empty. A pool, which all nodes can reach, appears as a node named
 //! `pool/NAME`. The guest of a volume in a pool is followed by its attachment epoch, as [`EPOCH`] and a number. A
 //! volume exported to another node is followed by the export key, as `key/KEY`. The content version is
-//! `content/NUMBER`.
+//! `content/NUMBER`, and a capture is `capture/ID/NUMBER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use driver::{DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation};
 
 use crate::file::{self, StateFile};
 use crate::machine::{FakeMachine, run_of};
@@ -27,12 +27,15 @@ struct VolumeState {
     key: String,
     /// The version of the data. 0: no guest has written to it.
     content: u64,
+    /// The content of each capture.
+    captures: BTreeMap<CaptureId, u64>,
 }
 
 const POOL: &str = "pool/";
 const EPOCH: &str = "turn/"; // The name in state files, for compatibility.
 const KEY: &str = "key/";
 const CONTENT: &str = "content/";
+const CAPTURE: &str = "capture/";
 
 /// The location of a volume attached to a guest on `node`.
 fn location_of(node: &str, volume: &Volume) -> String {
@@ -63,6 +66,10 @@ pub(crate) struct Volumes {
     writes: u64,
     /// Volumes that a guest used with other content than the acknowledged one.
     stale: BTreeSet<VolumeId>,
+    /// The content that each streamed backup has captured, by the hash of its manifest.
+    pub(crate) backed_up: BTreeMap<String, u64>,
+    /// The content that its latest restore has read.
+    pub(crate) restored: BTreeMap<String, u64>,
 }
 
 impl Volumes {
@@ -135,7 +142,8 @@ fn line(to: &mut String, node: &str, volume: VolumeId, state: &VolumeState) {
         if state.attachment_epoch > 0 { format!(" {EPOCH}{}", state.attachment_epoch) } else { String::new() };
     let key = if state.key.is_empty() { String::new() } else { format!(" {KEY}{}", state.key) };
     let content = if state.content > 0 { format!(" {CONTENT}{}", state.content) } else { String::new() };
-    writeln!(to, "{node} {volume} {}{guests}{attachment_epoch}{key}{content}", state.gib)
+    let captures: String = state.captures.iter().map(|(id, content)| format!(" {CAPTURE}{id}/{content}")).collect();
+    writeln!(to, "{node} {volume} {}{guests}{attachment_epoch}{key}{content}{captures}", state.gib)
         .expect("writing to a String does not fail");
 }
 
@@ -147,7 +155,9 @@ fn parse(line: &str) -> Option<(String, VolumeId, VolumeState)> {
     let key = words.iter().find_map(|word| word.strip_prefix(KEY)).unwrap_or_default().to_owned();
     let guests = words.iter().filter_map(|guest| guest.parse().ok()).collect();
     let content = words.iter().find_map(|word| word.strip_prefix(CONTENT)?.parse().ok()).unwrap_or(0);
-    Some((node.to_owned(), volume, VolumeState { gib, guests, attachment_epoch, key, content }))
+    let captures = words.iter().filter_map(|word| word.strip_prefix(CAPTURE)?.split_once('/'));
+    let captures = captures.filter_map(|(id, content)| Some((id.parse().ok()?, content.parse().ok()?))).collect();
+    Some((node.to_owned(), volume, VolumeState { gib, guests, attachment_epoch, key, content, captures }))
 }
 
 impl FakeMachine {
@@ -242,8 +252,9 @@ impl FakeMachine {
             let mut state = volumes.get(&location, volume.id);
             let was_exported = volume.is_local() && !state.key.is_empty();
             if volume.attachment_epoch > state.attachment_epoch || was_exported {
-                // Fence the previous writer.
-                (state.attachment_epoch, state.guests) = (volume.attachment_epoch, BTreeSet::new());
+                // Fence the previous writer. NFS fences none that still runs.
+                state.attachment_epoch = volume.attachment_epoch;
+                state.guests.retain(|previous| volume.is_on_nfs() && self.runs(*previous));
             }
             if was_exported {
                 state.key = String::new();
@@ -259,6 +270,14 @@ impl FakeMachine {
                 }
                 state.gib = volume.gib;
                 state.content = volume.copy_of.map_or(0, |source| volumes.get(&location, source).content);
+                if let Some(backup) =
+                    volume.image.as_ref().filter(|it| volume.copy_of.is_none() && it.is_streamed_backup())
+                {
+                    state.content = volumes.restored.get(&backup.sha256).copied().unwrap_or(u64::MAX);
+                    if volumes.backed_up.get(&backup.sha256).is_some_and(|content| *content != state.content) {
+                        volumes.stale.insert(volume.id);
+                    }
+                }
                 // The owner requested this content. The empty disk of an incoming guest is filled later.
                 if !is_incoming && (volume.image.is_some() || volume.copy_of.is_some()) {
                     volumes.acknowledged.insert(volume.id, state.content);
@@ -338,6 +357,31 @@ impl FakeMachine {
         volumes.set(&target_location, to.id, VolumeState { gib: to.gib, content: original.content, ..state })
     }
 
+    pub(crate) fn capture(&self, node: &str, volume: &VolumeLocation, id: CaptureId) -> Result<(), DriverError> {
+        self.has_data(node, volume)?;
+        let (location, mut volumes) = (location(node, volume.pool.as_ref()), self.volumes.lock());
+        let mut state = volumes.get(&location, volume.volume);
+        state.captures.entry(id).or_insert(state.content);
+        volumes.set(&location, volume.volume, state)
+    }
+
+    /// The captures of a volume on a node or in a pool, each with its content.
+    pub fn captures(&self, node: &str, volume: &VolumeLocation) -> BTreeMap<CaptureId, u64> {
+        self.volumes.lock().get(&location(node, volume.pool.as_ref()), volume.volume).captures
+    }
+
+    pub(crate) fn retain_capture(
+        &self,
+        node: &str,
+        volume: &VolumeLocation,
+        retained: Option<CaptureId>,
+    ) -> Result<(), DriverError> {
+        let (location, mut volumes) = (location(node, volume.pool.as_ref()), self.volumes.lock());
+        let mut state = volumes.get(&location, volume.volume);
+        state.captures.retain(|id, _| Some(*id) == retained);
+        volumes.set(&location, volume.volume, state)
+    }
+
     /// Transfers the data of volumes that migrate with their guest to the node `to`.
     pub(crate) fn send_volumes(&self, (from, to): (&str, &str), transferred: &[VolumeId]) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
@@ -355,6 +399,9 @@ impl FakeMachine {
 
     /// Simulates an acknowledged write by `guest`, if it runs and has `volume` attached.
     pub fn write_volume(&self, guest: GuestId, volume: VolumeId) {
+        if self.is_quiesced(guest) {
+            return;
+        }
         let nodes = self.nodes_of(guest).into_iter();
         let Some((node, _)) = nodes.into_iter().find(|(_, seen)| matches!(seen, ObservedState::Running(_))) else {
             return;

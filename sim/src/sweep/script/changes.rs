@@ -288,12 +288,12 @@ impl Change {
     }
 }
 
-fn test_server(cell: &Cell) -> Option<Server> {
+pub(super) fn test_server(cell: &Cell) -> Option<Server> {
     disks::all::<Server>(cell).into_iter().find(|server| server.name == "it")
 }
 
 /// Powers off the server's host, and powers it on again after a while.
-fn switch_off(cell: &Arc<Cell>) {
+pub(super) fn switch_off(cell: &Arc<Cell>) {
     let Some(host) = test_server(cell).and_then(|server| server.node) else { return };
     for who in cell.daemons().into_iter().filter(|who| cell.nodes_of(*who).contains(&host)) {
         let Daemon::Agent(number) = who else { continue };

@@ -73,6 +73,8 @@ pub(super) fn of_new_server() -> Vec<VolumeRequest> {
     let volume = |image: Option<&str>| VolumeRequest {
         source: VolumeSource::New { image: image.map(str::to_owned), gib: GIB, volume_type: None },
         is_root: image.is_some(),
+        is_cdrom: false,
+        boot_index: None,
         delete_on_termination: true,
         tag: None,
         device: None,
@@ -90,7 +92,16 @@ pub(super) fn on_scsi() -> Vec<VolumeRequest> {
 /// A disk that starts from the only snapshot.
 pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>, AcceptError> {
     let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB) };
-    Ok(vec![VolumeRequest { source, is_root: false, delete_on_termination: true, tag: None, device: None, bus: None }])
+    Ok(vec![VolumeRequest {
+        source,
+        is_root: false,
+        is_cdrom: false,
+        boot_index: None,
+        delete_on_termination: true,
+        tag: None,
+        device: None,
+        bus: None,
+    }])
 }
 
 async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
@@ -172,7 +183,7 @@ pub(super) async fn retype_and_fill(cell: &Cell, oracle: &Mutex<Oracle>) {
     ask(cell, oracle, VolumeAction::Fill).await;
 }
 
-async fn create_in(cell: &Cell, pool: Option<&'static str>) {
+pub(super) async fn create_in(cell: &Cell, pool: Option<&'static str>) {
     record(cell, (VOLUME, GIB), pool).await;
 }
 

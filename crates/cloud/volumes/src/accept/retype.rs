@@ -8,6 +8,7 @@ use store::{Reader, Record};
 use telemetry::Cx;
 
 use crate::access::changeable;
+use crate::backup_history::require_no_backup;
 use crate::charge::recharge;
 use crate::check::{backend_mismatch, require_available, require_data, require_same_encryption};
 use crate::create::{Storage, storage};
@@ -28,7 +29,9 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, (ResourceKind::Volumes, id))?;
-            let Storage { volume_type, pool } = storage(reader, txn, caller, Some(volume_type))?;
+            let Storage { volume_type, pool } =
+                storage(reader, txn, caller, Some(volume_type), volume.pool.as_deref())?;
+            crate::pool::require_space(reader, pool.as_deref().filter(|_| pool != volume.pool))?;
             if volume_type == volume.volume_type {
                 return Err(VolumeError::Invalid(format!("Volume {id} already has this type.")));
             }
@@ -52,6 +55,7 @@ impl Volumes {
                 return Err(VolumeError::Invalid(text));
             }
             require_available(reader, &volume)?;
+            require_no_backup(reader, &volume)?;
             require_data(&volume)?;
             let node = migration_node(reader, caller, &volume, pool.as_ref())?;
             recharge(reader, txn, &volume, &next)?;

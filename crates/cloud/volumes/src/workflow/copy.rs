@@ -6,7 +6,7 @@
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
-use dispatch::VERSION;
+use dispatch::{Subject, VERSION};
 use proto::agent::v1::{self as wire, perform_request::Action};
 use store::{Record, Txn};
 
@@ -33,20 +33,34 @@ impl UndoableStep<()> for Copy {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (copy, revision) = step::required_volume(cx).await?;
-        if let Some(reassigned) = step::reassign_node(&self.0, cx, (&copy, revision), false).await? {
-            return Ok(reassigned);
-        }
         let from = step::source(cx)?;
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
         let Some((source, _)) = found.filter(|(source, _)| source.host() == copy.host()) else {
             // The node may have copied it before.
             return Err(StepError::fatal("the source of the copy no longer exists"));
         };
+        let mut subject = step::read_subject(&self.0, cx, &source).await?;
+        if subject == Subject::Volume(source.id) {
+            if let Some(reassigned) = step::reassign_node(&self.0, cx, (&copy, revision), false).await? {
+                return Ok(reassigned);
+            }
+        } else if source.node != copy.node {
+            // Only its guest reads a volume on NFS, and that is on another node by now.
+            if !cx.maybe_sent {
+                return Ok(Advance::Again(step::save(&VolumeRecord { node: source.node, ..copy }, revision)));
+            }
+            // The node has completed the copy, or finds the source locked.
+            subject = Subject::Volume(source.id);
+        }
         let node = copy.node.as_deref().unwrap_or_default();
         let volume = Some(detached_disk(&copy, true));
         let command = Action::Copy(wire::Copy { from: bytes(from.as_uuid()), volume, from_pool: None });
-        let subject = step::read_subject(&self.0, cx, &source).await?;
-        dispatch::send(&self.0.sessions, cx, node, subject, command).await?.done_or_fail(cx)?;
+        let copying =
+            async { dispatch::send(&self.0.sessions, cx, node, subject, command).await?.done_or_fail(cx).map(drop) };
+        match step::input(cx)?.is_quiesced {
+            true => copying.await?,
+            false => crate::quiesce::around(&self.0, cx, &source, Box::pin(copying)).await?,
+        }
         Ok(Advance::nothing())
     }
 

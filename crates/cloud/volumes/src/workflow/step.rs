@@ -33,13 +33,15 @@ pub(super) async fn command_subject(
     Ok(guest.map_or(Subject::Volume(volume.id), Subject::Guest))
 }
 
-/// The subject of a command that reads a volume. For a volume in a pool, no guest is involved.
+/// The subject of a command that reads a volume. For a volume in Ceph, no guest is involved.
 pub(super) async fn read_subject(context: &Context, cx: &StepCx, volume: &VolumeRecord) -> Result<Subject, StepError> {
-    if volume.pool.is_some() { Ok(Subject::Volume(volume.id)) } else { command_subject(context, cx, volume).await }
+    let is_in_ceph = volume.pool.is_some() && !volume.is_on_nfs();
+    if is_in_ceph { Ok(Subject::Volume(volume.id)) } else { command_subject(context, cx, volume).await }
 }
 
-/// Reassigns a detached pool volume to another node if its own is unreachable. A command that may already have been
-/// sent stays with its node, unless `is_idempotent` allows several nodes to execute it.
+/// Reassigns a detached pool volume to another node if its own is unreachable, or has lost its NFS share. A command that
+/// may already have been sent stays with its node, unless `is_idempotent` allows several nodes to execute it. On NFS it
+/// always stays: a late execution could change the file of a later attachment.
 pub(super) async fn reassign_node(
     context: &Context,
     cx: &StepCx,
@@ -47,7 +49,11 @@ pub(super) async fn reassign_node(
     is_idempotent: bool,
 ) -> Result<Option<Advance>, StepError> {
     let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
-    if context.sessions.target(node).is_some() || (cx.maybe_sent && !is_idempotent) {
+    let is_connected = context.sessions.target(node).is_some();
+    if cx.maybe_sent && (!is_idempotent || volume.is_on_nfs()) {
+        return Ok(None);
+    }
+    if is_connected && (!volume.is_on_nfs() || cx.view.read(|reader| reach::has_access(reader, node, pool)).await??) {
         return Ok(None);
     }
     let capable = cx.view.read(|reader| match reader.entry(&Attachment::key_of(&volume.id)) {
@@ -55,7 +61,7 @@ pub(super) async fn reassign_node(
         None => reach::nodes(reader, pool),
     });
     let connected = context.sessions.all();
-    let other = capable.await??.into_iter().find(|node| connected.contains(node));
+    let other = capable.await??.into_iter().find(|other| other != node && connected.contains(other));
     Ok(other.map(|other| Advance::Again(save(&VolumeRecord { node: Some(other), ..volume.clone() }, revision))))
 }
 
