@@ -12,8 +12,8 @@ use node_spec::{
     VolumeLocation,
 };
 
-use crate::FirmwareState;
 use crate::stats::{GuestStats, NodeStats};
+use crate::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
 use crate::{Capacity, ConsoleSession, ConsoleType, Diagnostics, DriverError, GuestStart, ImageSource, Watcher};
 
 /// The interfaces of one node. All their methods are idempotent and may be called again with the same arguments at any
@@ -59,6 +59,9 @@ impl Driver {
             Op::Attach(spec, volume) => self.hypervisor.ensure_attached(&spec, &volume, images).await,
             Op::Detach(guest, volume, grace) => self.hypervisor.ensure_detached(guest, volume, grace).await,
             Op::Grow(guest, volume, gib) => self.storage.ensure_size(guest, &volume, gib).await,
+            Op::Capture(guest, volume, capture) => self.storage.ensure_captured(guest, &volume, capture).await,
+            Op::BackUp(job) => self.storage.ensure_backed_up(&job, images.packs()?).await,
+            Op::RetainCapture(volume, capture) => self.storage.retain_capture(&volume, capture).await,
             Op::Export(volume, export) => self.storage.ensure_exported(volume, &export).await,
             Op::Erase(volume) => self.storage.ensure_no_volume(&volume).await,
             Op::Plug(spec, nic) => self.hypervisor.ensure_nic(&spec, &nic).await,
@@ -176,6 +179,15 @@ pub trait Hypervisor: Send + Sync {
     /// Sets a user's password through the guest agent of a running guest.
     async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError>;
 
+    /// Stops a guest's writes until [`Self::unquiesce`], or for [`Quiesce::DURATION_MAX`]. The guest is released even if
+    /// the agent dies, and its power state does not show the quiesce. `Failed` means only that the guest is busy. May be
+    /// called concurrently with any other method.
+    async fn quiesce(&self, guest: GuestId, request: Quiesce) -> Result<(), DriverError>;
+
+    /// Ends a quiesce, and returns whether it is known to have held throughout. May be called concurrently with any other
+    /// method.
+    async fn unquiesce(&self, guest: GuestId, id: QuiesceId) -> Result<bool, DriverError>;
+
     /// Attaches a volume that is already in the specification of `guest`: creates its data if it is fresh, and
     /// hot-plugs it if the guest runs. A volume with missing data is refused, never recreated. For a volume in a pool,
     /// the previous writer is fenced, on any node.
@@ -254,6 +266,21 @@ pub trait Storage: Send + Sync {
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError>;
+
+    /// Takes a durable, immutable, point-in-time capture of a volume that is attached to `guest`, unless it exists.
+    async fn ensure_captured(
+        &self,
+        guest: Option<GuestId>,
+        volume: &VolumeLocation,
+        capture: CaptureId,
+    ) -> Result<(), DriverError>;
+
+    /// Streams a capture to `store`, and completes the backup. It resumes after the packs that are stored. May be called
+    /// concurrently with any other method.
+    async fn ensure_backed_up(&self, job: &BackupJob, store: &dyn PackStore) -> Result<(), DriverError>;
+
+    /// Deletes the captures of a volume, except `capture`. May be called concurrently with any other method.
+    async fn retain_capture(&self, volume: &VolumeLocation, capture: Option<CaptureId>) -> Result<(), DriverError>;
 
     /// Starts or ends the NBD export of a local volume to a guest on another node. On success the clients of all
     /// earlier exports are fenced, as is the current one if the export has ended.
@@ -337,6 +364,12 @@ pub enum Op {
     Upload(Option<GuestId>, VolumeLocation, (ImageId, ImageFormat)),
     /// The same with [`Storage::export_unallocated`].
     UploadUnallocated(Arc<Volume>, (ImageId, ImageFormat)),
+    /// [`Storage::ensure_captured`], with the guest that the volume is attached to.
+    Capture(Option<GuestId>, VolumeLocation, CaptureId),
+    /// [`Storage::ensure_backed_up`].
+    BackUp(Arc<BackupJob>),
+    /// [`Storage::retain_capture`].
+    RetainCapture(VolumeLocation, Option<CaptureId>),
     /// [`Storage::ensure_exported`].
     Export(VolumeId, VolumeExport),
     /// [`Storage::ensure_no_volume`].
@@ -370,6 +403,9 @@ impl Op {
             Op::Grow(..) => "driver.grow",
             Op::Copy(..) => "driver.copy",
             Op::Upload(..) | Op::UploadUnallocated(..) => "driver.upload",
+            Op::Capture(..) => "driver.capture",
+            Op::BackUp(_) => "driver.back_up",
+            Op::RetainCapture(..) => "driver.retain_capture",
             Op::Export(..) => "driver.export",
             Op::Erase(..) => "driver.erase",
             Op::Plug(..) => "driver.plug",
