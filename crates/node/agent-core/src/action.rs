@@ -3,6 +3,7 @@
 //! Each subject's module has its enum, its [`Rules`], and its conversions from the wire and to and from the log. A
 //! decoder takes only its own subject's actions out of a message.
 
+mod backup;
 mod fields;
 mod guest;
 mod migration;
@@ -15,6 +16,7 @@ use node_spec::message::Result;
 use proto::agent::state::v1 as stored;
 use proto::agent::v1::PerformRequest;
 
+pub use backup::BackupAction;
 pub use guest::GuestAction;
 pub use port::PortAction;
 use rules::Rules;
@@ -29,6 +31,8 @@ pub enum Action {
     Guest(GuestAction),
     /// On a volume, or on its attachment to a guest.
     Volume(VolumeAction),
+    /// Of a streamed backup.
+    Backup(BackupAction),
     /// On a NIC of a guest.
     Port(PortAction),
     /// A step of a guest's migration.
@@ -40,6 +44,7 @@ impl Action {
         match self {
             Action::Guest(action) => action,
             Action::Volume(action) => action,
+            Action::Backup(action) => action,
             Action::Port(action) => action,
             Action::Migration(step) => step,
         }
@@ -48,6 +53,8 @@ impl Action {
     /// The subject of a command with this action. Messages have one id field for both types of subject.
     pub(crate) fn subject(&self, id: SubjectId) -> Subject {
         let unattached = if let Action::Volume(action) = self { action.standalone_volume() } else { None };
+        let unattached =
+            if let Action::Backup(action) = self { Some(action.standalone_volume(id)) } else { unattached };
         let volume = unattached.map(Subject::Volume).filter(|volume| volume.id() == id);
         volume.unwrap_or(Subject::Guest(GuestId::from_uuid(*id.as_uuid())))
     }
@@ -60,7 +67,7 @@ impl Action {
     /// Whether its operation continues after the guest is gone. If such an action yielded to a removal, a retry is
     /// answered after that removal.
     pub(crate) fn outlives_guest(&self) -> bool {
-        matches!(self, Action::Volume(_) | Action::Port(_)) && !self.rules().plan().removes
+        matches!(self, Action::Volume(_) | Action::Backup(_) | Action::Port(_)) && !self.rules().plan().removes
     }
 
     /// The action to execute on the guest `spec`: clearing a copy means destroying the guest, if it is that copy.
@@ -79,6 +86,7 @@ impl Action {
     pub(crate) fn from_wire(request: &mut PerformRequest) -> Result<Option<Action>> {
         let guest = GuestAction::from_wire(request)?.map(Action::Guest);
         let volume = VolumeAction::from_wire(request)?.map(Action::Volume);
+        let volume = volume.or(BackupAction::from_wire(request)?.map(Action::Backup));
         let port = PortAction::from_wire(request)?.map(Action::Port);
         Ok(guest.or(volume).or(port).or(migration::from_wire(request)?.map(Action::Migration)))
     }
@@ -87,6 +95,7 @@ impl Action {
     pub(crate) fn from_log(record: &mut stored::ActionBegun) -> Result<Option<Action>> {
         let guest = GuestAction::from_log(record)?.map(Action::Guest);
         let volume = VolumeAction::from_log(record)?.map(Action::Volume);
+        let volume = volume.or(BackupAction::from_log(record)?.map(Action::Backup));
         let port = PortAction::from_log(record)?.map(Action::Port);
         Ok(guest.or(volume).or(port).or(migration::from_log(record)?.map(Action::Migration)))
     }

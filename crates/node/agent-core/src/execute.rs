@@ -19,6 +19,8 @@ use crate::status::{Outcome, PowerState, Refusal, state_and_run};
 
 /// Attempts of a stage with transient failures before it counts as failed.
 pub(crate) const TRIES_MAX: u32 = 3;
+/// The same for an action that resumes: about half an hour of backoff.
+const RESUMING_TRIES_MAX: u32 = 64;
 
 impl Core {
     /// The start of the action on `subject` is durable in the log.
@@ -147,6 +149,7 @@ impl Core {
         let retries_forever =
             running.plan.insists || running.undoing.is_some() || running.stage == Stage::RemoveNetworks;
         let is_transient = match error {
+            DriverError::Failed(_) if running.plan.resumes => running.tries < RESUMING_TRIES_MAX,
             DriverError::Failed(_) => running.tries < TRIES_MAX,
             DriverError::Refused(_) => false,
         };
@@ -159,6 +162,7 @@ impl Core {
             None if matches!(running.action, Action::Migration(_)) => {
                 format!("the migration cannot continue yet: {reason}")
             }
+            None if running.plan.resumes => format!("it was interrupted, and resumes: {reason}"),
             None => format!("it could not be removed yet: {reason}"),
         };
         running.in_backoff = true;

@@ -38,7 +38,7 @@ pub struct Step(pub u32);
 pub enum Subject {
     /// A guest, with its volumes and NICs.
     Guest(GuestId),
-    /// A volume that no guest of this node has attached.
+    /// A volume that no guest of this node has attached, or a backup.
     Volume(VolumeId),
 }
 

@@ -29,7 +29,7 @@ fn perform(process: &Process, node: usize, step: u64, number: u128, action: Acti
 }
 
 fn running(run: u64) -> PerformResponse {
-    PerformResponse { state: GuestState::Running.into(), run, port: 0, migration_ports: None }
+    PerformResponse { state: GuestState::Running.into(), run, ..PerformResponse::default() }
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn command_runs_once_across_restarts() {
     assert_eq!(list.guests.iter().map(|guest| (guest.run, guest.known)).collect::<Vec<_>>(), [(1, true)]);
 
     let destroy = Action::Destroy(Destroy { networks: vec![network().id], ..Destroy::default() });
-    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, port: 0, migration_ports: None };
+    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, ..PerformResponse::default() };
     assert_eq!(perform(&process, 0, 3, 11, destroy), Ok(absent));
     assert!(cell.machine.guests("n1").is_empty() && cell.machine.networks("n1").is_empty());
     assert_eq!(cell.machine.guests("n2").len(), 1, "the other node of the process is another node");

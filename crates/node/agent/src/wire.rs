@@ -27,6 +27,7 @@ pub(crate) fn reached(reached: GuestStatus) -> sent::PerformResponse {
         run: reached.run.0,
         port: 0,
         migration_ports: None,
+        is_running: false,
     }
 }
 

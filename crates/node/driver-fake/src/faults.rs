@@ -41,6 +41,10 @@ pub enum DriverCall {
     Grow,
     /// `Storage::ensure_copied`.
     Copy,
+    /// `Storage::ensure_captured`, `Storage::retain_capture`.
+    Capture,
+    /// `Storage::ensure_backed_up`.
+    BackUp,
     /// `Storage::ensure_exported`.
     NbdExport,
     /// `Storage::ensure_no_volume`.

@@ -16,6 +16,7 @@
 //!
 //! Not simulated: packets, disks and CPUs. No address ever responds, and a console log is three lines.
 
+mod backups;
 mod devices;
 mod faults;
 mod file;
@@ -27,6 +28,8 @@ mod networks;
 mod node;
 mod parts;
 mod qcow2;
+mod quiesce;
+mod quiesce_table;
 mod stats;
 #[cfg(test)]
 mod tests;

@@ -19,6 +19,9 @@ use crate::storage::NodeStorage;
 impl NodeStorage {
     /// Writes the image's disk to `fresh`.
     pub(crate) async fn copy_image(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
+        if image.is_streamed_backup() {
+            return Box::pin(self.restore_to_file(image, images, fresh)).await;
+        }
         let cannot = |error: std::io::Error| io_error("cannot copy the image", &error);
         let base = self.images.ensure(image, images).await?;
         // The cache may evict the image once it is open, but must not evict it earlier to make space for this copy.
@@ -92,7 +95,7 @@ impl NodeStorage {
 /// The `qemu-img convert` options for a format; `None`: volumes are already stored in it.
 pub(crate) fn conversion(format: ImageFormat) -> Option<&'static [&'static str]> {
     match format {
-        ImageFormat::Qcow2 => None,
+        ImageFormat::Qcow2 | ImageFormat::Backup => None,
         ImageFormat::Raw | ImageFormat::Iso => Some(&["-O", "raw"]),
         ImageFormat::Vmdk => Some(&["-O", "vmdk", "-o", "subformat=streamOptimized"]),
         // Otherwise the size is rounded to a CHS geometry.

@@ -31,7 +31,7 @@ const TOO_LARGE: i32 = 25;
 /// QEMU's name for a format that must be converted; `None`: guests use the file as it is.
 pub(crate) fn driver_of(format: ImageFormat) -> Option<&'static str> {
     match format {
-        ImageFormat::Raw | ImageFormat::Qcow2 | ImageFormat::Iso => None,
+        ImageFormat::Raw | ImageFormat::Qcow2 | ImageFormat::Iso | ImageFormat::Backup => None,
         ImageFormat::Vmdk => Some("vmdk"),
         // Use the size that Hyper-V uses, as the image service does: see there.
         ImageFormat::Vhd => Some("vpc,force_size_calc=current_size"),

@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) removes: bool,
     /// Whether it is retried until it succeeds, and never refused permanently.
     pub(crate) insists: bool,
+    /// Whether a retry continues where it has failed, so that it is retried for longer.
+    pub(crate) resumes: bool,
     /// Whether it reads a volume through the guest that has it attached.
     pub(crate) reads_volume: bool,
     /// The graceful shutdown timeout of [`Stage::Halt`].

@@ -8,7 +8,7 @@ use std::time::Duration;
 use driver::{DriverError, GuestSpec, MigrationStep, ObservedState, Op, StopCause};
 
 use super::capture::{Decision, Event};
-use crate::action::{Action, GuestAction, PortAction, VolumeAction};
+use crate::action::{Action, BackupAction, GuestAction, PortAction, VolumeAction};
 use crate::decide::{Conflicts, VolumeConflict};
 use crate::entry::Entry;
 use crate::status::{Answer, GuestStatus, Outcome, PowerState, Refusal};
@@ -121,7 +121,9 @@ fn arguments(op: &Op) -> String {
         Op::Upload(_, volume, (image, _)) => format!("volume {}, image {image}", volume.volume),
         Op::UploadUnallocated(volume, (image, _)) => format!("unallocated volume {}, image {image}", volume.id),
         Op::Export(volume, export) => format!("volume {volume}, attachment epoch {}", export.attachment_epoch),
-        Op::Erase(volume) => format!("volume {}", volume.volume),
+        Op::Capture(_, volume, capture) => format!("volume {}, capture {capture}", volume.volume),
+        Op::BackUp(job) => format!("volume {}, backup {}", job.volume.volume, job.image),
+        Op::Erase(volume) | Op::RetainCapture(volume, _) => format!("volume {}", volume.volume),
         Op::Plug(spec, nic) => format!("guest {}, port {}", spec.id, nic.port),
         Op::Unplug(guest, nic, timeout) => format!("guest {guest}, port {}, {}", nic.port, grace(*timeout)),
     }
@@ -200,6 +202,9 @@ impl Action {
             Action::Volume(VolumeAction::Copy { .. }) => "copy volume",
             Action::Volume(VolumeAction::Upload { .. }) => "upload volume",
             Action::Volume(VolumeAction::Export(..)) => "export volume",
+            Action::Backup(BackupAction::Capture(..)) => "capture volume",
+            Action::Backup(BackupAction::Stream(_)) => "back up volume",
+            Action::Backup(BackupAction::Retain(..)) => "delete captures",
             Action::Port(PortAction::Plug(_)) => "attach NIC",
             Action::Port(PortAction::Unplug { .. }) => "detach NIC",
             Action::Migration(MigrationStep::Send(_)) => "send guest",

@@ -142,6 +142,9 @@ fn full_volume() -> Volume {
         image: Some(spec(11).image.clone()),
         is_root: true,
         is_read_only: true,
+        is_cdrom: true,
+        boot_index: Some(0),
+        is_server_disk: true,
         bus: <_>::default(),
         ..disk(7, true)
     }
@@ -162,6 +165,7 @@ fn every_entry_round_trips() {
         Outcome::Refused { reason: "r".into(), left: PowerState::Stopped },
         Outcome::Abandoned { reason: "a".into() },
     ];
+    let capture = driver::CaptureId::from_uuid(*volume(9).as_uuid());
     let actions = [
         Action::Guest(GuestAction::Build(spec(11))),
         Action::Guest(GuestAction::Destroy {
@@ -206,6 +210,16 @@ fn every_entry_round_trips() {
             volume(5),
             driver::VolumeExport { attachment_epoch: 5, key: None, node: String::new() },
         )),
+        Action::Backup(crate::BackupAction::Capture(full_volume().location(), capture)),
+        Action::Backup(crate::BackupAction::Stream(Arc::new(driver::BackupJob {
+            image: driver::ImageId::from_uuid(*guest(5).as_uuid()),
+            volume: full_volume().location(),
+            capture,
+            disk_bytes: 10 << 40,
+            parent: Some([7; 32]),
+        }))),
+        Action::Backup(crate::BackupAction::Retain(full_volume().location(), Some(capture))),
+        Action::Backup(crate::BackupAction::Retain(disk(7, false).location(), None)),
         Action::Port(PortAction::Plug(Arc::new(nic(31)))),
         Action::Port(PortAction::Unplug {
             port: nic(31).port,

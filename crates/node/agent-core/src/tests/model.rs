@@ -45,6 +45,9 @@ pub(super) fn disk(number: u128, fresh: bool) -> Volume {
         exporter: None,
         encryption: None,
         is_read_only: false,
+        is_cdrom: false,
+        boot_index: None,
+        is_server_disk: false,
         bus: <_>::default(),
     }
 }
@@ -65,6 +68,7 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
         migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
+        local_disks: Vec::new(),
         assignment: node_spec::Assignment::default(),
         id: guest(number),
         name: format!("g{number}"),
@@ -268,7 +272,9 @@ impl Machine {
                 self.check_reader(*guest, *volume)?;
                 self.uploads += 1;
             }
-            Op::UploadUnallocated(..) => self.uploads += 1,
+            Op::UploadUnallocated(..) | Op::BackUp(_) => self.uploads += 1,
+            Op::Capture(guest, VolumeLocation { volume, .. }, _) => self.check_reader(*guest, *volume)?,
+            Op::RetainCapture(..) => {}
             Op::Suspend(_)
             | Op::Reconfigure(..)
             | Op::Confirm(_)

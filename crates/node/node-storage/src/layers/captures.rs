@@ -7,7 +7,7 @@ use qemu::{Context, Result, Running, refused};
 use super::chain::Layer;
 use super::qcow2::Clusters;
 use super::{Chain, Layers};
-use crate::capture::{Captured, ToolDisk};
+use crate::capture::{OpenCapture, ToolDisk};
 
 impl Layers {
     /// Retains the volume's present content as the capture `id`, unless that exists.
@@ -21,7 +21,7 @@ impl Layers {
     }
 
     /// Opens a capture, with its differences from the capture `since` if that exists.
-    pub async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+    pub async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<OpenCapture> {
         let (chain, earlier) = {
             let (dir, _records) = (self.dir(volume), self.records.lock());
             let record = self.record(volume)?;
@@ -34,7 +34,7 @@ impl Layers {
             let allocated = extents(&chain.layers, Clusters::Data, chain.bytes())?;
             let changed = earlier.and_then(|earlier| changes(&earlier, &chain).ok());
             let (bytes, disk) = (chain.bytes(), tool_disk(&chain)?);
-            Ok(Captured { bytes, disk, allocated, changed, guard: Some(Box::new(chain)) })
+            Ok(OpenCapture { bytes, disk, allocated, changed, guard: Some(Box::new(chain)) })
         })
         .await
     }

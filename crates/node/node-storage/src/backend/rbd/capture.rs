@@ -8,7 +8,7 @@ use qemu::{Result, refused};
 
 use super::Rbd;
 use crate::backend::Writer;
-use crate::capture::Captured;
+use crate::capture::OpenCapture;
 
 const PREFIX: &str = "capture-";
 
@@ -20,7 +20,12 @@ pub(super) async fn create(rbd: &Rbd<'_>, writer: Writer<'_>, volume: VolumeId, 
     rbd.snapshot(writer, volume, &rbd.info(volume).await?, &name(id)).await.map(drop)
 }
 
-pub(super) async fn open(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<Captured> {
+pub(super) async fn open(
+    rbd: &Rbd<'_>,
+    volume: VolumeId,
+    id: CaptureId,
+    since: Option<CaptureId>,
+) -> Result<OpenCapture> {
     let (ceph, image) = rbd.image(volume)?;
     let snapshots = ceph.snapshots(&image).await?;
     let find = |id: CaptureId| snapshots.iter().find(|snapshot| snapshot.name == name(id));
@@ -32,7 +37,7 @@ pub(super) async fn open(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId, since: 
         None => None,
     };
     let (allocated, disk) = (ceph.allocated(&image, snapshot).await?, ceph.tool_disk(&image, Some(&snapshot.name)));
-    Ok(Captured { bytes: snapshot.bytes, disk, allocated, changed, guard: None })
+    Ok(OpenCapture { bytes: snapshot.bytes, disk, allocated, changed, guard: None })
 }
 
 pub(super) async fn retain(rbd: &Rbd<'_>, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {
