@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::store::unsure::Doubt;
 
 /// Operations of the driver that are made to fail.
-const OPERATIONS: [DriverCall; 8] = [
+const OPERATIONS: [DriverCall; 10] = [
     DriverCall::Find,
     DriverCall::Network,
     DriverCall::Prepare,
@@ -24,6 +24,8 @@ const OPERATIONS: [DriverCall; 8] = [
     DriverCall::Pause,
     DriverCall::Absent,
     DriverCall::Export,
+    DriverCall::Capture,
+    DriverCall::BackUp,
 ];
 /// The range of a killed process's downtime, in microseconds.
 const DOWNTIME_US: (u64, u64) = (1_000, 800_000);

@@ -3,23 +3,51 @@
 //! A backup's data is an image retained for it. A volume created from a backup starts from that image like any
 //! image-backed volume: it has no storage until it is attached to a server.
 
-use auth::Caller;
-use images::{Image, ImageId, needed};
+use std::collections::BTreeMap;
+
+use auth::{Caller, UserId};
+use coordinator::OperationId;
+use dispatch::Owners;
+use images::{needed, packs};
 use node_spec::VolumeId;
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
-use store::{Reader, Record, Revision};
+use store::{Reader, Record, Revision, Txn};
+use store_format::mark::has_format;
 use telemetry::Cx;
-use world::Wall;
 
 use super::copies::{NewSnapshot, new_copy_record};
 use crate::access::changeable;
+use crate::backup_history::{backup_in_progress, image_of, in_progress_error, latest, require_no_backup};
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_BACKUP, VOLUME_RESTORE};
 use crate::resource::{Backup, Resource, ResourceKind};
-use crate::volume::{BY_ORIGINAL, Origin, VolumeRecord, backups_of};
+use crate::volume::{Origin, VolumeRecord};
 use crate::{VolumeError, Volumes, zone};
+
+/// A backup to create.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewBackup {
+    /// Its id.
+    pub id: VolumeId,
+    /// The user that creates it.
+    pub user: UserId,
+    /// Its name.
+    pub name: String,
+    /// Its description.
+    pub description: Option<String>,
+    /// Metadata.
+    pub metadata: BTreeMap<String, String>,
+    /// Whether it shares the data of the volume's latest backup.
+    pub is_incremental: bool,
+    /// The operation that takes its capture and [sets](crate::workflow::backup::set_capture) it; `None`: the backup takes
+    /// its own. The backup fails if that operation ends first. Only at format 3.
+    pub captured_by: Option<OperationId>,
+    /// The image of the server backup that it belongs to.
+    pub server_backup: Option<images::ImageId>,
+}
 
 impl Volumes {
     /// Accepts a backup of a volume or snapshot. A volume without data needs no operation. An incremental backup uses
@@ -32,47 +60,21 @@ impl Volumes {
         new: &NewSnapshot,
         is_incremental: bool,
     ) -> Result<VolumeRecord, VolumeError> {
-        let id = VolumeId::random(cx.world());
+        let backup = NewBackup {
+            id: VolumeId::random(cx.world()),
+            user: caller.user_id.clone(),
+            name: new.name.clone(),
+            description: new.description.clone(),
+            metadata: new.metadata.clone(),
+            is_incremental,
+            captured_by: None,
+            server_backup: None,
+        };
         self.decide(cx, |reader, txn| {
             let (from, revision) = changeable(reader, caller, named)?;
             require_complete(reader, &from)?;
             require_detached_or_forced(reader, &from, new.force)?;
-            txn.unchanged(from.key(), revision);
-            let resource = Resource::Backup(Backup {
-                volume: from.snapshot_of().unwrap_or(from.id),
-                snapshot: from.snapshot_of().map(|_| from.id),
-                volume_metadata: from.metadata.clone(),
-            });
-            let mut backup = VolumeRecord {
-                name: new.name.clone(),
-                description: new.description.clone(),
-                metadata: new.metadata.clone(),
-                volume_type: None,
-                zone: Some(zone::of(reader, &from)?),
-                node: None,
-                pool: None,
-                ..new_copy_record(cx, caller, id, &from, resource)
-            };
-            if from.node.is_some() {
-                let mut image = needed::new_retained(image_of(id), Backup::FORMAT, cx.world().wall());
-                image.layout.is_incremental = is_incremental;
-                let original = backup.backup_of().filter(|_| is_incremental);
-                if let Some((earlier, revision)) = original.map(|of| latest(reader, of)).transpose()?.flatten() {
-                    image.share(&earlier, revision, txn);
-                }
-                txn.create(image.key(), image.encode());
-                let image_metadata = from.image.map(|image| image.image_metadata).unwrap_or_default();
-                backup.image = Some(Origin::pending(image.id, Backup::FORMAT, image_metadata));
-                let input = VolumeOperation {
-                    source: bytes(from.id.as_uuid()),
-                    image: bytes(image.id.as_uuid()),
-                    format: Backup::FORMAT.name().to_owned(),
-                    ..VolumeOperation::default()
-                };
-                operation::new(cx, reader, &self.owners, backup.id, VOLUME_BACKUP, &input)?.begin(cx, txn);
-            }
-            insert(reader, txn, &backup)?;
-            Ok(backup)
+            add_backup(cx, reader, &self.owners, txn, (&from, revision), &backup)
         })
         .await
     }
@@ -90,6 +92,7 @@ impl Volumes {
             require_complete(reader, &backup)?;
             let (volume, revision) = changeable(reader, caller, (ResourceKind::Volumes, volume))?;
             require_available(reader, &volume)?;
+            require_no_backup(reader, &volume)?;
             if volume.gib < backup.gib {
                 return Err(VolumeError::Invalid(format!(
                     "Invalid volume: the volume has {} GiB, which is too small for a backup of {} GiB.",
@@ -114,23 +117,67 @@ impl Volumes {
     }
 }
 
-/// The image with the data of a backup.
-fn image_of(backup: VolumeId) -> ImageId {
-    ImageId::from_uuid(*backup.as_uuid())
-}
-
-/// The image of the volume's latest backup that has data.
-fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<(Image, Revision)>, VolumeError> {
-    let mut latest: Option<(Wall, (Image, Revision))> = None;
-    for backup in reader.by::<VolumeRecord>(BY_ORIGINAL, &backups_of(volume)) {
-        let (backup, _) = backup?;
-        if latest.as_ref().is_none_or(|(created, _)| *created < backup.created)
-            && let Some(found) = reader.get::<Image>(&image_of(backup.id))?
-            && found.0.content().is_some()
-            && !images::verify::is_lost(reader, &found.0)
-        {
-            latest = Some((backup.created, found));
-        }
+/// Adds to `txn` a backup of `from`, a volume or a snapshot, with its quota charges and its operation. The caller has
+/// checked permissions.
+pub fn add_backup(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    owners: &Owners,
+    txn: &mut Txn,
+    (from, revision): (&VolumeRecord, Revision),
+    new: &NewBackup,
+) -> Result<VolumeRecord, VolumeError> {
+    require_complete(reader, from)?;
+    let (volume, is_streamed) = (from.snapshot_of().unwrap_or(from.id), has_format(reader, Format::V3));
+    if let Some(running) = backup_in_progress(reader, volume)? {
+        return Err(in_progress_error(volume, running));
     }
-    Ok(latest.map(|(_, found)| found))
+    if is_streamed && from.node.is_some() {
+        // Written, so that a concurrent request for the volume sees this backup.
+        txn.replace(from.key(), revision, from.encode());
+    } else {
+        txn.unchanged(from.key(), revision);
+    }
+    let resource = Resource::Backup(Backup { server_backup: new.server_backup, ..Backup::of(reader, from) });
+    let mut backup = VolumeRecord {
+        name: new.name.clone(),
+        description: new.description.clone(),
+        metadata: new.metadata.clone(),
+        volume_type: None,
+        zone: Some(zone::of(reader, from)?),
+        node: None,
+        pool: None,
+        ..new_copy_record(cx, &new.user, new.id, from, resource)
+    };
+    if let Some(writer) = &from.node {
+        let (id, now, is_incremental) = (image_of(new.id), cx.world().wall(), new.is_incremental);
+        let earlier = if is_incremental { latest(reader, volume)? } else { None };
+        let parent = earlier.as_ref().map(|earlier| (&earlier.image, earlier.image_revision));
+        if is_streamed {
+            packs::begin(
+                &packs::NewBackup { id, volume_bytes: from.gib << 30, writer, is_incremental, parent },
+                now,
+                txn,
+            );
+        } else {
+            let mut image = needed::new_retained(id, Backup::FORMAT, now);
+            image.layout.is_incremental = is_incremental;
+            if let Some((parent, revision)) = parent {
+                image.share(parent, revision, txn);
+            }
+            txn.create(image.key(), image.encode());
+        }
+        let image_metadata = from.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
+        backup.image = Some(Origin::pending(id, Backup::FORMAT, image_metadata));
+        let input = VolumeOperation {
+            source: bytes(from.id.as_uuid()),
+            image: bytes(id.as_uuid()),
+            format: Backup::FORMAT.name().to_owned(),
+            captured_by: new.captured_by.map(|owner| bytes(owner.as_uuid())).unwrap_or_default(),
+            ..VolumeOperation::default()
+        };
+        operation::new(cx, reader, owners, backup.id, VOLUME_BACKUP, &input)?.begin(cx, txn);
+    }
+    insert(reader, txn, &backup)?;
+    Ok(backup)
 }

@@ -7,6 +7,7 @@ use store::Record;
 use telemetry::Cx;
 
 use crate::access::changeable;
+use crate::backup_history::require_no_backup;
 use crate::check::{require_available, require_complete};
 use crate::encryption::have_same_key;
 use crate::fields::bytes;
@@ -23,6 +24,7 @@ impl Volumes {
                 return Err(VolumeError::Invalid(format!("{} is not a snapshot of {}.", snapshot.id, volume.id)));
             }
             require_available(reader, &volume)?;
+            require_no_backup(reader, &volume)?;
             require_complete(reader, &snapshot)?;
             // Written, so that a concurrent deletion of the snapshot sees this revert.
             txn.replace(snapshot.key(), snapshot_revision, snapshot.encode());

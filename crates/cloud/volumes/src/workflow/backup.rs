@@ -1,13 +1,17 @@
-//! Creates a backup. Its record, and an image that awaits the data, have existed since the request was accepted.
+//! Creates a backup. Its record, and an image that awaits the data, have existed since the request was accepted. Version 2
+//! is `streamed`; this is version 1, which uploads one file, for format 2.
 //!
 //! `Upload` (call): the node uploads a point-in-time copy of the data. `RecordBackup` (store): the backup becomes
 //! usable. On failure the record stays with the reason, and no longer references the image, which is therefore deleted.
+
+pub(super) mod streamed;
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{Image, ImageId};
 
+pub use self::streamed::{capture, set_capture};
 use super::Context;
 use super::step::{self, OnFailure};
 use super::upload::send;
@@ -17,12 +21,15 @@ use crate::operation::VOLUME_BACKUP;
 use crate::resource::Backup;
 use crate::volume::{Origin, VolumeRecord};
 
-pub(super) fn workflow(context: &Context) -> Workflow {
+const SOURCE_GONE: &str = "the source of the backup no longer exists";
+
+fn on_failure() -> step::WithMessage<OnFailure> {
     let failed = OnFailure(|_, backup, why| VolumeRecord { is_failed_copy: true, fault: Some(why), ..backup });
-    Workflow::builder(VOLUME_BACKUP, VERSION)
-        .step(Upload(context.clone()))
-        .step(RecordBackup)
-        .build(step::WithMessage(FailedAction::BackUp, failed))
+    step::WithMessage(FailedAction::BackUp, failed)
+}
+
+pub(super) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(VOLUME_BACKUP, VERSION).step(Upload(context.clone())).step(RecordBackup).build(on_failure())
 }
 
 /// Nothing to undo: partly uploaded data is deleted with the image.
@@ -37,8 +44,7 @@ impl Step<()> for Upload {
         let input = step::input(cx)?;
         let from = step::source(cx)?;
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
-        let (source, revision) =
-            found.ok_or_else(|| StepError::refused("the source of the backup no longer exists"))?;
+        let (source, revision) = found.ok_or_else(|| StepError::refused(SOURCE_GONE))?;
         if let Some(reassigned) = step::reassign_node(&self.0, cx, (&source, revision), false).await? {
             return Ok(reassigned);
         }
@@ -61,7 +67,8 @@ impl Step<()> for RecordBackup {
         let content = found.as_ref().and_then(|(image, _)| image.content());
         let content = content.ok_or_else(|| StepError::refused("the data was not uploaded"))?;
         let image_metadata = backup.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
-        let image = Some(Origin::of(image, Backup::FORMAT, content, image_metadata));
+        let is_streamed = found.as_ref().is_some_and(|(image, _)| images::packs::is_streamed(image));
+        let image = Some(Origin { is_streamed, ..Origin::of(image, Backup::FORMAT, content, image_metadata) });
         Ok(Advance::Done(step::save(&VolumeRecord { image, updated: cx.cx.world().wall(), ..backup }, revision)))
     }
 }

@@ -19,11 +19,11 @@ pub(super) fn workflow(context: &Context) -> Workflow {
 pub(super) struct Erase(pub(super) Context);
 
 #[async_trait]
-impl Step<()> for Erase {
+impl<S: Send> Step<S> for Erase {
     const NAME: &'static str = "erase volume data";
     const EFFECT: Effect = Effect::Call;
 
-    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
         if let Some(reassigned) = step::reassign_node(&self.0, cx, (&volume, revision), true).await? {
             return Ok(reassigned);

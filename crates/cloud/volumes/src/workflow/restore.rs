@@ -7,9 +7,10 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use images::{Image, verify};
+use images::{Image, packs, verify};
 use node_spec::VolumeId;
 use planted::Bug;
+use proto::volume::state::v1::VolumeOperation;
 use store::{DecodeError, Record, Txn};
 
 use super::Context;
@@ -22,6 +23,8 @@ use crate::volume::VolumeRecord;
 
 /// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
 const VERIFIER: &str = "image service";
+/// The blobs that are verified between two journal entries. A streamed backup may have thousands.
+const VERIFY_BATCH: usize = 64;
 const BACKUP_DELETED: &str = "the backup was deleted before the volume had its data";
 
 pub(super) fn workflow(context: &Context) -> Workflow {
@@ -44,11 +47,11 @@ pub(super) fn first_version(context: &Context) -> Workflow {
 struct Verify;
 
 #[async_trait]
-impl Step<()> for Verify {
+impl Step<VolumeOperation> for Verify {
     const NAME: &'static str = "verify the backup";
     const EFFECT: Effect = Effect::Call;
 
-    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut VolumeOperation) -> Result<Advance, StepError> {
         let backup = VolumeId::from_uuid(uuid(&step::input(cx)?.source).map_err(StepError::refused)?);
         let refused = |why: &str| {
             StepError::refused(format!("backup {backup} was not restored, and the volume is unchanged: {why}"))
@@ -60,9 +63,12 @@ impl Step<()> for Verify {
             let (backup, _) = reader.get::<VolumeRecord>(&backup)?.ok_or_else(|| refused("it was deleted"))?;
             let Some(image) = backup.backing_image() else { return Ok(Vec::new()) };
             let (image, _) = reader.get::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
-            Ok::<_, StepError>(image.blobs())
+            Ok::<_, StepError>(packs::blobs(reader, &image))
         });
-        for blob in blobs.await?? {
+        let mut blobs = blobs.await??;
+        let (start, total) = (state.verified_blobs as usize, blobs.len());
+        blobs.truncate(start + VERIFY_BATCH);
+        for blob in blobs.into_iter().skip(start) {
             let _slot = cx.command_slot(VERIFIER).await;
             let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
             // A verification leaves nothing to undo, regardless of the call's outcome.
@@ -71,6 +77,10 @@ impl Step<()> for Verify {
                 return Err(refused("its content is missing, damaged or unreachable"));
             }
         }
+        if start + VERIFY_BATCH < total {
+            state.verified_blobs += VERIFY_BATCH as u32;
+            return Ok(Advance::Again(Txn::new()));
+        }
         step::journalled(cx).await
     }
 }
@@ -78,11 +88,11 @@ impl Step<()> for Verify {
 struct ResetToBackup;
 
 #[async_trait]
-impl Step<()> for ResetToBackup {
+impl Step<VolumeOperation> for ResetToBackup {
     const NAME: &'static str = "reset volume to backup";
     const EFFECT: Effect = Effect::Store;
 
-    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut VolumeOperation) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
         let backup = step::source(cx)?;
         let now = cx.cx.world().wall();
