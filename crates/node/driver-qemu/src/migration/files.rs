@@ -6,10 +6,24 @@
 use std::path::Path;
 
 use driver::{GuestSpec, OutgoingMigration};
-use qemu::{Result, Running, path_not_utf8, tls};
+use qemu::files::write_atomic;
+use qemu::{Context, Result, Running, path_not_utf8, refused, tls};
 
 use super::outgoing::{CREDENTIALS, POLL_INTERVAL};
 use crate::guest::guests::Guests;
+
+/// The file, in the guest's directory, with the placement epoch of the migration that has begun to send lower layers.
+pub(super) const LAYERS_BEGUN: &str = "layers-begun";
+
+/// Refuses to send lower layers twice to one destination. Its disks would not be zero, while the layers may have
+/// changed. And the tool of a killed agent may still run, and overwrite what the mirror has sent.
+fn begin_once(guest_dir: &Path, placement_epoch: &str) -> Result<()> {
+    let file = guest_dir.join(LAYERS_BEGUN);
+    if std::fs::read_to_string(&file).is_ok_and(|begun| begun == placement_epoch) {
+        return Err(refused!("the transfer of the guest's volumes was interrupted: migrate the server again"));
+    }
+    write_atomic(&file, placement_epoch.as_bytes()).context("cannot record the migration")
+}
 
 /// Copies the lower layers of all transferred volumes. The guest's directory has the migration's key.
 pub(super) async fn send_lower_layers(
@@ -24,6 +38,11 @@ pub(super) async fn send_lower_layers(
         if volume.encryption.is_none() || to.ports.takes_ciphertext {
             chains.extend(guests.storage.layers.settle(volume.id, running).await?.map(|chain| (volume.id, chain)));
         }
+    }
+    let dir = guests.layout.guest(spec.id);
+    // An earlier attempt may have sent layers that are gone by now.
+    if !chains.is_empty() || dir.join(LAYERS_BEGUN).exists() {
+        begin_once(dir.path(), &to.placement_epoch.to_string())?;
     }
     let total = chains.iter().map(|(_, chain)| chain.used_bytes()).sum();
     guests.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
@@ -60,5 +79,18 @@ pub(super) async fn copy(
             Ok(copied) => return copied.map(drop),
             Err(_) => drop(guests.outgoing.update(spec.id, |_| {})?),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lower_layers_are_sent_once_to_each_destination() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(begin_once(dir.path(), "7"), Ok(()));
+        assert!(matches!(begin_once(dir.path(), "7"), Err(driver::DriverError::Refused(_))));
+        assert_eq!(begin_once(dir.path(), "8"), Ok(()));
     }
 }

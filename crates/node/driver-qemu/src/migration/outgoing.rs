@@ -279,6 +279,7 @@ impl Guests {
     pub(crate) async fn roll_back(self: &Arc<Self>, guest: GuestId, power: Power) -> Result<()> {
         self.outgoing.forget(guest);
         remove_synced(&self.layout.guest(guest).join(SENT))?;
+        remove_synced(&self.layout.guest(guest).join(files::LAYERS_BEGUN))?;
         let Some(running) = self.find_running(guest).await? else { return Ok(()) };
         if power == Power::Off {
             return running.stop(None).await;
