@@ -22,9 +22,9 @@ mod record;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -39,6 +39,7 @@ use world::World;
 
 pub use background::Holders;
 pub use chain::Chain;
+pub use qcow2::{Clusters, Qcow2};
 pub use record::disk_bytes;
 pub(crate) use record::has_data;
 
@@ -159,8 +160,10 @@ impl Layers {
         self.replace_chain(volume, lower, top).await
     }
 
-    /// Opens a standalone qcow2 file that never changes, to create volumes from it.
+    /// Opens a standalone qcow2 file to create volumes from it, and *seals* it: not even its last volume writes to it,
+    /// because the QEMU of any project may have retained a descriptor.
     pub async fn base(&self, file: &Path) -> Result<Chain> {
+        std::fs::set_permissions(file, Permissions::from_mode(0o444)).context("cannot seal the image's layer")?;
         Chain::open(&self.pins, [file.to_owned()])?.checked().await
     }
 
@@ -218,11 +221,12 @@ impl Layers {
             let _records = self.records.lock();
             let Some(record) = dir.record()?.filter(Record::is_settled) else { return Ok(()) };
             for (_, path) in dir.files().into_iter().filter(|(name, _)| !record.refers_to(name)) {
-                let file = File::options().write(true).open(&path).context("cannot remove a layer")?;
-                let found = file.metadata().context("cannot remove a layer")?;
+                let found = path.metadata().context("cannot remove a layer")?;
                 if !self.pins.contains(found.ino()) {
+                    let is_writable = !found.permissions().readonly();
+                    let file = File::options().read(true).write(is_writable).open(&path);
+                    unlinked.push((file.context("cannot remove a layer")?, is_writable));
                     remove_if_exists(&path).context("cannot remove a layer")?;
-                    unlinked.push(file);
                 }
             }
         }
@@ -233,8 +237,10 @@ impl Layers {
         off_thread("free the space of layers", move || {
             File::open(&dir.0).and_then(|dir| dir.sync_all()).context("cannot remove a layer")?;
             // Before QEMU 9.1, a process whose vCPUs do not run retains the descriptors of files that it has closed.
-            for file in unlinked.iter().filter(|file| file.metadata().is_ok_and(|found| found.nlink() == 0)) {
-                file.set_len(0).context("cannot free the space of a layer")?;
+            for (file, is_writable) in &unlinked {
+                if *is_writable && file.metadata().is_ok_and(|found| found.nlink() == 0) {
+                    file.set_len(0).context("cannot free the space of a layer")?;
+                }
             }
             Ok(())
         })

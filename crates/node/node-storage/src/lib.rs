@@ -40,7 +40,7 @@ pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
-pub use layers::{Chain, Holders, Layers, disk_bytes};
+pub use layers::{Chain, Clusters, Holders, Layers, Qcow2, disk_bytes};
 pub use layout::Layout;
 pub use pools::{PoolConfig, Pools};
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};

@@ -1,14 +1,17 @@
-//! The files that users upload as images: disks of every format, compressed files and archives.
+//! The files that users upload as images: disks of every format, compressed files and archives. And the layers of
+//! volumes, which a guest's QEMU writes.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 
 use disk_format::{Check, DiskFormat, Step, VIRTUAL_BYTES_MAX};
+use node_storage::{Clusters, Qcow2};
 
 use crate::Target;
 
 pub(crate) const DISK: Target = Target::new("disk-image", 4096, disk_seeds, disk);
 pub(crate) const ARCHIVE: Target = Target::new("archive", 8192, archive_seeds, archive);
+pub(crate) const LAYER: Target = Target::new("volume-layer", 512, || vec![qcow2()], layer);
 
 const MIB: u32 = 1 << 20;
 /// The size of the largest disk file.
@@ -146,6 +149,30 @@ fn disk(input: &[u8]) -> bool {
     }
     assert!(format != DiskFormat::Raw || !file.starts_with(b"QFI\xfb"), "a qcow2 is accepted as raw");
     true
+}
+
+fn layer(input: &[u8]) -> bool {
+    let Some((_, bytes)) = expand(input) else { return false };
+    let file = tempfile::tempfile().expect("a temporary file");
+    file.write_all_at(&bytes, 0).expect("the temporary file accepts writes");
+    let read = Qcow2::open(&file).and_then(|image| {
+        image.check_length()?;
+        let (data, written) = (walked_bytes(&image, Clusters::Data)?, walked_bytes(&image, Clusters::Written)?);
+        assert!(data <= written, "{data} bytes have data, and {written} were written");
+        assert!(written == 0 || !image.is_empty()?, "an empty layer has clusters");
+        assert_eq!(image.growth_of(&image)?, 0, "a layer grows by its own clusters");
+        Ok(())
+    });
+    read.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}")).is_ok()
+}
+
+fn walked_bytes(image: &Qcow2<'_>, which: Clusters) -> std::io::Result<u64> {
+    let (mut bytes, mut end) = (0, None);
+    image.walk(which, |range| {
+        assert!(!range.is_empty() && end < Some(range.start), "{range:?} follows {end:?}");
+        (bytes, end) = (bytes + (range.end - range.start), Some(range.end));
+    })?;
+    Ok(bytes)
 }
 
 fn archive_seeds() -> Vec<Vec<u8>> {

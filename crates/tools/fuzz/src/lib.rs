@@ -61,6 +61,7 @@ pub const TARGETS: &[Target] = &[
     dns::CELL,
     images::DISK,
     images::ARCHIVE,
+    images::LAYER,
     credentials::TOKEN,
     credentials::JOIN_TOKEN,
     credentials::PUBLIC_KEY,

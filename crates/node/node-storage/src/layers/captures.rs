@@ -5,6 +5,7 @@ use qemu::files::off_thread;
 use qemu::{Context, Result, Running, refused};
 
 use super::chain::Layer;
+use super::freeze::exclude_plugging;
 use super::qcow2::Clusters;
 use super::{Chain, Layers};
 use crate::capture::{OpenCapture, ToolDisk};
@@ -12,6 +13,7 @@ use crate::capture::{OpenCapture, ToolDisk};
 impl Layers {
     /// Retains the volume's present content as the capture `id`, unless that exists.
     pub async fn capture(&self, volume: VolumeId, holder: Option<&Running>, id: CaptureId) -> Result<()> {
+        let _plugging = exclude_plugging(holder).await;
         let _volume = self.lock(volume).await;
         if self.record(volume)?.captures.contains_key(&id.to_string()) {
             return Ok(());

@@ -44,6 +44,8 @@ pub(super) struct Layer {
     pub(super) file: File,
     pub(super) inode: Inode,
     pub(super) links: u64,
+    /// Whether it is the layer of an image, which is never written to again. Its file is read-only.
+    pub(super) is_sealed: bool,
     /// The size of its disk.
     pub(super) bytes: u64,
     /// The space that it takes.
@@ -55,7 +57,8 @@ impl Layer {
         let opened = File::open(&path).and_then(|file| {
             let (found, bytes) = (file.metadata()?, Qcow2::open(&file)?.bytes);
             let (inode, links, used_bytes) = (found.ino(), found.nlink(), found.blocks() * 512);
-            Ok(Layer { path: path.clone(), file, inode, links, bytes, used_bytes })
+            let is_sealed = found.permissions().readonly();
+            Ok(Layer { path: path.clone(), file, inode, links, is_sealed, bytes, used_bytes })
         });
         opened.map_err(|error| unreadable(&path, &error))
     }

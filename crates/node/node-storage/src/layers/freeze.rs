@@ -20,6 +20,7 @@ pub(super) type IdleTest = fn(&VolumeDir, &Record) -> Result<()>;
 impl Layers {
     /// The volume's present content as immutable layers. It is refused if the volume cannot get another layer.
     pub async fn freeze(&self, volume: VolumeId, holder: Option<&Running>) -> Result<Chain> {
+        let _plugging = exclude_plugging(holder).await;
         let _volume = self.lock(volume).await;
         self.freeze_top(volume, holder).await?;
         self.lower(volume)?.checked().await
@@ -137,6 +138,12 @@ impl Layers {
         replaced.context("cannot reopen the volume's layers")?;
         self.update(volume, |record| record.is_stale &= record.generation != lower.generation)
     }
+}
+
+/// Waits until the holder is not migrating, and not closing or opening a volume that its guest has ejected. This lock
+/// precedes that of the volume.
+pub(super) async fn exclude_plugging(holder: Option<&Running>) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    Some(holder?.plugging.lock().await)
 }
 
 async fn head(volume: VolumeId, holder: &Running) -> Result<Head> {

@@ -134,7 +134,7 @@ impl Layers {
         Ok(Some(Merge { pair, method, chain }))
     }
 
-    /// The facts of a layer, and the number of its links.
+    /// The facts of a layer, and the number of its links. A seal counts as a link that no chain explains.
     fn facts(&self, path: PathBuf) -> Result<(LayerFacts, u64)> {
         let layer = Layer::open(path)?;
         let facts = LayerFacts {
@@ -144,7 +144,7 @@ impl Layers {
             has_other_links: true,
             is_busy: self.pins.contains(layer.inode),
         };
-        Ok((facts, layer.links))
+        Ok((facts, layer.links + u64::from(layer.is_sealed)))
     }
 
     async fn merge(self: &Arc<Self>, Merge { pair, method, chain }: Merge, copy: &Path) -> Result<()> {
@@ -172,7 +172,8 @@ impl Layers {
             return Err(refused!("no space left on the node's disk: the merge needs {} MiB", (needed + margin) >> 20));
         }
         if let Some(copy) = copy {
-            run(background("cp").args(["--reflink=auto", "--sparse=auto", "--"]).arg(&lower.path).arg(copy)).await?;
+            let options = ["--reflink=auto", "--sparse=auto", "--no-preserve=mode", "--"];
+            run(background("cp").args(options).arg(&lower.path).arg(copy)).await?;
         }
         let target = copy.unwrap_or(&lower.path);
         let backing = below.iter().fold(Value::Null, |backing, layer| unlocked_node(&layer.path, backing));

@@ -20,7 +20,7 @@ const STANDARD_CLUSTER_BYTES: u64 = 64 << 10;
 
 /// The clusters that [`Qcow2::walk`] reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Clusters {
+pub enum Clusters {
     /// Those with data.
     Data,
     /// All that hide the lower layers, including zeroed and discarded ones.
@@ -28,7 +28,7 @@ pub(super) enum Clusters {
 }
 
 /// A qcow2 file with a valid header.
-pub(super) struct Qcow2<'a> {
+pub struct Qcow2<'a> {
     file: &'a File,
     /// The size of its disk.
     pub(super) bytes: u64,
@@ -58,7 +58,7 @@ fn has_data(entry: u64) -> bool {
 
 impl<'a> Qcow2<'a> {
     /// Reads the header. Here and in all methods, damage is [`ErrorKind::InvalidData`].
-    pub(super) fn open(file: &'a File) -> Result<Qcow2<'a>> {
+    pub fn open(file: &'a File) -> Result<Qcow2<'a>> {
         let header = read(file, 0..HEADER_BYTES as u64)?;
         let field = |at: usize, bytes: usize| number(&header[at..at + bytes]);
         let (version, cluster_bits) = (field(4, 4), field(20, 4));
@@ -92,12 +92,12 @@ impl<'a> Qcow2<'a> {
     }
 
     /// Whether it was never written to.
-    pub(super) fn is_empty(&self) -> Result<bool> {
+    pub fn is_empty(&self) -> Result<bool> {
         Ok(self.l2_tables()?.iter().all(|table| *table == 0))
     }
 
     /// Fails if a table or a cluster is beyond the end of the file, where QEMU would read zeros.
-    pub(super) fn check_length(&self) -> Result<()> {
+    pub fn check_length(&self) -> Result<()> {
         let tables = self.l2_tables()?;
         let may_be_truncated = self.features & DIRTY != 0 || self.counts_clusters_beyond_end()?;
         let length = self.file.metadata()?.len();
@@ -133,7 +133,7 @@ impl<'a> Qcow2<'a> {
     }
 
     /// Reports the ranges of the disk that a standard file has such clusters for.
-    pub(super) fn walk(&self, which: Clusters, mut found: impl FnMut(Range<u64>)) -> Result<()> {
+    pub fn walk(&self, which: Clusters, mut found: impl FnMut(Range<u64>)) -> Result<()> {
         let mut run = 0..0;
         for (index, table) in (0_u64..).zip(self.l2_tables()?).filter(|(_, table)| *table != 0) {
             for (cluster, entry) in (index * (self.cluster_bytes / 8)..).zip(self.entries(table)?) {
@@ -157,7 +157,7 @@ impl<'a> Qcow2<'a> {
     }
 
     /// The bytes by which `lower` grows if this standard file is merged into it.
-    pub(super) fn growth_of(&self, lower: &Qcow2<'_>) -> Result<u64> {
+    pub fn growth_of(&self, lower: &Qcow2<'_>) -> Result<u64> {
         let (theirs, mut clusters) = (lower.l2_tables()?, 0);
         for (index, table) in self.l2_tables()?.into_iter().enumerate().filter(|(_, table)| *table != 0) {
             let below =
@@ -185,7 +185,8 @@ impl<'a> Qcow2<'a> {
 fn read(file: &File, range: Range<u64>) -> Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(|_| truncated())?];
     match file.read_exact_at(&mut bytes, range.start) {
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(truncated()),
+        // The kernel refuses an offset that no file can have.
+        Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidInput) => Err(truncated()),
         result => result.map(|()| bytes),
     }
 }

@@ -1,11 +1,13 @@
 //! Tests with real QEMU processes: exporters, which hold a volume without a guest.
 
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use driver::{CaptureId, Extents, ImageFormat, ImageRef, ImageSource, Volume, VolumeExport, VolumeLocation};
+use futures_util::FutureExt;
 use qemu::commands::HumanMonitorCommand;
 use qemu::{Cgroups, Drive, Running};
 
@@ -332,10 +334,53 @@ async fn volumes_share_an_image_and_outlive_its_cache() {
     node.assert_content(volumes[0].id, &[1, 0]);
     node.assert_content(volumes[1].id, &[9, 0]);
 
+    std::fs::set_permissions(base(&volumes[1]), Permissions::from_mode(0o644)).unwrap();
     let file = File::options().write(true).open(base(&volumes[1])).unwrap();
     file.set_len(file.metadata().unwrap().len() - MIB / 2).unwrap();
     let checked = node.local().check(&volumes[1]).await;
     assert!(matches!(&checked, Err(DriverError::Refused(text)) if text.contains("truncated")), "{checked:?}");
+}
+
+#[tokio::test]
+async fn last_volume_of_an_image_never_writes_to_its_layer() {
+    let node = Node::new(true);
+    let (layers, volume) = (&node.storage.layers, node.fresh().id);
+    let image = node.storage.layout.images().join("layer");
+    layers.img.create_empty(&image, GIB << 30).await.unwrap();
+    qemu_io(&[], &image, &["write -P 9 0 2M"]);
+    layers.create_from(volume, &layers.base(&image).await.unwrap(), GIB << 30).await.unwrap();
+    // Another project's QEMU retains a descriptor, and the cache evicts the image.
+    let retained = File::open(&image).unwrap();
+    let content = || std::fs::read(format!("/proc/self/fd/{}", retained.as_raw_fd())).unwrap();
+    let before = content();
+    std::fs::remove_file(&image).unwrap();
+
+    node.merge().await;
+    node.write(volume, &["write -P 1 0 1M"]).await;
+    node.local().remove(node.snapshot(volume).await).await.unwrap();
+    node.merge().await;
+    node.assert_content(volume, &[1, 9]);
+    assert!(content() == before, "the layer has changed");
+
+    let reverted = Volume { id: volume, fresh: false, ..node.fresh() };
+    node.local().copy(no_guest(), &location(node.create().await), &reverted).await.unwrap();
+    assert_eq!(retained.metadata().unwrap().nlink(), 0);
+}
+
+#[tokio::test]
+async fn holder_gets_no_new_top_while_it_migrates_or_plugs() {
+    let node = Node::new(true);
+    let (layers, volume) = (&node.storage.layers, node.create().await);
+    let holder = Kill(node.export(volume).await);
+    let plugging = holder.0.plugging.lock().await;
+    let mut freeze = Box::pin(layers.freeze(volume, Some(&holder.0)));
+    let mut capture = Box::pin(layers.capture(volume, Some(&holder.0), CaptureId::random(&node.storage.world)));
+    assert!(freeze.as_mut().now_or_never().is_none() && capture.as_mut().now_or_never().is_none());
+    assert!(layers.lock(volume).now_or_never().is_some(), "one of them has begun");
+    drop(plugging);
+    tokio::try_join!(freeze, capture).unwrap();
+    assert_eq!(node.record(volume).lower.len(), 2);
+    node.end_export(volume).await;
 }
 
 #[tokio::test]
