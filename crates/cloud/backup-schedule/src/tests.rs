@@ -220,6 +220,19 @@ fn retention_deletes_only_its_own_and_refunds_quota() {
 }
 
 #[test]
+fn daily_and_weekly_retention_fits_the_default_quota() {
+    world_sim::run(async {
+        let cell = Cell::new("daily, keep 7 daily 4 weekly", quota::Defaults::default().limit("backups")).await;
+        let _running = cell.start("one").await;
+        for _ in 0..35 {
+            cell.pass_due().await;
+            assert_eq!(cell.problems(), Vec::<String>::new());
+        }
+        assert!((9..=10).contains(&cell.backups().len()));
+    });
+}
+
+#[test]
 fn full_quota_is_reported_and_deletes_nothing() {
     world_sim::run(async {
         let cell = Cell::new("hourly, keep 1", 1).await;

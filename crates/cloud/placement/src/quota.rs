@@ -25,9 +25,10 @@ pub const DEFAULTS: &[(&str, i64)] = &[
     ("server_group_members", 10),
 ];
 
-/// The same for volumes, by Cinder's names.
+/// The same for volumes, by Cinder's names. Cinder allows 10 backups; here each volume can have a policy that retains 7
+/// daily and 4 weekly ones.
 pub const VOLUME_DEFAULTS: &[(&str, i64)] =
-    &[("volumes", 10), ("gigabytes", 1000), ("snapshots", 10), ("backups", 10), ("backup_gigabytes", 1000)];
+    &[("volumes", 10), ("gigabytes", 1000), ("snapshots", 10), ("backups", 120), ("backup_gigabytes", 1000)];
 
 /// Limits of one project.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
