@@ -164,6 +164,11 @@ pub(super) fn assign_volumes(
             }
             VolumeSource::Snapshot { id, gib } => {
                 let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib), txn)?;
+                if snapshot.project != server.project {
+                    return Err(AcceptError::Invalid(format!(
+                        "Block Device Mapping is Invalid: the snapshot {id} belongs to another project than the server."
+                    )));
+                }
                 source = snapshot.host().map(str::to_owned);
                 (copy, true)
             }

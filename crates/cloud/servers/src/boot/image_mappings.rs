@@ -41,6 +41,16 @@ pub(super) fn expand<'a>(
         |why| AcceptError::Invalid(format!("The property {BLOCK_DEVICE_MAPPING} of image {id} is invalid: {why}."));
     let mut volumes = parse(&image.properties).map_err(invalid)?;
     volumes.retain(|own| !new.volumes.iter().any(|requested| replaces(requested, own)));
+    if image.owner.as_str() != project.as_str() {
+        let author = Viewer { project: Some(image.owner.clone()), admin: false, writes: false };
+        let is_seen = |id: ImageId| matches!(reader.get::<Image>(&id), Ok(Some((it, _))) if author.sees(&it));
+        if let Some(named) = volumes.iter().find_map(|volume| private_source(&volume.source, is_seen)) {
+            return Err(AcceptError::Invalid(format!(
+                "Image {id} belongs to another project, so its {BLOCK_DEVICE_MAPPING} cannot give a server the data of \
+                 {named}. Create the server in that project, or replace that device in the request."
+            )));
+        }
+    }
     let mut expanded = new.clone();
     expanded.volumes.splice(..0, volumes);
     super::disk_requests::check(&expanded)?;
@@ -57,6 +67,15 @@ pub(super) fn boot_properties(
     let properties = found.map(|(image, _)| image.properties).unwrap_or_default();
     let maps_root = parse(&properties).is_ok_and(|volumes| volumes.contains(root));
     Ok(if maps_root { properties } else { BTreeMap::new() })
+}
+
+/// The id in `source`, if another project's image may not name it. Its author controls the guest, and would read data with
+/// the rights of the server's creator. `is_seen`: whether that author can see an image.
+fn private_source(source: &VolumeSource, is_seen: impl Fn(ImageId) -> bool) -> Option<&str> {
+    match source {
+        VolumeSource::Existing(id) | VolumeSource::Snapshot { id, .. } | VolumeSource::Backup { id, .. } => Some(id),
+        VolumeSource::New { image, .. } => image.as_deref().filter(|image| !image.parse().is_ok_and(&is_seen)),
+    }
 }
 
 fn replaces(requested: &VolumeRequest, own: &VolumeRequest) -> bool {
@@ -161,6 +180,23 @@ mod tests {
         assert_eq!((data.is_root, data.delete_on_termination, data.tag.as_deref()), (false, false, Some("db")));
         let requested = VolumeRequest { device: Some("/dev/vda".into()), ..data.clone() };
         assert!(replaces(&requested, root) && !replaces(data, data));
+    }
+
+    #[test]
+    fn foreign_image_may_name_only_images_that_its_author_sees() {
+        let id = "0b5c1a52-6f0e-4c55-9d5e-3a1f2b7c8d90";
+        for (source_type, named, is_seen, is_private) in [
+            ("blank", id, false, false),
+            ("image", id, true, false),
+            ("image", id, false, true),
+            ("image", "payroll", true, true),
+            ("volume", id, true, true),
+            ("snapshot", id, true, true),
+            ("backup", id, true, true),
+        ] {
+            let volumes = parsed(&json!([{ "source_type": source_type, "uuid": named, "volume_size": 1 }])).unwrap();
+            assert_eq!(private_source(&volumes[0].source, |_| is_seen), is_private.then_some(named), "{source_type}");
+        }
     }
 
     #[test]
