@@ -161,7 +161,10 @@ pub(crate) fn state(reader: &Reader<'_>, subject: Subject, backup: Uuid) -> Resu
 fn server_backup_state(reader: &Reader<'_>, image: ImageId) -> Result<BackupState, DecodeError> {
     Ok(match servers::backup::state(reader, image)? {
         servers::backup::BackupState::Running => BackupState::Running,
-        servers::backup::BackupState::Complete => BackupState::Good,
+        servers::backup::BackupState::Complete => match volumes::server_backup::loss(reader, image)? {
+            Some(why) => BackupState::Unusable(why.to_owned()),
+            None => BackupState::Good,
+        },
         servers::backup::BackupState::Absent => BackupState::Absent,
     })
 }

@@ -18,6 +18,9 @@ pub const NOT_ON_HOST: &str = "its data is missing on its host";
 
 const BY_MISSING_DATA: &str = "volume with missing data";
 
+/// The loss of an image that has the only copy of some data.
+pub(crate) const CONTENT_LOST: &str = "its stored content is missing or damaged";
+
 /// Why the data of `volume` is lost, if the records show that.
 pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> {
     if let Some(host) = volume.host() {
@@ -29,7 +32,7 @@ pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> 
     }
     let (image, _) = reader.get::<Image>(&volume.backing_image()?).ok()??;
     let is_lost = image.content().is_some() && images::verify::is_lost(reader, &image);
-    is_lost.then_some("its stored content is missing or damaged")
+    is_lost.then_some(CONTENT_LOST)
 }
 
 /// The volumes and snapshots whose host has reported that it lacks their data.

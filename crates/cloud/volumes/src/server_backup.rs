@@ -3,7 +3,7 @@
 use auth::Caller;
 use coordinator::Operation;
 use images::assembled::BLOCK_DEVICE_MAPPING;
-use images::{ChangeError, Image, ImageError, ImageId, needed};
+use images::{ChangeError, Image, ImageError, ImageId};
 use node_spec::VolumeId;
 use prost::Message;
 use proto::volume::state::v1::VolumeOperation;
@@ -17,7 +17,7 @@ use crate::error::VolumeError;
 use crate::operation::VOLUME_RESTORE;
 use crate::resource::{Resource, Volume};
 use crate::volume::{BY_ORIGINAL, VolumeRecord, parts_of};
-use crate::volume_type;
+use crate::{content, volume_type};
 
 /// Adds to `txn`, which deletes `image`, the deletion of its volume backups. Those in progress are left to the
 /// operation that assembles the image.
@@ -26,8 +26,7 @@ pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result
     if !is_backup && !image.properties.contains_key(BLOCK_DEVICE_MAPPING) {
         return Ok(());
     }
-    for part in reader.by::<VolumeRecord>(BY_ORIGINAL, &parts_of(image.id)) {
-        let (part, revision) = part?;
+    for (part, revision) in parts(reader, image)? {
         if is_being_restored(reader, part.id) {
             let needed = "a volume is being restored from one of its backups; delete it when that has ended";
             return Err(ChangeError::Status { status: "in use", needed }.into());
@@ -40,6 +39,27 @@ pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result
     Ok(())
 }
 
+/// Whether `image` and `backup` have one owner. An id does not prove that: another project may reuse that of a deleted image.
+fn has_same_owner(image: &Image, backup: &VolumeRecord) -> bool {
+    image.owner.as_str() == backup.project.as_str()
+}
+
+/// The volume backups of a server backup.
+fn parts(reader: &Reader<'_>, image: &Image) -> Result<Vec<(VolumeRecord, Revision)>, DecodeError> {
+    let mut parts = reader.by::<VolumeRecord>(BY_ORIGINAL, &parts_of(image.id)).collect::<Result<Vec<_>, _>>()?;
+    parts.retain(|(part, _)| has_same_owner(image, part));
+    Ok(parts)
+}
+
+/// Why a disk of a complete server backup is lost, if the records show that.
+pub fn loss(reader: &Reader<'_>, image: ImageId) -> Result<Option<&'static str>, DecodeError> {
+    let Some((image, _)) = reader.get::<Image>(&image)? else { return Ok(None) };
+    if images::verify::is_lost(reader, &image) {
+        return Ok(Some(content::CONTENT_LOST));
+    }
+    Ok(parts(reader, &image)?.iter().find_map(|(part, _)| content::loss(reader, part)))
+}
+
 /// Whether an operation overwrites a volume with this backup.
 pub fn is_being_restored(reader: &Reader<'_>, backup: VolumeId) -> bool {
     let restores = reader.all::<Operation>().flatten().filter(|(operation, _)| operation.kind == VOLUME_RESTORE);
@@ -50,7 +70,7 @@ pub fn is_being_restored(reader: &Reader<'_>, backup: VolumeId) -> bool {
 /// The existing server backup that `backup` belongs to.
 fn owner_of(reader: &Reader<'_>, backup: &VolumeRecord) -> Result<Option<ImageId>, DecodeError> {
     let Some(id) = backup.as_backup().and_then(|backup| backup.server_backup) else { return Ok(None) };
-    Ok(reader.get::<Image>(&id)?.filter(|(image, _)| !needed::is_retained(image)).map(|_| id))
+    Ok(reader.get::<Image>(&id)?.filter(|(image, _)| has_same_owner(image, backup)).map(|_| id))
 }
 
 /// Rejects the deletion of a backup without which a server backup would be incomplete.
@@ -95,6 +115,7 @@ pub fn add_restored_volume(
         user: caller.user_id.clone(),
         name: source.map(|it| it.volume_name.clone()).unwrap_or_default(),
         description: source.and_then(|it| it.volume_description.clone()),
+        metadata: source.map(|it| it.volume_metadata.clone()).unwrap_or_default(),
         gib: new.gib.unwrap_or_default().max(backup.gib),
         volume_type,
         pool,
@@ -105,4 +126,64 @@ pub fn add_restored_volume(
     };
     insert(reader, txn, &volume)?;
     Ok(volume)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use images::{Content, DiskFormat, Project, Status, needed};
+    use proto::volume::state::v1 as stored;
+    use store::{Store, View};
+
+    use super::*;
+    use crate::fields::bytes;
+    use crate::volume::Origin;
+
+    /// A server backup of the project `blue`, whose only part has lost its data.
+    async fn damaged_backup() -> (Arc<View>, Image, VolumeRecord) {
+        let world = world_sim::world();
+        let active = |content| Image {
+            status: Status::Active(content),
+            ..needed::new_retained(ImageId::random(&world), DiskFormat::Qcow2, world.wall())
+        };
+        let (data, mut image) = (active(Content { size_bytes: 1, ..Content::empty() }), active(Content::empty()));
+        image.owner = Project::new("blue");
+        image.properties.insert("image_type".into(), "backup".into());
+        let mut part = VolumeRecord::from_stored(stored::Volume {
+            id: bytes(data.id.as_uuid()),
+            project: "blue".into(),
+            user: "anna".into(),
+            gib: 1,
+            backup_of: bytes(VolumeId::random(&world).as_uuid()),
+            server_backup: bytes(image.id.as_uuid()),
+            ..<_>::default()
+        })
+        .unwrap();
+        part.image = Some(Origin::pending(data.id, DiskFormat::Qcow2, <_>::default()));
+        let (store, mut txn): (Arc<dyn Store>, _) = (Arc::new(store::memory::open(&world)), Txn::new());
+        txn.create(data.key(), data.encode()).create(image.key(), image.encode()).create(part.key(), part.encode());
+        store.commit(txn).await.unwrap();
+        (View::open(&world, store, [images::indexes(), crate::indexes()].concat()).await.unwrap(), image, part)
+    }
+
+    #[test]
+    fn image_deletes_only_backups_of_its_own_project() {
+        world_sim::run(async {
+            let (view, image, part) = damaged_backup().await;
+            for (owner, is_deleted) in [("blue", true), ("red", false)] {
+                let (image, mut txn) = (Image { owner: Project::new(owner), ..image.clone() }, Txn::new());
+                view.peek(|reader| delete_parts(reader, &mut txn, &image)).unwrap();
+                assert_eq!(txn.ops.iter().any(|op| *op.key() == part.key()), is_deleted, "{owner}");
+            }
+        });
+    }
+
+    #[test]
+    fn server_backup_is_lost_with_any_part() {
+        world_sim::run(async {
+            let (view, image, _) = damaged_backup().await;
+            assert_eq!(view.peek(|reader| loss(reader, image.id)), Ok(Some(content::CONTENT_LOST)));
+        });
+    }
 }
