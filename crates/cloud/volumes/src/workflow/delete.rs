@@ -12,11 +12,24 @@ use crate::charge::refund;
 use crate::operation::VOLUME_DELETE;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    Workflow::builder(VOLUME_DELETE, VERSION).no_return().step(Erase(context.clone())).step(Release).build(NoConclusion)
+    let erase = Erase { context: context.clone(), is_final: true };
+    Workflow::builder(VOLUME_DELETE, VERSION).no_return().step(erase).step(Release).build(NoConclusion)
 }
 
 /// The node erases the volume's data, if it has any.
-pub(super) struct Erase(pub(super) Context);
+pub(super) struct Erase {
+    context: Context,
+    /// Whether the volume never has data again, so that a late execution is harmless.
+    is_final: bool,
+}
+
+impl Erase {
+    /// For a volume that gets new data. A command that may have been sent stays with its node, unless that is retired: in a
+    /// pool, the returning node would erase the new data.
+    pub(super) fn before_refill(context: &Context) -> Erase {
+        Erase { context: context.clone(), is_final: false }
+    }
+}
 
 #[async_trait]
 impl<S: Send> Step<S> for Erase {
@@ -25,7 +38,11 @@ impl<S: Send> Step<S> for Erase {
 
     async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
-        if let Some(reassigned) = step::reassign_node(&self.0, cx, (&volume, revision), true).await? {
+        let may_move = match &volume.node {
+            Some(node) if !self.is_final && cx.maybe_sent => !dispatch::is_member(cx, node).await?,
+            Some(_) | None => true,
+        };
+        if let Some(reassigned) = step::reassign_node(&self.context, cx, (&volume, revision), may_move).await? {
             return Ok(reassigned);
         }
         let Some(node) = volume.node else { return Ok(Advance::nothing()) };
@@ -33,7 +50,7 @@ impl<S: Send> Step<S> for Erase {
             return Ok(Advance::nothing());
         }
         let command = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
-        dispatch::send(&self.0.sessions, cx, &node, volume.id, command).await?.done_or_retry()?;
+        dispatch::send(&self.context.sessions, cx, &node, volume.id, command).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }

@@ -22,7 +22,7 @@ const IMAGE_GONE: &str = "the image was deleted or deactivated while the volume 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_REIMAGE, VERSION)
         .no_return()
-        .step(Erase(context.clone()))
+        .step(Erase::before_refill(context))
         .step(ResetToImage)
         .build(NoConclusion)
 }

@@ -31,7 +31,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RESTORE, RESTORE_VERIFIED)
         .step(Verify)
         .no_return()
-        .step(Erase(context.clone()))
+        .step(Erase::before_refill(context))
         .step(ResetToBackup)
         .build(step::WithMessage(FailedAction::Restore, RECORD_FAULT))
 }
@@ -39,7 +39,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
 pub(super) fn first_version(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RESTORE, VERSION)
         .no_return()
-        .step(Erase(context.clone()))
+        .step(Erase::before_refill(context))
         .step(ResetToBackup)
         .build(NoConclusion)
 }
