@@ -28,7 +28,8 @@ use crate::rng::Rng;
 
 pub use report::{ScriptResult, Table};
 pub use script::{
-    Change, Data, DedicatedCase, DeviceCase, NfsCase, RootDiskCase, Script, ServerBackupCase, StreamedCase, Wide,
+    Change, Data, DedicatedCase, DeviceCase, NfsCase, RelocationCase, RootDiskCase, Script, ServerBackupCase,
+    StreamedCase, Wide,
 };
 use trial::{FaultKind, Injection, Trial};
 

@@ -114,6 +114,14 @@ fn drained_volumes_keep_their_content_across_crashes() {
 }
 
 #[test]
+fn attached_volumes_keep_their_content_while_they_migrate() {
+    use crate::sweep::RelocationCase;
+    for case in [RelocationCase::ToPool, RelocationCase::ToDisk, RelocationCase::Drain] {
+        survives(Script::Relocation(case), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
+    }
+}
+
+#[test]
 fn nfs_volume_changes_hosts_only_after_a_fence() {
     use crate::sweep::NfsCase;
     for case in [NfsCase::DetachUnfenced, NfsCase::DeleteUnfenced, NfsCase::DetachFenced] {

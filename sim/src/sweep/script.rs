@@ -12,6 +12,7 @@ mod firmware;
 mod many_volumes;
 mod nfs;
 mod nics;
+mod relocations;
 mod root_disks;
 mod schedules;
 mod server_backups;
@@ -32,6 +33,7 @@ use driver::PostOutcome;
 pub use many_volumes::ManyVolumes;
 pub use nfs::NfsCase;
 use parking_lot::Mutex;
+pub use relocations::RelocationCase;
 pub use root_disks::RootDiskCase;
 pub use schedules::ScheduleCase;
 pub use server_backups::ServerBackupCase;
@@ -80,6 +82,7 @@ impl Script {
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
+            Script::Relocation(case) => case.prepare(cell, oracle).await,
             Script::Nfs(case) => case.prepare(cell, oracle).await,
             Script::Streamed(case) => case.prepare(cell, oracle).await,
             Script::Schedule(case) => case.prepare(cell, oracle).await,
@@ -244,6 +247,7 @@ impl Script {
             Script::Dedicated(case) => case.missed(cell),
             Script::Device(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
+            Script::Relocation(case) => case.missed(cell),
             Script::Nfs(case) => case.missed(cell),
             Script::Streamed(case) => case.missed(cell),
             Script::Schedule(case) => case.missed(cell),
@@ -382,6 +386,7 @@ impl Script {
             Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
+            Script::Relocation(case) => case.execute(cell, oracle).await,
             Script::Nfs(case) => case.execute(cell, oracle).await,
             Script::Streamed(case) => case.execute(cell, oracle).await,
             Script::Schedule(case) => case.execute(cell).await,

@@ -129,10 +129,13 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
 
     let (_, plan) = node(&["drain", "n1", "--plan"]);
     for (id, expected) in
-        [(&detached, "migration"), (&snapshot, "migration"), (&exported, "stays"), (&carried, "with-server")]
+        [(&detached, "migration"), (&snapshot, "migration"), (&exported, "migration"), (&carried, "with-server")]
     {
         assert!(plan.lines().any(|line| line.starts_with(id) && line.contains(expected)), "{id}: {plan}");
     }
+    // The volume of a rescued server stays.
+    storage.0.post(&format!("/compute/v2.1/servers/{remote}/action"), &json!({ "rescue": {} })).is(200);
+    storage.0.reaches(&remote, "RESCUE");
     let (is_empty, output) = node(&["drain", "n1"]);
     let left = output.split_once("these were not migrated").unwrap_or_else(|| panic!("{output}")).1;
     assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{output}");
@@ -140,7 +143,8 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
     let (is_removed, output) = node(&["remove", "n1"]);
     assert!(!is_removed && output.contains(&format!("volume \"exported\" ({exported})")), "{output}");
 
-    storage.detach(&remote, &exported);
+    storage.0.server_action(&remote, &json!({ "unrescue": null }));
+    storage.0.reaches(&remote, "ACTIVE");
     for command in ["drain", "remove"] {
         let (is_done, output) = node(&[command, "n1"]);
         assert!(is_done, "{output}");
@@ -148,6 +152,7 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
     for volume in [&detached, &exported, &carried] {
         assert!(host_of(&storage, volume).starts_with("n2"), "{volume}");
     }
+    storage.becomes("volume", &exported, "in-use");
     storage.post(&format!("volumes/{detached}/action"), &json!({ "revert": { "snapshot_id": snapshot } }));
     storage.becomes("volume", &detached, "available");
     until("the audit is clean", SOON, || hosts.try_operator("first", &["audit"]));

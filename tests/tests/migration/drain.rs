@@ -57,24 +57,23 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
     tenant.wait_report(&b, "last: b ");
 
     let drain = ["node", "drain", &n1.name()];
-    let output = rig.stdout_of(&control, &drain);
-    println!("{output}");
-    let left = output.split_once("these were not migrated").expect("one volume stays").1;
-    assert!(left.lines().count() == 3 && left.contains(&format!("server remove volume {b} {exported}")), "{output}");
-    assert!(rig.command(&control, &["node", "remove", &n1.name()]).expect_err("it has a volume").contains(&exported));
-    storage.detach(&b, &exported);
-    save(&rig, &exported);
     println!("{}", rig.command(&control, &drain).expect("the host is empty"));
     rig.command(&control, &["node", "remove", &n1.name()]).expect("it has no resources");
     rig.kill(&n1, Daemon::Agent);
     std::fs::remove_dir_all(file_on(&rig, &n1, "").ancestors().nth(1).expect("its volumes")).expect("it can be wiped");
 
-    for volume in [&detached, &encrypted, &snapshot, &exported] {
+    for volume in [&detached, &encrypted, &snapshot] {
         let copies: Vec<_> =
             [&n2, &n3].map(|host| file_on(&rig, host, volume)).into_iter().filter(|it| it.exists()).collect();
         assert!(copies.len() == 1 && is_same(&copies[0], &dir.path().join(volume)), "{volume}: {copies:?}");
     }
     assert!(tenant.wait_report(&a, "sectors: 2097152").contains("first a"));
+    let before = tenant.last_report(&b);
+    assert!(before.contains("first a") && file_on(&rig, &n2, &exported).exists(), "{before}");
+    until("the server writes to its migrated volume", Duration::from_secs(60), || {
+        if tenant.last_report(&b) == before { Err(before.clone()) } else { Ok(()) }
+    });
+    storage.detach(&b, &exported);
     storage.attach(&b, &encrypted);
     assert!(tenant.wait_report(&b, "sectors: 62").contains("first a"));
     until("the audit is clean", Duration::from_secs(60), || rig.operator(&control, &["audit"]));

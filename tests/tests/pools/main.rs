@@ -128,6 +128,21 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     }
     println!("it was migrated to a host's disk, and back");
 
+    storage.attach(&b, &volume);
+    for (name, images) in [("disks", 1), ("shared", 2)] {
+        tenant.wait_report(&b, "last: b ");
+        let retype = json!({ "os-retype": { "new_type": name, "migration_policy": "on-demand" } });
+        storage.post(&format!("volumes/{volume}/action"), &retype);
+        assert_eq!(storage.becomes("volume", &volume, "in-use")["volume_type"], name);
+        assert_eq!(ceph.images().len(), images);
+        let before = tenant.wait_report(&b, "disk: first a");
+        until("it keeps counting", FREE_WITHIN, || {
+            if tenant.last_report(&b) == before { Err(before.clone()) } else { Ok(()) }
+        });
+    }
+    storage.detach(&b, &volume);
+    println!("the same while its server ran");
+
     let secret = json!({ "volume_type": { "name": "secret", "extra_specs": { "volume_backend_name": POOL } } });
     tenant.admin.post("/volume/v3/types", &secret).is(200);
     tenant.admin.post("/volume/v3/types/secret/encryption", &json!({ "encryption": { "provider": "luks" } })).is(200);

@@ -164,7 +164,8 @@ fn of_volume(
     volume: &VolumeRecord,
     node: &str,
 ) -> Option<(FindingKind, String)> {
-    if volume.host() != Some(node) {
+    // The migration of an attached volume moves its claim first.
+    if volume.host() != Some(node) && !snapshot.busy_volumes.contains(claim.consumer.as_uuid()) {
         let on = volume.host().unwrap_or("no node");
         return Some((FindingKind::NoHolder, format!("it is allocated on {node}, and the volume's data is on {on}")));
     }

@@ -25,7 +25,9 @@ use servers::fence::Fence;
 use servers::fields::{bytes, uuid};
 use servers::step::Context;
 use store::{Reader, Record, Txn};
-use volumes::workflow::migrate;
+use volumes::Attachment;
+use volumes::workflow::relocate::Host;
+use volumes::workflow::{migrate, relocate};
 
 use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
 use crate::migrate::accept::{MigrationRequest, NewMigration, begin as begin_migration};
@@ -180,6 +182,13 @@ impl MigrateAll {
             let volumes = volume_plan::plan(reader, &input.node, input.since)?;
             let is_busy = volumes.iter().any(|(.., plan)| matches!(plan, VolumePlan::Busy(_)));
             for (volume, revision, _) in volumes.into_iter().filter(|(.., plan)| *plan == VolumePlan::Migrates) {
+                if let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)? {
+                    let Ok(host) = Host::of(reader, &servers::ServerRecords, (&volume, &attachment))? else { continue };
+                    let mut txn = Txn::new();
+                    migrating.push(bytes(volume.id.as_uuid()));
+                    relocate::begin(cx, reader, (volume, revision), (&attachment, host), &mut txn)?;
+                    return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+                }
                 let is_connected = |node: &str| self.context.sessions.target(node).is_some();
                 let Some(destination) = volume_plan::destination(reader, &volume, is_connected)? else {
                     waits = true;

@@ -11,11 +11,13 @@ use placement::{Node, Provider};
 use prost::Message;
 use proto::release::Format;
 use proto::volume::state::v1::VolumeMigration;
+use servers::ServerRecords;
 use servers::migration::{BY_STALE_COPY, Migration};
 use servers::server::Server;
 use store::{DecodeError, Reader, Revision};
 use volumes::operation::VOLUME_MIGRATE;
 use volumes::volume::{BY_HOST, BY_ORIGINAL};
+use volumes::workflow::relocate::{Host, Obstacle};
 use volumes::{Attachment, Phase, VolumeRecord, claim, content};
 
 /// The plan for one volume or snapshot.
@@ -57,7 +59,7 @@ fn plan_for(
         return Ok(VolumePlan::Busy(operation.kind));
     }
     if let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)? {
-        return attached(reader, volume, &attachment);
+        return attached(reader, volume, &attachment, since);
     }
     let stays = |why: &str| Ok(VolumePlan::Stays(why.to_owned()));
     if let Some(why) = content::loss(reader, volume) {
@@ -84,13 +86,19 @@ fn plan_for(
     stays(&format!("no other enabled node has {} GiB of free disk", volume.gib))
 }
 
-fn attached(reader: &Reader<'_>, volume: &VolumeRecord, attachment: &Attachment) -> Result<VolumePlan, DecodeError> {
+fn attached(
+    reader: &Reader<'_>,
+    volume: &VolumeRecord,
+    attachment: &Attachment,
+    since: u64,
+) -> Result<VolumePlan, DecodeError> {
     let Some((server, _)) = reader.get::<Server>(&attachment.server)? else {
         return Ok(VolumePlan::Stays(
             "the deletion of its server waits for a node: see `mainstay operation list`".into(),
         ));
     };
     let (id, host) = (server.id, volume.node.as_deref().unwrap_or_default());
+    let detach = || format!("run `openstack server remove volume {id} {}`, and drain again", volume.id);
     Ok(match (&server.node, attachment.is_root) {
         _ if let Some(task) = server.task => VolumePlan::Busy(format!("its server is {}", task.as_str())),
         (Some(node), _) if node == host && attachment.phase == Phase::Attached => {
@@ -99,15 +107,49 @@ fn attached(reader: &Reader<'_>, volume: &VolumeRecord, attachment: &Attachment)
         (None, true) => VolumePlan::Stays(format!(
             "it is the root volume of the shelved server {id}: undrain {host}, unshelve the server there, and drain again"
         )),
-        (Some(node), true) => VolumePlan::Stays(format!(
-            "it is the root volume of server {id} on {node}: undrain {host}, run `openstack server migrate --host {host} {id}`, \
-             confirm that, and drain again"
-        )),
-        (_, false) => VolumePlan::Stays(format!(
-            "it is attached to a server that is not on {host}: run `openstack server remove volume {id} {}`, and drain again",
-            volume.id
-        )),
+        (Some(node), is_root) => match export_obstacle(reader, volume, attachment, since)? {
+            None => VolumePlan::Migrates,
+            Some(Obstacle::Busy(operation)) => VolumePlan::Busy(operation),
+            Some(Obstacle::Refused(why)) if is_root => VolumePlan::Stays(format!(
+                "it is the root volume of server {id} on {node}, and cannot migrate there ({why}): undrain {host}, run \
+                 `openstack server migrate --host {host} {id}`, confirm that, and drain again"
+            )),
+            Some(Obstacle::Refused(why)) => {
+                VolumePlan::Stays(format!("it cannot migrate to its server's host {node} ({why}): {}", detach()))
+            }
+        },
+        (None, false) => VolumePlan::Stays(format!("it is attached to a shelved server: {}", detach())),
     })
+}
+
+/// Why an exported volume cannot migrate to the host of its server.
+fn export_obstacle(
+    reader: &Reader<'_>,
+    volume: &VolumeRecord,
+    attachment: &Attachment,
+    since: u64,
+) -> Result<Option<Obstacle>, DecodeError> {
+    let node = match Host::of(reader, &ServerRecords, (volume, attachment))? {
+        Ok(host) => host.node,
+        Err(obstacle) => return Ok(Some(obstacle)),
+    };
+    let why = if let Some(failed) = volume.failed_migration.as_ref().filter(|failed| failed.revision >= since) {
+        failed.reason.clone()
+    } else if attachment.export.is_none() || node.exclusion().is_some() {
+        "that host accepts no volumes".to_owned()
+    } else if claim::claim(&Manifest::new(reader), volume, &node).is_err() {
+        format!("that host lacks {} GiB of free disk", volume.gib)
+    } else {
+        let is_pending = has_pending_cleanup(reader, &node, volume);
+        return Ok(is_pending.then(|| Obstacle::Busy(format!("the clean-up of a migration on {}", node.name))));
+    };
+    Ok(Some(Obstacle::Refused(why)))
+}
+
+/// Whether the clean-up of an earlier migration would erase a new copy of `volume` on `node`.
+fn has_pending_cleanup(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> bool {
+    let mut left = reader.by::<Migration>(BY_STALE_COPY, &node.name).flatten().filter_map(|(it, _)| it.stale_copy);
+    left.any(|remains| remains.volumes.contains(&volume.id))
 }
 
 /// The nodes that may receive volumes from `source`.
@@ -144,12 +186,7 @@ pub(crate) fn destination(
             let _may_no_longer_fit = claim::take(&mut manifest, other, node);
         }
     }
-    // The clean-up of an earlier migration would erase the new copy.
-    let has_pending_cleanup = |node: &Node| {
-        let mut left = reader.by::<Migration>(BY_STALE_COPY, &node.name).flatten().filter_map(|(it, _)| it.stale_copy);
-        left.any(|remains| remains.volumes.contains(&volume.id))
-    };
-    nodes.retain(|node| claim::claim(&manifest, volume, node).is_ok() && !has_pending_cleanup(node));
+    nodes.retain(|node| claim::claim(&manifest, volume, node).is_ok() && !has_pending_cleanup(reader, node, volume));
     let related = related_hosts(reader, volume)?;
     let zone = reader.get::<Node>(&source)?.map(|(node, _)| node.zone);
     let rank = |node: &Node| {

@@ -6,7 +6,7 @@ use store::{DecodeError, Reader, Record};
 use volumes::{AttachedServer, FreezableGuest, ServerLookup};
 
 use crate::operation::BOOT;
-use crate::server::{Server, Task};
+use crate::server::{Server, Task, VmState};
 
 /// Looks up servers for the crate `volumes`.
 pub struct ServerRecords;
@@ -19,6 +19,8 @@ impl ServerLookup for ServerRecords {
             encoded: server.encode(),
             has_node: server.node.is_some(),
             is_changing: server.is_changing(),
+            is_idle: server.task.is_none()
+                && matches!(server.state, VmState::Active | VmState::Paused | VmState::Suspended | VmState::Stopped),
             is_deleting: server.task == Some(Task::Deleting),
         }))
     }

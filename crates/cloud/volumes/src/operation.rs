@@ -29,7 +29,7 @@ pub const VOLUME_REIMAGE: &str = "volume.reimage";
 pub const VOLUME_REVERT: &str = "volume.revert";
 /// Migrates a volume to the backend of its new type.
 pub const VOLUME_RETYPE: &str = "volume.move"; // The released name, for compatibility.
-/// Migrates a detached volume or a snapshot from the disk of one node to that of another.
+/// Migrates a volume or a snapshot from the disk of one node to that of another.
 pub const VOLUME_MIGRATE: &str = "volume.migrate";
 /// Notifies nodes that an attachment has ended.
 pub const VOLUME_FORGET: &str = "volume.forget";
@@ -41,6 +41,9 @@ pub(crate) const RESTORE_VERIFIED: u32 = 2;
 
 /// The version of backups that are streamed from a capture.
 pub(crate) const BACKUP_STREAMED: u32 = 2;
+
+/// The version of retypes and migrations whose volume is attached.
+pub(crate) const RELOCATES_ATTACHED: u32 = 2;
 
 /// An operation on `volume`, assigned to one of `owners`.
 pub fn new(

@@ -17,6 +17,8 @@ pub struct AttachedServer {
     pub has_node: bool,
     /// Whether an operation is reconfiguring or migrating it.
     pub is_changing: bool,
+    /// Whether it has no task, and is active, paused, suspended or stopped.
+    pub is_idle: bool,
     /// Whether it is being deleted.
     pub is_deleting: bool,
 }

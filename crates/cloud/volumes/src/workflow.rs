@@ -10,6 +10,7 @@ mod extend;
 pub mod forget;
 pub mod migrate;
 mod reimage;
+pub mod relocate;
 mod restore;
 mod retype;
 mod revert;
@@ -53,10 +54,12 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         restore::workflow(context),
         restore::first_version(context),
         migrate::workflow(context),
+        migrate::attached(context),
         revert::workflow(context),
         reimage::workflow(context),
         delete::workflow(context),
         retype::workflow(context),
+        retype::attached(context),
         forget::workflow(context),
     ];
     workflows.into_iter().map(|workflow| workflow.with_refusal_handler(record_refusal)).collect()

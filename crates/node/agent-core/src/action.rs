@@ -8,6 +8,7 @@ mod fields;
 mod guest;
 mod migration;
 mod port;
+mod relocation;
 pub(crate) mod rules;
 mod volume;
 
@@ -19,6 +20,7 @@ use proto::agent::v1::PerformRequest;
 pub use backup::BackupAction;
 pub use guest::GuestAction;
 pub use port::PortAction;
+pub use relocation::RelocationAction;
 use rules::Rules;
 pub use volume::VolumeAction;
 
@@ -33,6 +35,8 @@ pub enum Action {
     Volume(VolumeAction),
     /// Of a streamed backup.
     Backup(BackupAction),
+    /// Of the migration of an attached volume.
+    Relocation(RelocationAction),
     /// On a NIC of a guest.
     Port(PortAction),
     /// A step of a guest's migration.
@@ -45,6 +49,7 @@ impl Action {
             Action::Guest(action) => action,
             Action::Volume(action) => action,
             Action::Backup(action) => action,
+            Action::Relocation(action) => action,
             Action::Port(action) => action,
             Action::Migration(step) => step,
         }
@@ -87,6 +92,7 @@ impl Action {
         let guest = GuestAction::from_wire(request)?.map(Action::Guest);
         let volume = VolumeAction::from_wire(request)?.map(Action::Volume);
         let volume = volume.or(BackupAction::from_wire(request)?.map(Action::Backup));
+        let volume = volume.or(RelocationAction::from_wire(request)?.map(Action::Relocation));
         let port = PortAction::from_wire(request)?.map(Action::Port);
         Ok(guest.or(volume).or(port).or(migration::from_wire(request)?.map(Action::Migration)))
     }
@@ -96,6 +102,7 @@ impl Action {
         let guest = GuestAction::from_log(record)?.map(Action::Guest);
         let volume = VolumeAction::from_log(record)?.map(Action::Volume);
         let volume = volume.or(BackupAction::from_log(record)?.map(Action::Backup));
+        let volume = volume.or(RelocationAction::from_log(record)?.map(Action::Relocation));
         let port = PortAction::from_log(record)?.map(Action::Port);
         Ok(guest.or(volume).or(port).or(migration::from_log(record)?.map(Action::Migration)))
     }

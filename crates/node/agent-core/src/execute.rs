@@ -149,6 +149,7 @@ impl Core {
         let retries_forever =
             running.plan.insists || running.undoing.is_some() || running.stage == Stage::RemoveNetworks;
         let is_transient = match error {
+            DriverError::Failed(_) if running.plan.persists => true,
             DriverError::Failed(_) if running.plan.resumes => running.tries < RESUMING_TRIES_MAX,
             DriverError::Failed(_) => running.tries < TRIES_MAX,
             DriverError::Refused(_) => false,

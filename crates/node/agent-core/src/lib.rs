@@ -55,7 +55,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, BackupAction, GuestAction, PortAction, VolumeAction};
+pub use action::{Action, BackupAction, GuestAction, PortAction, RelocationAction, VolumeAction};
 pub use codec::{CodecError, decode};
 pub use command::Command;
 pub use compact::rewrite_due;

@@ -39,6 +39,8 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::CaptureVolume(capture) => covers(&capture.volume) || is_on_server(operation),
         Action::BackUpVolume(job) => is_subject(operation, target) && covers(&job.volume),
         Action::RetainCapture(retain) => is_subject(operation, target) && covers(&retain.volume),
+        Action::RelocateVolume(relocate) => covers(target) && is_subject(operation, &relocate.volume),
+        Action::EraseVolumeCopy(erase) => covers(target) && is_subject(operation, &erase.volume),
         Action::Erase(_) => is_subject(operation, target),
         // A server's volumes are not all known when its operation is accepted.
         Action::Export(_) => covers(target) || is_on_server(operation),

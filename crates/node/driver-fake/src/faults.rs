@@ -39,7 +39,7 @@ pub enum DriverCall {
     Detach,
     /// `Storage::ensure_size`.
     Grow,
-    /// `Storage::ensure_copied`.
+    /// `Storage::ensure_copied`, `Storage::ensure_relocated`.
     Copy,
     /// `Storage::ensure_captured`, `Storage::retain_capture`.
     Capture,
@@ -47,7 +47,7 @@ pub enum DriverCall {
     BackUp,
     /// `Storage::ensure_exported`.
     NbdExport,
-    /// `Storage::ensure_no_volume`.
+    /// `Storage::ensure_no_volume`, `Storage::ensure_no_copy`.
     Erase,
     /// `Hypervisor::ensure_nic`.
     Plug,

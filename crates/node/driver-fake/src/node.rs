@@ -547,6 +547,24 @@ impl Storage for FakeDriver {
         self.call("retain capture", DriverCall::Capture, retain).await
     }
 
+    async fn ensure_relocated(
+        &self,
+        guest: GuestId,
+        from: &Volume,
+        to: &Volume,
+        _images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        // No refusal may be injected after the switch.
+        if self.machine.has_relocated((&self.node, guest), from, to) {
+            return Ok(());
+        }
+        self.call("relocate", DriverCall::Copy, async { self.machine.relocate((&self.node, guest), from, to) }).await
+    }
+
+    async fn ensure_no_copy(&self, guest: GuestId, _: &Volume, unused: &VolumeLocation) -> Result<(), DriverError> {
+        self.call("no copy", DriverCall::Erase, async { self.machine.erase_copy((&self.node, guest), unused) }).await
+    }
+
     async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
         self.call("nbd export", DriverCall::NbdExport, async { self.machine.export_nbd(&self.node, volume, export) })
             .await

@@ -382,6 +382,47 @@ impl FakeMachine {
         volumes.set(&location, volume.volume, state)
     }
 
+    /// Whether `guest` has switched from the location of `from` to that of `to`.
+    pub(crate) fn has_relocated(&self, (node, guest): (&str, GuestId), from: &Volume, to: &Volume) -> bool {
+        let volumes = self.volumes.lock();
+        let is_used = |volume: &Volume| volumes.get(&location_of(node, volume), volume.id).guests.contains(&guest);
+        is_used(to) && !is_used(from)
+    }
+
+    /// Copies an attached volume to the location of `to`, and switches `guest` to it.
+    pub(crate) fn relocate(
+        &self,
+        (node, guest): (&str, GuestId),
+        from: &Volume,
+        to: &Volume,
+    ) -> Result<(), DriverError> {
+        // Nodes on other machines are unknown here.
+        let is_known = from.exporter.as_ref().is_none_or(|exporter| self.has_node(&exporter.node));
+        let (source, mut volumes) = (location_of(node, from), self.volumes.lock());
+        let mut old = volumes.get(&source, from.id);
+        if is_known && old.gib == 0 {
+            return Err(DriverError::Refused(format!("the data of the volume {} is not on this node", from.id)));
+        }
+        let (gib, content, attachment_epoch) = (old.gib.max(from.gib), old.content, to.attachment_epoch);
+        let new = VolumeState { gib, guests: [guest].into(), attachment_epoch, content, ..VolumeState::default() };
+        volumes.set(&location_of(node, to), to.id, new)?;
+        old.guests.remove(&guest);
+        volumes.set(&source, from.id, old)
+    }
+
+    /// Deletes a copy of an attached volume that `guest` does not use.
+    pub(crate) fn erase_copy(
+        &self,
+        (node, guest): (&str, GuestId),
+        unused: &VolumeLocation,
+    ) -> Result<(), DriverError> {
+        let (location, mut volumes) = (location(node, unused.pool.as_ref()), self.volumes.lock());
+        if volumes.get(&location, unused.volume).guests.contains(&guest) {
+            return Err(DriverError::Failed(format!("the guest uses this copy of the volume {}", unused.volume)));
+        }
+        volumes.set(&location, unused.volume, VolumeState::default())
+    }
+
     /// Transfers the data of volumes that migrate with their guest to the node `to`.
     pub(crate) fn send_volumes(&self, (from, to): (&str, &str), transferred: &[VolumeId]) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();

@@ -5,6 +5,7 @@ pub(crate) mod holders;
 mod nfs_tests;
 mod nics;
 mod ownership;
+pub(crate) mod relocation;
 mod volumes;
 
 use std::time::Duration;

@@ -52,6 +52,7 @@ use qemu::{Context, Result, host};
 use world::World;
 
 use crate::guest::guests::Guests;
+use crate::hotplug::relocation::AttachedVolume;
 
 pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use guest::diagnostics::stored_starts;
@@ -418,6 +419,20 @@ impl Storage for QemuDriver {
 
     async fn retain_capture(&self, volume: &VolumeLocation, capture: Option<CaptureId>) -> Result<()> {
         self.guests.storage.at(volume).retain_captures(volume.volume, capture.as_slice()).await
+    }
+
+    async fn ensure_relocated(
+        &self,
+        guest: GuestId,
+        from: &Volume,
+        to: &Volume,
+        images: &dyn ImageSource,
+    ) -> Result<()> {
+        AttachedVolume::new(&self.guests, guest, from).relocate(to, images).await
+    }
+
+    async fn ensure_no_copy(&self, guest: GuestId, current: &Volume, unused: &VolumeLocation) -> Result<()> {
+        AttachedVolume::new(&self.guests, guest, current).remove_copy(unused).await
     }
 
     async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<()> {

@@ -62,6 +62,8 @@ impl Driver {
             Op::Capture(guest, volume, capture) => self.storage.ensure_captured(guest, &volume, capture).await,
             Op::BackUp(job) => self.storage.ensure_backed_up(&job, images.packs()?).await,
             Op::RetainCapture(volume, capture) => self.storage.retain_capture(&volume, capture).await,
+            Op::Relocate(guest, from, to) => self.storage.ensure_relocated(guest, &from, &to, images).await,
+            Op::EraseCopy(guest, current, unused) => self.storage.ensure_no_copy(guest, &current, &unused).await,
             Op::Export(volume, export) => self.storage.ensure_exported(volume, &export).await,
             Op::Erase(volume) => self.storage.ensure_no_volume(&volume).await,
             Op::Plug(spec, nic) => self.hypervisor.ensure_nic(&spec, &nic).await,
@@ -282,6 +284,24 @@ pub trait Storage: Send + Sync {
     /// Deletes the captures of a volume, except `capture`. May be called concurrently with any other method.
     async fn retain_capture(&self, volume: &VolumeLocation, capture: Option<CaptureId>) -> Result<(), DriverError>;
 
+    /// Copies the volume `from` of `guest` to the location of `to`, and switches the guest to it, whether that runs or
+    /// not. It is refused only while `from` has every write, and may then leave a copy for [`Self::ensure_no_copy`].
+    async fn ensure_relocated(
+        &self,
+        guest: GuestId,
+        from: &Volume,
+        to: &Volume,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError>;
+
+    /// Ends an unfinished migration of the volume `current` of `guest`, and deletes its copy in `unused`.
+    async fn ensure_no_copy(
+        &self,
+        guest: GuestId,
+        current: &Volume,
+        unused: &VolumeLocation,
+    ) -> Result<(), DriverError>;
+
     /// Starts or ends the NBD export of a local volume to a guest on another node. On success the clients of all
     /// earlier exports are fenced, as is the current one if the export has ended.
     async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError>;
@@ -370,6 +390,10 @@ pub enum Op {
     BackUp(Arc<BackupJob>),
     /// [`Storage::retain_capture`].
     RetainCapture(VolumeLocation, Option<CaptureId>),
+    /// [`Storage::ensure_relocated`].
+    Relocate(GuestId, Arc<Volume>, Arc<Volume>),
+    /// [`Storage::ensure_no_copy`].
+    EraseCopy(GuestId, Arc<Volume>, VolumeLocation),
     /// [`Storage::ensure_exported`].
     Export(VolumeId, VolumeExport),
     /// [`Storage::ensure_no_volume`].
@@ -406,6 +430,8 @@ impl Op {
             Op::Capture(..) => "driver.capture",
             Op::BackUp(_) => "driver.back_up",
             Op::RetainCapture(..) => "driver.retain_capture",
+            Op::Relocate(..) => "driver.relocate",
+            Op::EraseCopy(..) => "driver.erase_copy",
             Op::Export(..) => "driver.export",
             Op::Erase(..) => "driver.erase",
             Op::Plug(..) => "driver.plug",

@@ -118,6 +118,11 @@ impl Volume {
         self.pool.is_none() && self.exporter.is_none()
     }
 
+    /// Whether its data is in this pool or, without one, on the local disk of the guest's node.
+    pub fn is_stored_in(&self, pool: Option<&str>) -> bool {
+        self.exporter.is_none() && self.pool.as_deref() == pool
+    }
+
     /// Whether its data is in an NFS pool.
     pub fn is_on_nfs(&self) -> bool {
         self.pool.as_deref().is_some_and(crate::pool::is_nfs)

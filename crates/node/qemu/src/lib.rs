@@ -27,6 +27,7 @@ mod monitor;
 mod probe;
 pub mod process;
 pub mod qmp;
+pub mod relocation;
 mod resume;
 mod running;
 pub mod stats;

@@ -1,8 +1,8 @@
 //! The cases, and their names.
 
 use super::{
-    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RootDiskCase, ScheduleCase, ServerBackupCase,
-    StreamedCase, Wide,
+    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RootDiskCase, ScheduleCase,
+    ServerBackupCase, StreamedCase, Wide,
 };
 
 /// A case to sweep.
@@ -135,6 +135,8 @@ pub enum Script {
     RootDisk(RootDiskCase),
     /// A server has a volume in an NFS pool.
     Nfs(NfsCase),
+    /// An attached volume migrates.
+    Relocation(RelocationCase),
     /// A backup is streamed or restored.
     Streamed(StreamedCase),
     /// A server's volumes exceed one transaction.
@@ -156,6 +158,7 @@ impl Script {
         let all = all.chain(ScheduleCase::ALL.map(Script::Schedule));
         let all = all.chain(RootDiskCase::ALL.map(Script::RootDisk));
         let all = all.chain(NfsCase::ALL.map(Script::Nfs));
+        let all = all.chain(RelocationCase::ALL.map(Script::Relocation));
         let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
@@ -229,6 +232,7 @@ impl Script {
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),
             Script::Nfs(case) => case.name(),
+            Script::Relocation(case) => case.name(),
             Script::Streamed(case) => case.name(),
             Script::Schedule(case) => case.name(),
             Script::ServerBackup(case) => case.name(),

@@ -28,6 +28,10 @@ impl Servers {
             };
             existed.store(true, Ordering::Relaxed);
             let subject = server.id.to_string();
+            if let Some(volume) = volumes::workflow::relocate::migrating_volume(reader, &subject) {
+                let text = format!("The volume {volume} of the server is migrating; try again when it has finished");
+                return Err(AcceptError::Conflict(text));
+            }
             let running = coordinator::record::running(reader, &subject);
             let input = ServerOperation { action: "delete".into(), hard: true, ..ServerOperation::default() };
             let operation = self.new_operation(cx, reader, &server, DELETE, &input)?;

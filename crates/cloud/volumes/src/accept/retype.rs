@@ -10,11 +10,12 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::recharge;
-use crate::check::{backend_mismatch, require_available, require_data, require_same_encryption};
+use crate::check::{backend_mismatch, require_data, require_no_operation, require_same_encryption};
 use crate::create::{Storage, storage};
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RETYPE};
-use crate::{ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
+use crate::workflow::relocate::{Host, Obstacle};
+use crate::{Attachment, ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
 
 impl Volumes {
     /// Changes a volume's type, and its quota charges with it. An attached server gets the new limits at its next
@@ -54,23 +55,51 @@ impl Volumes {
                 );
                 return Err(VolumeError::Invalid(text));
             }
-            require_available(reader, &volume)?;
+            require_no_operation(reader, &volume)?;
             require_no_backup(reader, &volume)?;
             require_data(&volume)?;
-            let node = migration_node(reader, caller, &volume, pool.as_ref())?;
+            let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
+            let host = attachment.as_ref().map(|it| self.host_of(reader, &volume, it)).transpose()?;
+            let node = migration_node(reader, caller, (&volume, host.as_ref()), pool.as_ref())?;
+            let is_exported = attachment.as_ref().is_some_and(|attachment| attachment.export.is_some());
             recharge(reader, txn, &volume, &next)?;
             txn.replace(next.key(), revision, next.encode());
             let input = VolumeOperation {
                 node,
+                exporter: volume.node.clone().filter(|_| is_exported).unwrap_or_default(),
                 pool: pool.unwrap_or_default(),
                 source_pool: volume.pool.clone().unwrap_or_default(),
                 volume_type: volume.volume_type.map(|volume_type| bytes(volume_type.as_uuid())).unwrap_or_default(),
                 ..VolumeOperation::default()
             };
-            operation::new(cx, reader, &self.owners, volume.id, VOLUME_RETYPE, &input)?.begin(cx, txn);
+            let operation = match attachment.zip(host) {
+                Some((attachment, host)) => {
+                    let assigned =
+                        host.request(VOLUME_RETYPE, &attachment, &input, txn).assign(cx, reader, &self.owners);
+                    assigned.map_err(|error| VolumeError::Busy(error.to_string()))?
+                }
+                None => operation::new(cx, reader, &self.owners, volume.id, VOLUME_RETYPE, &input)?,
+            };
+            operation.begin(cx, txn);
             Ok(())
         })
         .await
+    }
+
+    /// The host that migrates an attached volume.
+    fn host_of(
+        &self,
+        reader: &Reader<'_>,
+        volume: &VolumeRecord,
+        attachment: &Attachment,
+    ) -> Result<Host, VolumeError> {
+        Host::of(reader, &*self.servers, (volume, attachment))?.map_err(|obstacle| {
+            let why = match obstacle {
+                Obstacle::Busy(operation) => format!("try again when the operation {operation} has finished"),
+                Obstacle::Refused(why) => why,
+            };
+            VolumeError::Conflict(format!("Volume {} cannot be migrated while it is attached: {why}.", volume.id))
+        })
     }
 }
 
@@ -78,12 +107,13 @@ impl Volumes {
 fn migration_node(
     reader: &Reader<'_>,
     caller: &Caller,
-    volume: &VolumeRecord,
+    (volume, host): (&VolumeRecord, Option<&Host>),
     pool: Option<&String>,
 ) -> Result<String, VolumeError> {
-    let mut candidates: Vec<String> = match &volume.pool {
-        Some(source_pool) => reach::nodes(reader, source_pool)?,
-        None => volume.host().map(str::to_owned).into_iter().collect(),
+    let mut candidates: Vec<String> = match (host, &volume.pool) {
+        (Some(host), _) => vec![host.node.name.clone()],
+        (None, Some(source_pool)) => reach::nodes(reader, source_pool)?,
+        (None, None) => volume.host().map(str::to_owned).into_iter().collect(),
     };
     // Prefer the node that last used the volume.
     candidates.sort_by_key(|name| volume.node.as_ref() != Some(name));

@@ -17,6 +17,7 @@ use proto::volume::state::v1::VolumeMigration;
 use store::{Reader, Record, Revision, Txn};
 
 use super::Context;
+use super::relocate::{self, Route};
 use super::step::{self, End, OnFailure};
 use crate::allocation::KeySource;
 use crate::attachment::Attachment;
@@ -26,11 +27,12 @@ use crate::operation::VOLUME_MIGRATE;
 use crate::volume::{FailedMigration, VolumeRecord};
 use crate::{claim, content};
 
+const RECORD_FAILURE: OnFailure = OnFailure(|cx, volume, reason| VolumeRecord {
+    failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason }),
+    ..volume
+});
+
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let failed = OnFailure(|cx, volume, reason| VolumeRecord {
-        failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason }),
-        ..volume
-    });
     Workflow::builder(VOLUME_MIGRATE, VERSION)
         .undoable(Export(context.clone()))
         .undoable(CopyData(context.clone()))
@@ -38,7 +40,16 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .no_return()
         .step(EraseSource(context.clone()))
         .step(End)
-        .build(failed)
+        .build(RECORD_FAILURE)
+}
+
+/// The version for a volume that is exported to its server's host.
+pub(super) fn attached(context: &Context) -> Workflow {
+    let route = |cx: &StepCx| {
+        let VolumeMigration { source, destination, .. } = input(cx)?;
+        Ok(Route { node: destination, pool: String::new(), source_pool: String::new(), exporter: source })
+    };
+    relocate::workflow(context, VOLUME_MIGRATE, route, RECORD_FAILURE)
 }
 
 /// Adds to `txn` the operation that migrates `volume` to `destination`.

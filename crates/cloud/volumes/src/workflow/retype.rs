@@ -13,6 +13,7 @@ use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Txn};
 
 use super::Context;
+use super::relocate::{self, Route};
 use super::step::{self, End};
 use crate::charge::recharge;
 use crate::fields::{bytes, optional_uuid};
@@ -31,6 +32,15 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .step(Erase(context.clone()))
         .step(End)
         .build(step::WithMessage(FailedAction::Retype, RetypeConclusion))
+}
+
+/// The version for an attached volume.
+pub(super) fn attached(context: &Context) -> Workflow {
+    let route = |cx: &StepCx| {
+        let VolumeOperation { node, pool, source_pool, exporter, .. } = step::input(cx)?;
+        Ok(Route { node, pool, source_pool, exporter })
+    };
+    relocate::workflow(context, VOLUME_RETYPE, route, step::WithMessage(FailedAction::Retype, RetypeConclusion))
 }
 
 /// The volume's record after the migration.

@@ -55,6 +55,8 @@ pub(crate) struct Plan {
     pub(crate) insists: bool,
     /// Whether a retry continues where it has failed, so that it is retried for longer.
     pub(crate) resumes: bool,
+    /// Whether only a refusal by the driver ends its retries.
+    pub(crate) persists: bool,
     /// Whether it reads a volume through the guest that has it attached.
     pub(crate) reads_volume: bool,
     /// The graceful shutdown timeout of [`Stage::Halt`].

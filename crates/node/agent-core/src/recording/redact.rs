@@ -70,6 +70,8 @@ pub(super) fn redact_begun(begun: &mut stored::ActionBegun) {
         | Action::CaptureVolume(_)
         | Action::BackUpVolume(_)
         | Action::RetainCapture(_)
+        | Action::RelocateVolume(_)
+        | Action::EraseVolumeCopy(_)
         | Action::Detach(_)
         | Action::Grow(_)
         | Action::Erase(_)

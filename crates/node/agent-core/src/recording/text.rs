@@ -122,6 +122,9 @@ fn arguments(op: &Op) -> String {
         Op::UploadUnallocated(volume, (image, _)) => format!("unallocated volume {}, image {image}", volume.id),
         Op::Export(volume, export) => format!("volume {volume}, attachment epoch {}", export.attachment_epoch),
         Op::Capture(_, volume, capture) => format!("volume {}, capture {capture}", volume.volume),
+        Op::Relocate(guest, volume, _) | Op::EraseCopy(guest, volume, _) => {
+            format!("guest {guest}, volume {}", volume.id)
+        }
         Op::BackUp(job) => format!("volume {}, backup {}", job.volume.volume, job.image),
         Op::Erase(volume) | Op::RetainCapture(volume, _) => format!("volume {}", volume.volume),
         Op::Plug(spec, nic) => format!("guest {}, port {}", spec.id, nic.port),
@@ -205,6 +208,8 @@ impl Action {
             Action::Backup(BackupAction::Capture(..)) => "capture volume",
             Action::Backup(BackupAction::Stream(_)) => "back up volume",
             Action::Backup(BackupAction::Retain(..)) => "delete captures",
+            Action::Relocation(crate::RelocationAction::Relocate(..)) => "migrate volume",
+            Action::Relocation(crate::RelocationAction::EraseCopy(_)) => "delete copy of volume",
             Action::Port(PortAction::Plug(_)) => "attach NIC",
             Action::Port(PortAction::Unplug { .. }) => "detach NIC",
             Action::Migration(MigrationStep::Send(_)) => "send guest",

@@ -210,6 +210,8 @@ fn every_entry_round_trips() {
             volume(5),
             driver::VolumeExport { attachment_epoch: 5, key: None, node: String::new() },
         )),
+        Action::Relocation(crate::RelocationAction::Relocate(full_volume().location(), 7)),
+        Action::Relocation(crate::RelocationAction::EraseCopy(full_volume().location())),
         Action::Backup(crate::BackupAction::Capture(full_volume().location(), capture)),
         Action::Backup(crate::BackupAction::Stream(Arc::new(driver::BackupJob {
             image: driver::ImageId::from_uuid(*guest(5).as_uuid()),

@@ -278,6 +278,8 @@ impl Machine {
             Op::Suspend(_)
             | Op::Reconfigure(..)
             | Op::Confirm(_)
+            | Op::Relocate(..)
+            | Op::EraseCopy(..)
             | Op::Send(..)
             | Op::RollBack(..)
             | Op::Activate(..) => {

@@ -23,6 +23,7 @@ use crate::guest::io::profile::BootNode;
 use crate::guest::io::support::IoSupport;
 use crate::guest::prepare::USERS_FIRST;
 use crate::guest::reports::Reports;
+use crate::hotplug::relocation;
 use crate::layout::{GuestDir, Layout};
 use crate::migration::outgoing::OutgoingMigrations;
 use crate::net::Net;
@@ -190,7 +191,9 @@ impl Guests {
                 tracing::warn!(%guest, %error, "a stopped guest's swtpm still runs");
             }
             let observed = match running {
-                Some(running) => self.quiesces.observe(guest, &running).await,
+                Some(running) => {
+                    relocation::power_state(&self.layout.guest(guest), self.quiesces.observe(guest, &running).await)
+                }
                 None => ObservedState::Stopped,
             };
             found.push(FoundGuest { guest, observed });

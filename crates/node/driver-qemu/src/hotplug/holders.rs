@@ -26,6 +26,7 @@ async fn holder(guests: Weak<Guests>, volume: VolumeId) -> Result<Option<Arc<Run
     for (guest, running) in guests.all_tracked() {
         let is_listed = HardwareRecord::volumes_in(&guests.layout.guest(guest)).is_ok_and(|all| all.contains(&volume));
         if is_listed && running.nodes().await.is_ok_and(|nodes| nodes.contains(&Drive(volume).top())) {
+            super::relocation::require_settled(&guests.layout.guest(guest), volume)?;
             return Ok(Some(running));
         }
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::pool::PoolReport;
-use driver::{CaptureId, DriverError, GuestId, GuestSpec, ImageRef, ImageSource, Run, Volume, VolumeId};
+use driver::{CaptureId, DriverError, GuestId, GuestSpec, ImageRef, ImageSource, ObservedState, Run, Volume, VolumeId};
 use qemu::Cgroups;
 use world::World;
 
+use super::relocation::AttachedVolume;
 use crate::guest::guests::Guests;
 use crate::tests_support::{self, rerun_in_namespaces};
 
@@ -104,6 +105,43 @@ async fn volume_has_one_writer_among_nodes() {
     one.stop(first.id, None).await.unwrap();
     assert!(there.acquire(&second.volumes[0]).await.unwrap());
     fails_with(one.run(&first, Run(2)).await, "has since been attached");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attached_volume_migrates_with_all_layers() {
+    if rerun_in_namespaces("hotplug::nfs_tests::attached_volume_migrates_with_all_layers", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let node = node(&world, "one").await;
+    node.storage.layers.enable_when(|| true);
+    let spec = booting_from(&world, &Volume { pool: None, ..new_volume(&world) }, 5);
+    let local = Volume { fresh: false, ..spec.volumes[0].clone() };
+    let shared = Volume { pool: Some(POOL.into()), ..local.clone() };
+    let (local_file, snapshot) =
+        (node.storage.layout.volume_disk(local.id), Volume { pool: None, ..new_volume(&world) });
+    node.prepare(&spec, &NoImages).await.unwrap();
+    shell(&format!("qemu-io -c 'write -q -P 7 1M 64k' {}", local_file.display()));
+    node.run(&spec, Run(1)).await.unwrap();
+    node.storage.backend(&local).copy(node.writer(Some(spec.id)), &local.location(), &snapshot).await.unwrap();
+    let attached = |volume| AttachedVolume::new(&node, spec.id, volume);
+    let migrate = async |from, to| {
+        for _repeated in 0..2 {
+            attached(from).relocate(to, &NoImages).await.unwrap();
+        }
+        fails_with(attached(from).remove_copy(&Volume::location(to)).await, "has switched");
+        attached(to).remove_copy(&Volume::location(from)).await.unwrap();
+    };
+
+    migrate(&local, &shared).await;
+    assert!(!node.storage.layout.has_volume(local.id) && node.storage.recorded(local.id).unwrap().is_on_nfs());
+    migrate(&shared, &local).await;
+    assert!(!Path::new(&disk(&shared)).exists());
+    assert_eq!(node.find().await.unwrap()[0].observed, ObservedState::Running(Run(1)));
+    node.stop(spec.id, None).await.unwrap();
+    migrate(&local, &shared).await;
+    shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' {}", disk(&shared)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -135,6 +135,7 @@ impl Guests {
         for volume in volumes {
             let drive = Drive(volume);
             if !attached.contains(&drive.top()) && !scsi::is_boot_volume(&recorded, volume) {
+                super::relocation::require_settled(&self.layout.guest(guest), volume)?;
                 tracing::warn!(%guest, %volume, "a guest has ejected an attached volume: it is plugged in again");
                 running.close(drive).await?;
                 let bus = if recorded.units.contains_key(&volume.to_string()) { Bus::Scsi } else { Bus::Virtio };
