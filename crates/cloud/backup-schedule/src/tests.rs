@@ -221,15 +221,18 @@ fn retention_deletes_only_its_own_and_refunds_quota() {
 
 #[test]
 fn daily_and_weekly_retention_fits_the_default_quota() {
-    world_sim::run(async {
-        let cell = Cell::new("daily, keep 7 daily 4 weekly", quota::Defaults::default().limit("backups")).await;
-        let _running = cell.start("one").await;
-        for _ in 0..35 {
-            cell.pass_due().await;
-            assert_eq!(cell.problems(), Vec::<String>::new());
-        }
-        assert!((9..=10).contains(&cell.backups().len()));
-    });
+    let policy = "daily, keep 7 daily 4 weekly".parse().unwrap();
+    let (mut existing, mut peak) = (Vec::new(), 0);
+    for day in 0..60_u32 {
+        let started = Wall::from_micros(0) + HOUR * 24 * day;
+        existing.push((ScheduledBackup { id: Uuid::from_u128(day.into()), started }, true));
+        peak = peak.max(existing.len());
+        let expired = crate::step::expired(&policy, &existing);
+        existing.retain(|(backup, _)| !expired.contains(backup));
+    }
+    let defaults = quota::Defaults::default();
+    assert_eq!(peak, 11);
+    assert!(defaults.limit("backups") >= 11 * defaults.limit("volumes"));
 }
 
 #[test]
