@@ -25,6 +25,7 @@ pub(super) const TARGETS: &[&str] = &[
     "networks",
     "migration",
     "large_migration",
+    "large_backup",
     "nbd",
     "pools",
     "buckets",
@@ -62,6 +63,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("networks", "servers on three hosts with external access, under failures", || tests(&["networks"])),
     ("migration", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
     ("large-migration", "a live migration that sends more than 70 GB", large_migration),
+    ("large-backup", "a restore of 10 GiB, and a backup of more than 64 GiB", large_backup),
     ("nbd", "local volumes exported to servers on other hosts, while hosts fail and recover", || tests(&["nbd"])),
     ("pools", "volumes in a Ceph pool, on hosts that are partitioned and recover", pools),
     ("buckets", "images and backups in an S3 bucket", buckets),
@@ -185,6 +187,13 @@ fn large_migration() -> anyhow::Result<()> {
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
     let only = ["test", "--workspace", "--locked", "--test", "large_migration"];
     count::libtest(command.env("PATH", path).args(only)).map(drop)
+}
+
+fn large_backup() -> anyhow::Result<()> {
+    super::build()?;
+    // The tests share the disk space.
+    let only = ["test", "--workspace", "--locked", "--test", "large_backup", "--", "--test-threads=1", "--show-output"];
+    count::libtest(built().args(only)).map(drop)
 }
 
 fn pools() -> anyhow::Result<()> {
