@@ -130,7 +130,8 @@ impl Admin {
     /// Lifts the project's quotas of volumes.
     pub async fn lift_volume_quotas(&mut self) -> anyhow::Result<()> {
         let path = format!("/volume/v3/os-quota-sets/{}", self.project);
-        self.send(Method::PUT, &path, &json!({ "quota_set": { "volumes": -1, "gigabytes": -1 } })).await.map(drop)
+        let limits = json!({ "volumes": -1, "gigabytes": -1, "snapshots": -1, "backups": -1, "backup_gigabytes": -1 });
+        self.send(Method::PUT, &path, &json!({ "quota_set": limits })).await.map(drop)
     }
 
     /// The id of the flavor with a name.

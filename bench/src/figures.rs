@@ -30,7 +30,7 @@ pub mod scale;
 mod scheduler;
 mod store;
 mod tokens;
-mod volumes;
+pub mod volumes;
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ pub enum Figure {
     Packets,
     /// A network with a thousand ports on a hundred nodes: propagation time and cost of one more port.
     Ports,
-    /// Volumes: creation rate, and with a real guest throughput and attach and detach times, compared with bare QEMU.
+    /// Volumes: creates, writes, attachments, snapshots, images, backups and 10 TB, compared with the bare tools.
     Volumes,
     /// Disk and network speed inside guests, compared with plain QEMU with the options of Proxmox.
     Guests,

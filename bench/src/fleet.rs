@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use cell_tests::IsolatedHost;
 
+use crate::cell::Variable;
 use crate::probe::{self, Usage};
 
 const READY_WITHIN: Duration = Duration::from_secs(600);
@@ -74,6 +75,14 @@ impl Fleet {
             None => Command::new(&self.binary),
         };
         self.spawn(name, command, &args)
+    }
+
+    /// Starts the agent of the node `name`, which runs real guests.
+    pub async fn real_agent(&mut self, name: &str, args: &[&str], variable: Option<Variable>) -> anyhow::Result<()> {
+        let mut command = Command::new(&self.binary);
+        command.envs(variable);
+        self.spawn(name, command, &[&["agent", "--driver", "qemu", "--node", name], args].concat())?;
+        self.ready(name).await
     }
 
     fn spawn(&mut self, name: &str, mut command: Command, args: &[&str]) -> anyhow::Result<()> {

@@ -1,8 +1,9 @@
 //! `cargo xtask bench`: a cell's throughput and cost, compared with bare baselines (peers) under the same load.
 //!
 //! ```text
-//! cargo xtask bench                                   all figures but `scale`, about half an hour
+//! cargo xtask bench                                   all figures but `scale`, about an hour
 //! cargo xtask bench --only creates --seconds 20       one of them, shorter
+//! cargo xtask bench volumes --part backups            one part of one
 //! cargo xtask bench --against HEAD~5                  the ratios to an earlier revision
 //! cargo xtask bench --binary target/profiling/mainstay --only creates,alone
 //! ```
@@ -130,6 +131,8 @@ pub struct Settings {
     /// Set if this process is already in its own network namespace.
     #[arg(long, hide = true)]
     inside: bool,
+    #[command(flatten)]
+    volumes: figures::volumes::Options,
 }
 
 impl Settings {

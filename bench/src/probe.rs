@@ -47,6 +47,25 @@ pub fn resident(pid: u32) -> anyhow::Result<u64> {
     bytes_of(&read(pid, "status")?, "VmRSS:")
 }
 
+/// The process's highest RSS in bytes, since its start or [`reset_peak`].
+pub fn peak(pid: u32) -> anyhow::Result<u64> {
+    bytes_of(&read(pid, "status")?, "VmHWM:")
+}
+
+/// Sets the process's highest RSS to its current one.
+pub fn reset_peak(pid: u32) -> anyhow::Result<()> {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("cannot reset the peak memory")
+}
+
+/// The child processes of `parent` that have this name.
+pub fn children(parent: u32, name: &str) -> Vec<u32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let is_named = |pid: &u32| read(*pid, "comm").is_ok_and(|comm| comm.trim() == name);
+    let line = format!("\nPPid:\t{parent}\n");
+    pids.filter(is_named).filter(|pid| read(*pid, "status").is_ok_and(|status| status.contains(&line))).collect()
+}
+
 /// The available and the total memory of this machine, in bytes.
 pub fn machine_memory() -> anyhow::Result<(u64, u64)> {
     let text = std::fs::read_to_string("/proc/meminfo").context("cannot read the memory statistics")?;

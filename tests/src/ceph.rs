@@ -25,6 +25,14 @@ impl Ceph {
     /// # Panics
     /// Without the packages `ceph-mon`, `ceph-osd` and `ceph-common`.
     pub fn start(dir: &Path, address: &str) -> Ceph {
+        Ceph::with_capacity(dir, address, 4 << 30)
+    }
+
+    /// The same with space for this many bytes.
+    ///
+    /// # Panics
+    /// As [`Ceph::start`].
+    pub fn with_capacity(dir: &Path, address: &str, bytes: u64) -> Ceph {
         for part in ["run", "log", "mon", "osd", "etc"] {
             std::fs::create_dir_all(dir.join(part)).expect("the directory can be written");
         }
@@ -36,7 +44,7 @@ impl Ceph {
         std::fs::write(dir.join("etc/ceph.conf"), &clients).expect("it can be written");
         let key = format!("keyring = {}/etc/ceph.{USER}.keyring\n", dir.display());
         std::fs::write(ceph.conf_anywhere(), clients.clone() + &key).expect("it can be written");
-        std::fs::write(dir.join("ceph.conf"), clients + &servers(dir, address)).expect("it can be written");
+        std::fs::write(dir.join("ceph.conf"), clients + &servers(dir, address, bytes)).expect("it can be written");
 
         let keyring = ceph.path("keyring");
         ceph.tool(
@@ -167,7 +175,7 @@ impl Drop for Ceph {
 }
 
 /// Configuration for the daemons only.
-fn servers(dir: &Path, address: &str) -> String {
+fn servers(dir: &Path, address: &str, bytes: u64) -> String {
     let dir = dir.display();
     format!(
         "public addr = {address}
@@ -181,7 +189,7 @@ auth allow insecure global id reclaim = false
 mon data avail warn = 1
 mon data avail crit = 1
 osd objectstore = memstore
-memstore device bytes = 4294967296
+memstore device bytes = {bytes}
 mon data = {dir}/mon
 osd data = {dir}/osd
 run dir = {dir}/run

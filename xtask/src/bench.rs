@@ -50,7 +50,7 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
     }
     let figures = args.iter().skip_while(|arg| *arg != "--only").nth(1).and_then(|only| only.to_str());
     if !asks && figures.map_or(!is(&["--against-binary"]), |only| only.contains("volumes")) {
-        crate::packages::for_pools()?;
+        crate::packages::for_volume_benchmarks()?;
     }
     if !asks {
         guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;

@@ -87,6 +87,11 @@ pub(crate) fn for_pools() -> anyhow::Result<()> {
     install(CEPH.iter().copied().collect())
 }
 
+/// Installs the packages for the volume benchmark and its baselines.
+pub(crate) fn for_volume_benchmarks() -> anyhow::Result<()> {
+    install(CEPH.iter().copied().chain(["zstd"]).collect())
+}
+
 /// Installs the packages for migrating servers and fencing hosts.
 pub(crate) fn for_migrations() -> anyhow::Result<()> {
     install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())

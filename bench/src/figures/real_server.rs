@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use base64::Engine;
-use http::Method;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::api::{Admin, text};
@@ -13,9 +13,12 @@ use crate::cell::Cell;
 use crate::http_client::Connection;
 
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
-pub(super) const OUTPUT_WITHIN: Duration = Duration::from_secs(300);
-/// The size of volumes.
-const GIB: u64 = 1;
+pub(super) const OUTPUT_WITHIN: Duration = Duration::from_secs(1200);
+
+/// Sleeps between two polls, for at most half a percent of a long wait: polling takes CPU time from the cell.
+async fn pause_since(begun: Instant) {
+    tokio::time::sleep(PAUSE.max(begun.elapsed() / 200)).await;
+}
 
 /// A server, as its tenant sees it.
 pub(super) struct Server {
@@ -50,8 +53,13 @@ impl Server {
 
     /// A handle without a server; the caller sets its id.
     pub(super) async fn connected(admin: &mut Admin) -> anyhow::Result<Server> {
+        Server::connected_at(admin, "compute 2.67").await
+    }
+
+    /// The same with this service's microversion.
+    pub(super) async fn connected_at(admin: &mut Admin, version: &'static str) -> anyhow::Result<Server> {
         let mut connection = admin.connect().await?;
-        connection.set_header("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
+        connection.set_header("openstack-api-version", http::HeaderValue::from_static(version));
         Ok(Server { connection, id: String::new() })
     }
 
@@ -89,7 +97,7 @@ impl Server {
             if output.contains(expected) {
                 return Ok(output);
             }
-            tokio::time::sleep(PAUSE).await;
+            pause_since(begun).await;
         }
         bail!("the guest never printed `{expected}`: {}", self.console_log().await?)
     }
@@ -101,31 +109,29 @@ impl Server {
             if shown.pointer(pointer) == Some(&json!(status)) {
                 return Ok(());
             }
-            if begun.elapsed() > OUTPUT_WITHIN {
+            if begun.elapsed() > OUTPUT_WITHIN || shown.pointer(pointer) == Some(&json!("error")) {
                 bail!("it is not {status}: {shown}");
             }
-            tokio::time::sleep(PAUSE).await;
+            pause_since(begun).await;
         }
     }
 
-    pub(super) async fn volume(&mut self, more: &Value) -> anyhow::Result<String> {
-        let mut body = json!({ "size": GIB });
-        body.as_object_mut().into_iter().for_each(|body| body.extend(more.as_object().cloned().unwrap_or_default()));
-        text(&self.ask(Method::POST, "/volume/v3/volumes", &json!({ "volume": body })).await?, "/volume/id")
+    /// Deletes a resource, and waits until it is gone.
+    pub(super) async fn delete(&mut self, path: &str) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        self.ask(Method::DELETE, path, &Value::Null).await?;
+        while self.connection.get(path).await?.status != StatusCode::NOT_FOUND {
+            if begun.elapsed() > OUTPUT_WITHIN {
+                bail!("{path} is not deleted");
+            }
+            pause_since(begun).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn attach(&mut self, volume: &str) -> anyhow::Result<()> {
         let path = format!("/compute/v2.1/servers/{}/os-volume_attachments", self.id);
         self.ask(Method::POST, &path, &json!({ "volumeAttachment": { "volumeId": volume } })).await.map(drop)
-    }
-
-    /// Takes a snapshot, and returns the seconds until it is available.
-    pub(super) async fn snapshot(&mut self, volume: &str) -> anyhow::Result<f64> {
-        let begun = Instant::now();
-        let body = json!({ "snapshot": { "volume_id": volume, "force": true } });
-        let snapshot = text(&self.ask(Method::POST, "/volume/v3/snapshots", &body).await?, "/snapshot/id")?;
-        self.becomes(&format!("/volume/v3/snapshots/{snapshot}"), "/snapshot/status", "available").await?;
-        Ok(begun.elapsed().as_secs_f64())
     }
 
     pub(super) async fn detach(&mut self, volume: &str) -> anyhow::Result<()> {

@@ -1,11 +1,18 @@
-//! Volumes: creation rate, and with a real guest write throughput, attach and detach latency, and copy times. The
-//! baseline is a guest of bare QEMU with the same image, script and kind of storage.
+//! Volumes, through the API of real cells, beside the bare tools. Each part in [`Options`] starts its own cells.
 //!
-//! Both guests time their writes with their own clocks, and report on their consoles when a disk appears and
-//! disappears. They run alternately.
+//! This file has the creation rate, and write throughput and attach and detach latency with a real guest. The baseline is a
+//! guest of bare QEMU with the same image, script and kind of storage. Both guests time their writes with their own clocks,
+//! and report on their consoles when a disk appears and disappears. They run alternately.
 
-mod copies;
+mod backups;
+mod images;
+mod options;
+mod requests;
+mod snapshots;
+mod sparse;
 mod storage;
+mod testbed;
+mod writer;
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +20,8 @@ use anyhow::bail;
 use http::Method;
 use serde_json::json;
 
+pub use self::options::Options;
+use self::options::{Backend, Part};
 use self::storage::Storage;
 use super::real_server::{OUTPUT_WITHIN, PAUSE, Server};
 use crate::Settings;
@@ -33,20 +42,17 @@ const WRITES: Duration = Duration::from_secs(1);
 const SMALL_MIB: f64 = 8.0;
 const STREAM_MIB: f64 = 512.0;
 
-/// Each time a disk appears, the guest writes to it and reports the duration. The sixth time, it fills the disk and
-/// then reports the completion time of each further write.
+/// Each time a disk appears, the guest writes to it and reports the duration.
 const SCRIPT: &str = r#"#!/bin/sh
 (
 say() { echo "bench: $*." > /dev/ttyS0; }
 now() { cut -d ' ' -f 1 /proc/uptime; }
-tr '\0' x < /dev/zero | dd of=/tmp/block bs=1M count=1 iflag=fullblock
 say ready
 number=0
 while :; do
   number=$((number + 1))
   until [ -b /dev/vdc ]; do sleep 0.01; done
   say "came $number"
-  if [ $number = 6 ]; then break; fi
   if [ $number = 1 ]; then dd if=/dev/zero of=/dev/vdc bs=1M count=512 oflag=direct; fi
   begun=$(now)
   dd if=/dev/zero of=/dev/vdc bs=4k count=2048 oflag=direct
@@ -56,27 +62,45 @@ while :; do
   while [ -b /dev/vdc ]; do sleep 0.01; done
   say "went $number"
 done
-for at in $(seq 0 1023); do cat /tmp/block; done | dd of=/dev/vdc bs=1M iflag=fullblock oflag=direct
-say "filled"
-at=0
-while dd if=/tmp/block of=/dev/vdc bs=4k count=1 seek=$at oflag=direct; do
-  read -r time rest < /proc/uptime
-  say "at $time"
-  at=$(((at + 4099) % 262144))
-done
 ) > /dev/null 2>&1 &
 "#;
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let mut rows = vec![creates(settings).await?];
-    let dir = tempfile::Builder::new().prefix("storage-").tempdir_in(&settings.dir)?;
-    for start in [Storage::disk, Storage::exported, Storage::pool] {
-        let storage = start(dir.path())?;
-        let (mut cell, _) = Cell::with(settings, Plan { driver: "qemu", nodes: 2 }, storage.environment()).await?;
-        cell.nodes_up().await?;
-        rows.extend(with_a_guest(&mut cell, &storage).await?);
-        cell.end().await?;
+    let (selected, mut rows) = (settings.volumes.selected(), Vec::new());
+    anyhow::ensure!(!selected.is_empty(), "none of these parts is measured on that storage");
+    let mut add = |measured: Vec<Row>| rows.extend(measured.into_iter().map(Row::printed));
+    for (part, backend) in selected {
+        match part {
+            Part::Creates => add(vec![creates(settings).await?]),
+            Part::Attach => add(attachments(settings, backend).await?),
+            Part::Snapshots => {
+                for data_mib in &settings.volumes.data_mib {
+                    add(snapshots::measure(settings, backend, *data_mib).await?);
+                }
+            }
+            Part::Images => {
+                for data_mib in &settings.volumes.data_mib {
+                    add(images::measure(settings, backend, *data_mib).await?);
+                }
+            }
+            Part::Backups => add(backups::measure(settings, backend).await?),
+            Part::Sparse => add(sparse::measure(settings, backend).await?),
+        }
     }
+    Ok(rows)
+}
+
+async fn attachments(settings: &Settings, backend: Backend) -> anyhow::Result<Vec<Row>> {
+    let dir = tempfile::Builder::new().prefix("storage-").tempdir_in(&settings.dir)?;
+    let storage = match backend {
+        Backend::Local => Storage::disk(dir.path())?,
+        Backend::Exported => Storage::exported(dir.path())?,
+        Backend::Ceph => Storage::pool(dir.path())?,
+    };
+    let (mut cell, _) = Cell::with(settings, Plan { driver: "qemu", nodes: 2 }, storage.environment()).await?;
+    cell.nodes_up().await?;
+    let rows = with_a_guest(&mut cell, &storage, backend).await?;
+    cell.end().await?;
     Ok(rows)
 }
 
@@ -93,7 +117,7 @@ async fn creates(settings: &Settings) -> anyhow::Result<Row> {
     Ok(Row::new("volumes created", load.rate(), "/s").aim(Aim::AtLeast(500.0)).against(how))
 }
 
-async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<Row>> {
+async fn with_a_guest(cell: &mut Cell, storage: &Storage, backend: Backend) -> anyhow::Result<Vec<Row>> {
     let mut admin = Admin::of(cell).await?;
     let nodes = cell.operator(&["node", "list"]).await?;
     let (host, other) = (text(&nodes, "/0/name")?, text(&nodes, "/1/name")?);
@@ -144,7 +168,7 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
     let (small, bare_small) = (rates(&ours, |round| round.0), rates(&theirs, |round| round.0));
     let (stream, bare_stream) = (rates(&ours, |round| round.1), rates(&theirs, |round| round.1));
     let added = |ours: &[f64], bare: &[f64]| median(ours) - median(bare);
-    let (name, peer) = storage.names();
+    let (name, peer) = (backend.name(), storage.baseline());
     let mut rows = vec![
         Row::new(format!("{name}: writes of 4 KiB"), median(&small), "/s")
             .aim(Aim::OfPeer(0.9))
@@ -169,9 +193,9 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
         .aim(Aim::AtMost(300.0))
         .against(format!("which takes {:.0} ms", median(&bare_detach_ms))),
     ];
-    if matches!(storage, Storage::Disk(_)) {
-        let file = cell.home().join("agents").join(&host).join("volumes").join(&volume).join("disk.qcow2");
-        rows.extend(copies::measure(&mut server, &volume, (&file, &dir)).await?);
+    if backend == Backend::Ceph {
+        let row = Row::new(format!("{name}: attach until the guest sees it"), median(&attach_ms), "ms");
+        rows.push(row.aim(Aim::AtMost(400.0)).peer(&attach_ms, &bare_attach_ms).against(peer));
     }
     std::fs::remove_dir_all(&dir)?;
     Ok(rows)

@@ -40,6 +40,7 @@ impl Guest {
             .args(["-serial", &format!("file:{}", dir.join("console").display())])
             .args(["-qmp", &format!("unix:{},server=on,wait=off", monitor.display())])
             .stdin(Stdio::null())
+            .stdout(Stdio::null())
             .spawn()
             .context("qemu-system-x86 is not installed")?;
         let begun = Instant::now();
@@ -85,6 +86,13 @@ impl Guest {
     /// Hot-unplugs the disk.
     pub fn unplug(&mut self) -> anyhow::Result<()> {
         self.execute("device_del", &json!({ "id": "plugged" }))
+    }
+
+    /// Ends it gracefully. A killed client would stay registered in a Ceph pool.
+    pub fn quit(mut self) -> anyhow::Result<()> {
+        let _may_exit_before_its_reply = self.execute("quit", &json!({}));
+        self.qemu.wait()?;
+        Ok(())
     }
 
     /// Executes a QMP command.

@@ -58,12 +58,12 @@ impl Storage {
         }
     }
 
-    /// Its name, and that of its baseline.
-    pub(super) fn names(&self) -> (&'static str, &'static str) {
+    /// The name of its baseline.
+    pub(super) fn baseline(&self) -> &'static str {
         match self {
-            Storage::Disk(_) => ("on the host's disk", "a raw file under bare QEMU"),
-            Storage::Exported(..) => ("exported by another host", "a raw file under qemu-nbd, with TLS"),
-            Storage::Pool(_) => ("in Ceph", "an RBD image under bare QEMU"),
+            Storage::Disk(_) => "a raw file under bare QEMU",
+            Storage::Exported(..) => "a raw file under qemu-nbd, with TLS",
+            Storage::Pool(_) => "an RBD image under bare QEMU",
         }
     }
 
