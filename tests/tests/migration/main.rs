@@ -10,6 +10,7 @@ mod check;
 mod convergence;
 mod drain;
 mod hosts;
+mod local_disks;
 mod pauses;
 mod refusals;
 mod sparse;

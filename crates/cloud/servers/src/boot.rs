@@ -13,11 +13,13 @@
 //! releasing everything that the server's claims name.
 
 mod accept;
-mod disk_requests;
+pub(crate) mod disk_requests;
 pub(crate) mod files;
+mod image_mappings;
 pub(crate) mod nics;
 pub(crate) mod request;
 pub(crate) mod resolve;
+mod root_disk;
 mod security;
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 //! 3. [`accept`]: a tenant's request becomes a record, a quota charge and an operation, in one commit. [`step`]: the
 //!    code that workflows share.
 //! 4. Features, each with its requests and its workflows: `volume` and `port` (attach, detach), `boot`, `power` (and
-//!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`. [`workflow`] lists them for the coordinator.
+//!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`, [`backup`] (all disks). [`workflow`] lists them for the coordinator.
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
 //!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
@@ -22,6 +22,7 @@
 
 pub mod accept;
 pub mod action;
+pub mod backup;
 pub mod blobs;
 mod boot;
 pub mod bounds;
@@ -30,6 +31,7 @@ pub mod console;
 pub mod cpu;
 mod delete;
 pub mod deleted;
+mod device_names;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;
@@ -41,6 +43,7 @@ pub mod guest;
 pub mod hardware;
 mod ledger;
 pub mod list;
+pub mod local_disks;
 pub mod location;
 mod lookup;
 pub mod metadata;
@@ -82,6 +85,7 @@ pub use fence::Fence;
 pub use flavor::Flavor;
 pub use group::{ServerGroup, ServerGroupId};
 pub use ledger::ComputeQuotas;
+pub use local_disks::BlankDiskRequest;
 pub use location::{BY_GROUP, BY_NODE};
 pub use lookup::ServerRecords;
 pub use migration::Migration;
@@ -92,7 +96,7 @@ pub use reservation::{Reservation, ReservationId, ReservationState};
 pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};
 pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
-pub use volume::accept::{NewAttachment, attached_to};
+pub use volume::accept::{NewAttachment, attached_to, visible_attachments};
 pub use volume::bus::root_device;
 
 use bytes::Bytes;

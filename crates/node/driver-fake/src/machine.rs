@@ -52,6 +52,8 @@ pub struct FakeMachine {
     pub(crate) parts: Mutex<crate::parts::PartTable>,
     /// Never locked together with another mutex.
     pub(crate) devices: Mutex<crate::devices::Devices>,
+    /// Never locked together with another mutex.
+    pub(crate) quiesces: Mutex<crate::quiesce_table::Quiesces>,
     inner: Mutex<Inner>,
 }
 
@@ -106,6 +108,7 @@ impl FakeMachine {
             firmware_states: FirmwareStates::default(),
             parts: Mutex::default(),
             devices: Mutex::default(),
+            quiesces: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -282,6 +285,7 @@ impl FakeMachine {
 
     pub(crate) fn watch(&self, node: &str, watcher: Arc<dyn Watcher>) {
         self.networks.lock().restart_agent(node);
+        self.quiesces.lock().restart_agent(node);
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 

@@ -27,6 +27,7 @@ fn guest(number: u128) -> GuestSpec {
         migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
+        local_disks: Vec::new(),
         assignment: driver::Assignment::default(),
         id: GuestId::from_uuid(Uuid::from_u128(number)),
         name: "g".into(),

@@ -29,3 +29,8 @@ world::uuid_id! {
     /// An image that awaits content, as in the API.
     pub struct ImageId;
 }
+
+world::uuid_id! {
+    /// One period in which a guest is frozen or paused, so that its disks can be copied.
+    pub struct QuiesceId;
+}
