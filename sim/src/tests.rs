@@ -90,17 +90,16 @@ fn every_data_script_preserves_content() {
     }
 }
 
+/// The suite `sweep` injects faults into them.
 #[test]
-fn every_streamed_backup_script_reaches_its_result() {
-    for script in Script::all().filter(|script| matches!(script, Script::Streamed(_))) {
+fn storage_scripts_reach_their_results() {
+    use Script::{Nfs, Relocation, RootDisk, Schedule, Streamed};
+    let is_storage =
+        |script: &Script| matches!(script, Nfs(_) | Relocation(_) | RootDisk(_) | Schedule(_) | Streamed(_));
+    for script in Script::all().filter(is_storage) {
         let trial = trial::run(script, 1, &[]);
         assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
-}
-
-#[test]
-fn incremental_backup_survives_crashes() {
-    survives(Script::Streamed(crate::sweep::StreamedCase::Incremental), FaultKind::Crash, 20, LONG_SCRIPT_STRIDE);
 }
 
 #[test]
@@ -111,38 +110,6 @@ fn corrupt_backup_never_replaces_a_volume() {
 #[test]
 fn drained_volumes_keep_their_content_across_crashes() {
     survives(Script::Data(Data::Drain), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
-}
-
-#[test]
-fn attached_volumes_keep_their_content_while_they_migrate() {
-    use crate::sweep::RelocationCase;
-    for case in [RelocationCase::ToPool, RelocationCase::ToDisk, RelocationCase::Drain] {
-        survives(Script::Relocation(case), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-    }
-}
-
-#[test]
-fn nfs_volume_changes_hosts_only_after_a_fence() {
-    use crate::sweep::NfsCase;
-    for case in [NfsCase::DetachUnfenced, NfsCase::DeleteUnfenced, NfsCase::DetachFenced] {
-        survives(Script::Nfs(case), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-    }
-}
-
-#[test]
-fn root_disks_in_a_pool_survive_crashes() {
-    survives(Script::RootDisk(crate::sweep::RootDiskCase::Boot), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-    survives(Script::RootDisk(crate::sweep::RootDiskCase::Resize), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-}
-
-#[test]
-fn scheduled_backup_runs_once_across_crashes() {
-    use crate::sweep::script::ScheduleCase;
-    for script in [ScheduleCase::Volume, ScheduleCase::Server].map(Script::Schedule) {
-        let trial = trial::run(script, 1, &[]);
-        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
-    }
-    survives(Script::Schedule(ScheduleCase::Volume), FaultKind::Crash, 20, 2 * LONG_SCRIPT_STRIDE);
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn build(admin: &Client, members: &Value) -> String {
 
 /// Runs an action, and waits until it has succeeded with this status.
 fn run(admin: &Client, server: &str, action: &Value, status: &str) -> Value {
-    let answer = admin.server_action(server, action);
+    let answer = admin.post(&format!("/compute/v2.1/servers/{server}/action"), action);
     assert!(answer.status < 300, "{action}: {}", answer.body);
     let shown = until("the server has no task state", SOON, || {
         let shown = admin.show(server).is(200).body["server"].clone();
@@ -89,7 +89,7 @@ fn usual_block_device_mappings_build_servers() {
         let refusal = create(&admin, &with(disks)).is(400).text("/badRequest/message");
         assert!(refusal.contains(cause), "{refusal}");
     }
-    admin.server_action(&plain, &json!({ "resize": { "flavorRef": "2" } })).is(400);
+    admin.post(&format!("/compute/v2.1/servers/{plain}/action"), &json!({ "resize": { "flavorRef": "2" } })).is(400);
 
     for (disk, cdrom) in [(0, 1), (1, 0)] {
         let installed = build(&admin, &with(json!([volume(disk), from_image("volume", cdrom, "CDROM")])));

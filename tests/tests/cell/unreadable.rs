@@ -36,7 +36,6 @@ fn unreadable_record_fails_requests_and_pauses_gc() {
     let volume = storage.create(&json!({ "size": 1 }));
     storage.attach(&other, &volume);
     let backup = storage.back_up(&volume);
-    let stored = blobs(&cell.path("images"));
     let original = records::read(&cell.home()).records;
 
     let server_key = format!("srv/server/{affected}");
@@ -60,11 +59,15 @@ fn unreadable_record_fails_requests_and_pauses_gc() {
     cell.admin().get("/image/v2/images").is(503);
     assert!(cell.operator(&["status"])["troubles"].to_string().contains(&image_key));
     restart_with(&mut cell, &image_key, &original[&image_key]);
-    assert_eq!(blobs(&cell.path("images")), stored);
+    // A restore verifies every blob of the backup.
+    Storage(cell.admin()).detach(&other, &volume);
+    Storage(cell.admin()).restore(&backup, Some(&volume));
+    Storage(cell.admin()).delete("volume", &volume);
 
     // A blob whose image is deleted stays while any record is unreadable, and is collected afterwards.
     let healthy = records::read(&cell.home()).records[&server_key].clone();
     restart_with(&mut cell, &server_key, &newer);
+    let stored = blobs(&cell.path("images"));
     Storage(cell.admin()).delete("backup", &backup);
     restart_with(&mut cell, &server_key, &newer);
     assert_eq!(blobs(&cell.path("images")), stored);

@@ -239,12 +239,12 @@ table! {
     /// The size of all records from which creates are refused. A small disk or etcd quota lowers it. Each control process
     /// holds all records in memory.
     STORE_SIZE_LIMIT: u64 = "store.size_limit_mib", integer("MiB", 1, 1 << 20, 2048), schema 1, CELL;
-    /// The NFS pools for volumes, each with the directory where the nodes have mounted its share. A volume type selects one
-    /// with `volume_backend_name`.
-    NFS_POOLS: NfsPools = "volume.nfs_pools", nfs_pools(32), schema 1, NODES;
     /// The shortest interval of a backup policy. Existing policies with a shorter one run at this interval.
     BACKUP_INTERVAL_MIN: u64 = "volume.backup_interval_min_seconds",
         integer("seconds", 1, 86_400, 900), schema 1, CELL;
+    /// The NFS pools for volumes, each with the directory where the nodes have mounted its share. A volume type selects one
+    /// with `volume_backend_name`.
+    NFS_POOLS: NfsPools = "volume.nfs_pools", nfs_pools(32), schema 1, NODES;
     /// The default pool for new volumes whose type names no backend: one of `volume.pools` or `volume.nfs_pools`. Empty:
     /// the hosts' local disks.
     DEFAULT_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;

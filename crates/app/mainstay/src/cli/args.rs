@@ -541,7 +541,8 @@ mod tests {
     #[test]
     fn every_operator_command_accepts_json() {
         // Daemons, generated documents, and the output of another program.
-        const EXCEPTIONS: [&str; 7] = ["dev", "serve", "agent", "completion", "reference", "manual", "quorum etcdctl"];
+        const EXCEPTIONS: [&str; 8] =
+            ["dev", "serve", "agent", "quiesce-watchdog", "completion", "reference", "manual", "quorum etcdctl"];
         let mut root = <Args as clap::CommandFactory>::command();
         root.build();
         let (mut pending, mut lacking) = (vec![(String::new(), &root)], Vec::new());

@@ -6,15 +6,16 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use driver::VolumeId;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 use qemu::{Context, Result, refused};
-use rustix::process::{Flock, FlockOffsetType, FlockType};
 
 use super::share::{Share, create_dir, open_dir, unless_exists};
 
 pub(super) const DISK: &str = "disk.qcow2";
 const EPOCH: &str = "epoch";
 /// The bytes that QEMU and its tools lock while they may write to a file, and while they forbid others to.
-const LOCK_BYTES: [u64; 2] = [101, 201];
+const LOCK_BYTES: [i64; 2] = [101, 201];
 
 /// The latest attachment of a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,9 +109,11 @@ impl VolumeDir {
         let is_locked = || -> std::io::Result<bool> {
             let file = File::options().read(true).write(true).open(self.disk())?;
             for start in LOCK_BYTES {
-                let (typ, offset_type) = (FlockType::WriteLock, FlockOffsetType::Set);
-                let wanted = Flock { start, length: 1, pid: None, typ, offset_type };
-                if rustix::process::fcntl_getlk(&file, &wanted)?.is_some() {
+                let l_type = i16::try_from(libc::F_WRLCK).map_err(std::io::Error::other)?;
+                let mut lock = libc::flock { l_type, l_whence: 0, l_start: start, l_len: 1, l_pid: 0 };
+                // QEMU's locks belong to open file descriptions, whose process id of -1 rustix rejects.
+                fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock))?;
+                if i32::from(lock.l_type) != libc::F_UNLCK {
                     return Ok(true);
                 }
             }
