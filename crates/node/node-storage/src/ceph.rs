@@ -131,9 +131,7 @@ impl Ceph {
 
     fn rbd_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("rbd");
-        command.args(["-c", &self.conf, "--id", USER]).args(TIMEOUT_OPTIONS);
-        // Any change of an image breaks the lock of a dead holder, and blocklists it.
-        command.args(["--rbd-blocklist-expire-seconds", BLOCKLIST_SECONDS]).args(arguments);
+        command.args(["-c", &self.conf, "--id", USER]).args(TIMEOUT_OPTIONS).args(arguments);
         command
     }
 

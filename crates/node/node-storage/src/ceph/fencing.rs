@@ -91,7 +91,9 @@ impl Ceph {
         }
         clients.extend(self.watchers(image).await?);
         clients.extend(after.addresses());
-        self.blocklist(image, &(&clients - &fenced)).await?;
+        // The write has broken a dead holder's lock, and thereby shortened its blocklist entry to Ceph's default. With
+        // another `rbd_blocklist_expire_seconds`, Ceph 16 fails to break the lock.
+        self.blocklist(image, &(&clients | &fenced)).await?;
         for key in after.registered.keys() {
             self.remove_metadata(image, key).await?;
         }
