@@ -74,7 +74,8 @@ impl Migrations {
     ) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (found, revision) = required(reader, node)?;
-            txn.unchanged(found.key(), revision);
+            // Rewritten, so that a retry after a lost response fails even if the operation has finished by then.
+            txn.replace(found.key(), revision, found.encode());
             let (node, incarnation, by) = (found.name, found.incarnation, by.unwrap_or_default().to_owned());
             let input = NodeOperation { node, by, rebuild, concurrency, incarnation, ..<_>::default() };
             self.on_node(cx, reader, txn, NODE_FENCE, input)
