@@ -382,6 +382,7 @@ impl Storage for QemuDriver {
     }
 
     async fn ensure_copied(&self, guest: Option<GuestId>, from: &VolumeLocation, to: &Volume) -> Result<()> {
+        node_storage::remove_outdated_copy(&self.guests.storage, from, to).await?;
         self.guests.storage.backend(to).copy(self.guests.writer(guest), from, to).await
     }
 

@@ -32,6 +32,11 @@ pub trait Backend: Send + Sync {
     /// Ensures that an unattached volume's data is intact and has the described size, and stores its limits.
     async fn check(&self, volume: &Volume) -> Result<()>;
 
+    /// Whether it stores data of this volume.
+    async fn has_data(&self, _: VolumeId) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Opens the data for a QEMU that runs as `user`.
     fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData>;
 

@@ -45,5 +45,5 @@ pub use layers::{Chain, Clusters, Holders, Layers, Qcow2, disk_bytes};
 pub use layout::Layout;
 pub use pools::{PoolConfig, Pools};
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};
-pub use relocation::Relocation;
+pub use relocation::{Relocation, remove_outdated_copy};
 pub use storage::{ImagesInUse, NodeStorage};

@@ -1,12 +1,25 @@
 //! The data and the records of an attached volume that migrates to another location.
 //!
-//! The backends share one directory of records per volume. Creating or removing a copy changes it, so every function
+//! The backends share one directory of records per volume. Creating or removing a copy changes it, so every method
 //! here ends by recording the location that is in use.
 
 use driver::{ImageSource, Volume, VolumeLocation};
 use qemu::{Context, Result, refused};
 
 use crate::storage::NodeStorage;
+
+/// Removes what an earlier migration has left in the location to which a detached volume migrates: it may be incomplete or
+/// outdated. It is retained if the source is missing, because the records of a restored cell may precede that migration.
+pub async fn remove_outdated_copy(storage: &NodeStorage, from: &VolumeLocation, to: &Volume) -> Result<()> {
+    if !to.fresh || to.id != from.volume || to.pool == from.pool {
+        return Ok(());
+    }
+    let (source, destination) = (storage.at(from), storage.at(&to.location()));
+    if destination.has_data(to.id).await? && source.has_data(to.id).await? {
+        destination.remove(to.id).await?;
+    }
+    Ok(())
+}
 
 /// Operations on the copies of an attached volume.
 pub struct Relocation<'a> {

@@ -141,12 +141,27 @@ impl VolumeMirror<'_> {
         Ok(())
     }
 
-    /// Closes the copy and the volume's data. All I/O fails until [`Self::reopen`].
-    pub async fn close(self) -> Result<()> {
+    /// Closes the copy and the volume's data. All I/O fails until [`Self::reopen`]. Returns the descriptor sets that remain:
+    /// before QEMU 9.1, they are closed only if they are removed while the guest runs.
+    pub async fn close(self) -> Result<Vec<u64>> {
         self.close_copy().await?;
         self.disconnect().await?;
         backing::close_layers(self.running, self.drive, &BTreeSet::new()).await?;
         let _only_for_nbd = self.running.execute(ObjectDel { id: &self.drive.credentials() }).await;
+        self.descriptor_sets(&self.drive.device()).await
+    }
+
+    /// Removes descriptor sets that no block node uses.
+    pub async fn release(self, sets: Vec<u64>) {
+        for fdset_id in sets {
+            let _may_be_gone = self.running.execute(RemoveFd { fdset_id }).await;
+        }
+    }
+
+    /// Removes the descriptors of a closed copy. Before QEMU 9.1, that has an effect only while the guest runs.
+    pub async fn release_copy(self) -> Result<()> {
+        let sets = self.descriptor_sets(&self.copy_tag()).await?;
+        self.release(sets).await;
         Ok(())
     }
 
@@ -198,13 +213,14 @@ impl VolumeMirror<'_> {
         for node in self.copy_nodes().iter().filter(|node| nodes.contains(*node)) {
             running.execute(BlockdevDel { node_name: node }).await?;
         }
-        let tag = Some(self.copy_tag());
-        for set in running.execute(QueryFdsets).await? {
-            if set.fds.iter().any(|fd| fd.opaque == tag) {
-                let _may_be_gone = running.execute(RemoveFd { fdset_id: set.fdset_id }).await;
-            }
-        }
-        Ok(())
+        self.release_copy().await
+    }
+
+    /// The descriptor sets whose tag begins with `prefix`.
+    async fn descriptor_sets(self, prefix: &str) -> Result<Vec<u64>> {
+        let mut sets = self.running.execute(QueryFdsets).await?;
+        sets.retain(|set| set.fds.iter().any(|fd| fd.opaque.as_deref().is_some_and(|tag| tag.starts_with(prefix))));
+        Ok(sets.iter().map(|set| set.fdset_id).collect())
     }
 
     async fn concluded(self) -> Result<Option<JobInfo>> {

@@ -145,6 +145,24 @@ async fn attached_volume_migrates_with_all_layers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outdated_copy_is_removed_unless_it_is_the_only_one() {
+    if rerun_in_namespaces("hotplug::nfs_tests::outdated_copy_is_removed_unless_it_is_the_only_one", "--mount", PREPARE)
+    {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let (node, shared) = (node(&world, "one").await, new_volume(&world));
+    let local = Volume { pool: None, ..shared.clone() };
+    node.storage.backend(&shared).ensure(&shared, &NoImages).await.unwrap();
+    node_storage::remove_outdated_copy(&node.storage, &local.location(), &shared).await.unwrap();
+    assert!(Path::new(&disk(&shared)).exists());
+    node.storage.backend(&local).ensure(&local, &NoImages).await.unwrap();
+    node_storage::remove_outdated_copy(&node.storage, &local.location(), &shared).await.unwrap();
+    assert!(!Path::new(&disk(&shared)).exists() && node.storage.layout.has_volume(local.id));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn captures_and_reverts_retain_the_content() {
     if rerun_in_namespaces("hotplug::nfs_tests::captures_and_reverts_retain_the_content", "--mount", PREPARE) {
         return;

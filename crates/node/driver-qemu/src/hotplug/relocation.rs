@@ -149,12 +149,14 @@ impl<'a> AttachedVolume<'a> {
             record.stage = Stage::Switched;
             record.write(&self.dir)?;
         }
+        let mut closed = Vec::new();
         if record.stage == Stage::Switched {
-            blocking::wait(Box::pin(self.reopen(&running, to))).await?;
+            closed = blocking::wait(Box::pin(self.reopen(&running, to))).await?;
             record.stage = Stage::Opened;
             record.write(&self.dir)?;
         }
         resume(&running, &record).await?;
+        self.mirror(&running).release(closed).await;
         Record { resumes: None, ..record }.write(&self.dir)
     }
 
@@ -212,15 +214,18 @@ impl<'a> AttachedVolume<'a> {
             running.execute(Stop).await.context(CANNOT)?;
             mirror.remove().await.context(CANNOT)?;
         }
-        resume(running, record).await
+        resume(running, record).await?;
+        mirror.release_copy().await.context(CANNOT)
     }
 
-    async fn reopen(&self, running: &Running, to: &Volume) -> Result<()> {
+    /// Returns the descriptor sets to release once the guest runs.
+    async fn reopen(&self, running: &Running, to: &Volume) -> Result<Vec<u64>> {
         let mirror = self.mirror(running);
-        mirror.close().await.context(CANNOT)?;
+        let closed = mirror.close().await.context(CANNOT)?;
         self.data(to).record()?;
         mirror.reopen(self.destination(to).await?).await.context(CANNOT)?;
-        self.guests.storage.backend(to).confirm(self.dir.path(), running, to.id).await
+        self.guests.storage.backend(to).confirm(self.dir.path(), running, to.id).await?;
+        Ok(closed)
     }
 
     async fn destination(&self, to: &Volume) -> Result<Destination> {

@@ -60,6 +60,10 @@ impl Backend for Local<'_> {
         self.storage.layout.write_volume_limits(volume)
     }
 
+    async fn has_data(&self, volume: VolumeId) -> Result<bool> {
+        Ok(self.storage.layers.exists(volume))
+    }
+
     fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
         self.storage.layers.open(volume)
     }

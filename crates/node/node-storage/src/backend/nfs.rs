@@ -86,6 +86,10 @@ impl Backend for Nfs<'_> {
         .await
     }
 
+    async fn has_data(&self, volume: VolumeId) -> Result<bool> {
+        blocking::wait(async { self.dir(volume).await?.has_data() }).await
+    }
+
     fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
         // The server authorizes I/O as the user that has opened the file, so the guest's user needs no access.
         blocking::call(|| {

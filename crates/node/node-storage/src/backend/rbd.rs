@@ -82,6 +82,11 @@ impl Backend for Rbd<'_> {
         self.grow(volume.id, volume.gib).await
     }
 
+    async fn has_data(&self, volume: VolumeId) -> Result<bool> {
+        let (ceph, image) = self.image(volume)?;
+        Ok(ceph.info(&image).await?.is_some())
+    }
+
     fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
         Ok(VolumeData::Pool(self.storage.ceph()?.rbd_image(&self.pool, volume)))
     }

@@ -96,12 +96,15 @@ impl VolumeDir {
 
     /// The data is removed before its epoch, so it never accepts an earlier attachment.
     pub(crate) fn remove(&self) -> Result<()> {
-        let remove = || {
-            ignore_missing(std::fs::remove_file(self.disk()))?;
-            ignore_missing(std::fs::remove_dir_all(&self.path))?;
-            open_dir(&self.share.volumes_dir())?.sync_all()
-        };
-        remove().context("cannot remove the volume from the pool")
+        let cannot = "cannot remove the volume from the pool";
+        ignore_missing(std::fs::remove_file(self.disk())).context(cannot)?;
+        // The NFS client renames a removed file that a paused QEMU still has open, and removes it when it is closed.
+        self.remove_files(|name| !name.starts_with(".nfs"))?;
+        match std::fs::remove_dir_all(&self.path) {
+            Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::DirectoryNotEmpty) => {}
+            removed => ignore_missing(removed).context(cannot)?,
+        }
+        open_dir(&self.share.volumes_dir()).and_then(|dir| dir.sync_all()).context(cannot)
     }
 
     /// Whether a process on any node writes to the data, or reads it and allows no writer.
