@@ -6,6 +6,7 @@ pub(crate) mod cpu_flags;
 pub(crate) mod cpu_layout;
 pub(crate) mod cpu_models;
 pub(crate) mod diagnostics;
+pub(crate) mod disk_header;
 pub(crate) mod firmware;
 mod full_pools;
 pub(crate) mod guests;

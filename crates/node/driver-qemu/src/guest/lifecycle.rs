@@ -13,7 +13,7 @@ use crate::guest::firmware::tpm;
 use crate::guest::guests::Guests;
 use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
 use crate::guest::start::Start;
-use crate::guest::{argv, hardware, io, suspend};
+use crate::guest::{argv, disk_header, hardware, io, suspend};
 use crate::migration::incoming;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -191,10 +191,12 @@ impl Guests {
     }
 
     pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<()> {
-        let disk = self.layout.guest(guest).disk();
+        let dir = self.layout.guest(guest);
+        let disk = dir.disk();
         if !disk.exists() {
             return Err(failed!("the guest has no disk on this node"));
         }
+        disk_header::check_root(&dir, &disk)?;
         let extent = self.storage.img.extent(&disk).await?;
         let _space = self.storage.reserve_export(extent, 1)?;
         match self.find_running(guest).await? {

@@ -17,6 +17,7 @@ use qemu::tools::run_tool;
 use qemu::{Context, Result, refused};
 use tokio::process::Command;
 
+use crate::guest::disk_header;
 use crate::layout::{GuestDir, local_disk_files};
 
 const DISK: &str = "qcow2";
@@ -102,7 +103,7 @@ impl LocalDisks<'_> {
             let (file, retained) = (path(self.dir, disk), path(self.dir, disk).with_extension(PRE_RESIZE));
             if !file.exists() {
                 write_atomic(&retained, b"").context("cannot record a new ephemeral disk")?;
-            } else if self.storage.img.virtual_bytes(&file).await? < disk.bytes() {
+            } else if self.checked_bytes(&file).await? < disk.bytes() {
                 let fresh = file.with_extension("new");
                 self.storage.copy_idle_file(&file, &fresh).await?;
                 commit_file(&fresh, &retained)?;
@@ -139,10 +140,16 @@ impl LocalDisks<'_> {
     async fn remove_outdated_swap(&self, spec: &GuestSpec) -> Result<()> {
         let file = self.dir.join(FileSystem::Swap.name()).with_extension(DISK);
         let wanted = spec.local_disks.iter().find(|disk| disk.is_swap()).map(LocalDisk::bytes);
-        if file.exists() && wanted != Some(self.storage.img.virtual_bytes(&file).await?) {
+        if file.exists() && wanted != Some(self.checked_bytes(&file).await?) {
             remove_synced(&file)?;
         }
         Ok(())
+    }
+
+    /// The size of a disk. Refuses one that refers to another file.
+    async fn checked_bytes(&self, file: &Path) -> Result<u64> {
+        disk_header::check_standalone(file)?;
+        self.storage.img.virtual_bytes(file).await
     }
 
     fn files(&self) -> Result<Vec<PathBuf>> {

@@ -7,6 +7,7 @@ use node_storage::{commit_file, overlay_bytes};
 use qemu::files::{remove_synced, rename_synced};
 use qemu::{Context, Result};
 
+use crate::guest::disk_header;
 use crate::guest::guests::Guests;
 use crate::guest::local_disks::LocalDisks;
 
@@ -75,6 +76,7 @@ impl Guests {
     async fn grow_disk(&self, spec: &GuestSpec) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         let bytes = overlay_bytes(&spec.image, spec.disk_gib)?;
+        disk_header::check_root(&dir, &dir.disk())?;
         if self.storage.img.virtual_bytes(&dir.disk()).await? >= bytes {
             return Ok(());
         }

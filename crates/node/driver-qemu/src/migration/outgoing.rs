@@ -26,7 +26,7 @@ use qemu::{CommandError, Context, Result, Running, failed, qmp_error, refused, t
 use world::Mono;
 
 use crate::guest::guests::Guests;
-use crate::guest::local_disks;
+use crate::guest::{disk_header, local_disks};
 use crate::migration::incoming::{DISK, NVRAM};
 use crate::migration::mirror::{self, MIRROR};
 use crate::migration::policy::{MigrationSettings, Transfer, Verdict};
@@ -167,6 +167,12 @@ impl Guests {
             if to.sends_pre_resize_disk && dir.pre_resize_disk().exists() { dir.pre_resize_disk() } else { dir.disk() };
         files.extend(spec.has_disk().then(|| (DISK.to_owned(), disk, "qcow2")));
         files.extend(local_disks::files_to_send(&dir, spec, to).into_iter().map(|(name, file)| (name, file, "qcow2")));
+        for (name, file, _) in &files {
+            match name.as_str() {
+                DISK => disk_header::check_root(&dir, file)?,
+                _ => disk_header::check_standalone(file)?,
+            }
+        }
         files.extend(dir.nvram().exists().then(|| (NVRAM.to_owned(), dir.nvram(), "raw")));
         let mut volumes = Vec::new();
         for volume in &to.volumes {
