@@ -20,7 +20,7 @@ const HANG: &str = "nft add table inet hang
 nft add chain inet hang input '{ type filter hook input priority 0; }'
 nft add rule inet hang input tcp dport 2049 drop";
 const WRITE: &str = "until [ -b /dev/vdb ]; do sleep 1; done; head -c 2097152 /dev/urandom > data; \
-                     sudo dd if=data of=/dev/vdb bs=1M conv=fsync 2> /dev/null; md5sum < data";
+                     sudo dd if=data of=/dev/vdb bs=1M conv=notrunc,fsync 2> errors || cat errors; md5sum < data";
 const READ: &str = "until [ -b /dev/vdb ]; do sleep 1; done; sudo sh -c 'echo 3 > /proc/sys/vm/drop_caches'; \
                     sudo head -c 2097152 /dev/vdb | md5sum";
 
@@ -51,6 +51,12 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     storage.attach(&id, &volume);
     let checksum = guests.ssh_output(&address, WRITE);
     assert_eq!(shell(&format!("stat -c %U /srv/share/volumes/{volume}/disk.qcow2")), "nobody");
+    assert_eq!(
+        guests.ssh_output(&address, READ),
+        checksum,
+        "{}",
+        guests.ssh_output(&address, "dmesg | tail; cat errors")
+    );
     site::migrate_live(&guests, &id);
     assert!(descriptors(&guests, &id, &format!("/mnt/filer/volumes/{volume}/disk.qcow2")) > 0);
     assert_eq!(guests.ssh_output(&address, READ), checksum);

@@ -91,7 +91,6 @@ impl Backend for Nfs<'_> {
     }
 
     fn open(&self, volume: VolumeId, _: Option<u32>) -> Result<VolumeData> {
-        // The server authorizes I/O as the user that has opened the file, so the guest's user needs no access.
         blocking::call(|| {
             let dir = VolumeDir::open(self.storage.pools.share(&self.pool)?, volume)?;
             File::options()

@@ -1,8 +1,8 @@
 //! The directory of one volume on a share: its files, its attachment epoch, and QEMU's locks on its data.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use driver::VolumeId;
@@ -13,6 +13,9 @@ use qemu::{Context, Result, refused};
 use super::share::{Share, create_dir, open_dir, unless_exists};
 
 pub(super) const DISK: &str = "disk.qcow2";
+/// Linux sends some requests, such as `fallocate`, as the calling user, not as the one that has opened the file. With
+/// `root_squash`, a file cannot be given to a guest's user. The directories admit only the agent.
+const FILE_MODE: u32 = 0o666;
 const EPOCH: &str = "epoch";
 /// The bytes that QEMU and its tools lock while they may write to a file, and while they forbid others to.
 const LOCK_BYTES: [i64; 2] = [101, 201];
@@ -57,12 +60,15 @@ impl VolumeDir {
         self.remove_files(|name| name.starts_with(&*stem) && Path::new(name).extension() == Some("new".as_ref()))
     }
 
-    /// Creates the directory, and returns the path for an attempt to write `target`. `attempt` is unique, because the tool
+    /// Creates an empty file for an attempt to write `target`, and returns its path. `attempt` is unique, because the tool
     /// of a killed agent may still be writing.
     pub(crate) fn begin(&self, target: &Path, attempt: u64) -> Result<PathBuf> {
         create_dir(&self.path).context("cannot create the volume in the pool")?;
         let stem = target.file_stem().unwrap_or_default().to_string_lossy();
-        Ok(self.join(&format!("{stem}.{attempt:016x}.new")))
+        let fresh = self.join(&format!("{stem}.{attempt:016x}.new"));
+        let created = File::create(&fresh).and_then(|file| file.set_permissions(Permissions::from_mode(FILE_MODE)));
+        created.context("cannot create the volume in the pool")?;
+        Ok(fresh)
     }
 
     /// Makes `fresh` durable under the name `target`. An existing file stays, unless `replaces`.
