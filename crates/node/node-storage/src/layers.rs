@@ -160,10 +160,11 @@ impl Layers {
         self.replace_chain(volume, lower, top).await
     }
 
-    /// Opens a standalone qcow2 file to create volumes from it, and *seals* it: not even its last volume writes to it,
+    /// Opens a standalone qcow2 file to create volumes from it, and makes it read-only: not even its last volume writes to it,
     /// because the QEMU of any project may have retained a descriptor.
     pub async fn base(&self, file: &Path) -> Result<Chain> {
-        std::fs::set_permissions(file, Permissions::from_mode(0o444)).context("cannot seal the image's layer")?;
+        std::fs::set_permissions(file, Permissions::from_mode(0o444))
+            .context("cannot make the image's layer read-only")?;
         Chain::open(&self.pins, [file.to_owned()])?.checked().await
     }
 

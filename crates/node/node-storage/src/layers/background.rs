@@ -167,7 +167,7 @@ impl Layers {
     }
 }
 
-/// The lower layer with this name, unless it is sealed, or another volume or a capture has it too.
+/// The lower layer with this name, unless it is read-only, or another volume or a capture has it too.
 fn private(dir: &VolumeDir, record: &Record, name: Option<&String>) -> Result<Option<Layer>> {
     let name = name.filter(|name| record.captures.values().flatten().all(|captured| captured != *name));
     Ok(name.map(|name| Layer::open(dir.layer(name))).transpose()?.filter(|layer| layer.links == 1 && !layer.is_sealed))

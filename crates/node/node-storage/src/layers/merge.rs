@@ -134,7 +134,7 @@ impl Layers {
         Ok(Some(Merge { pair, method, chain }))
     }
 
-    /// The facts of a layer, and the number of its links. A seal counts as a link that no chain explains.
+    /// The facts of a layer, and the number of its links. A read-only mode counts as a link that no chain explains.
     fn facts(&self, path: PathBuf) -> Result<(LayerFacts, u64)> {
         let layer = Layer::open(path)?;
         let facts = LayerFacts {
