@@ -31,12 +31,14 @@ impl Migrations {
     pub async fn drain(&self, cx: &Cx, node: &str, concurrency: u32) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut found, revision) = required(reader, node)?;
-            if found.disabled.is_none() {
-                found.disabled = Some(DRAINED.to_owned());
+            let input = NodeOperation { node: node.to_owned(), concurrency, ..<_>::default() };
+            self.on_node(cx, reader, txn, NODE_DRAIN, input)?;
+            // Also rewritten if it is disabled already, so that a retry after a lost response cannot start a second drain.
+            if found.disabled.is_none() || !txn.ops.is_empty() {
+                found.disabled.get_or_insert_with(|| DRAINED.to_owned());
                 txn.replace(found.key(), revision, found.encode());
             }
-            let input = NodeOperation { node: node.to_owned(), concurrency, ..<_>::default() };
-            self.on_node(cx, reader, txn, NODE_DRAIN, input)
+            Ok(())
         })
         .await
     }
@@ -46,7 +48,8 @@ impl Migrations {
     pub async fn undrain(&self, cx: &Cx, node: &str, migrate_back: Option<u32>) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut found, revision) = required(reader, node)?;
-            if found.disabled.take_if(|why| why == DRAINED).is_some() {
+            // Also rewritten if it is enabled already, so that a retry after a lost response cannot start a second return.
+            if found.disabled.take_if(|why| why == DRAINED).is_some() || migrate_back.is_some() {
                 txn.replace(found.key(), revision, found.encode());
             }
             if let Some(concurrency) = migrate_back {
