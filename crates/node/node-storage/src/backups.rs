@@ -86,13 +86,12 @@ impl NodeStorage {
     /// Writes it to a new qcow2 file.
     pub(crate) async fn restore_to_file(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
         let restore = Restore::open(image, images.packs()?).await?;
-        if fresh.starts_with(self.layout.root()) {
+        if self.layout.contains(fresh) {
             self.check_space_for_volume(restore.data_bytes())?;
         }
         self.img.create_empty(fresh, restore.disk_bytes()).await?;
         let file = File::options().read(true).write(true).open(fresh).context("cannot restore the volume")?;
-        let options = format!("driver=qcow2,file.driver=file,file.filename={}", ToolDisk::path_of(0));
-        let restored = self.restore(&restore, &ToolDisk { options, files: vec![file], ..ToolDisk::default() }).await;
+        let restored = self.restore(&restore, &ToolDisk::qcow2(file)).await;
         if restored.is_err() {
             let _removed_with_the_volume = std::fs::remove_file(fresh);
         }

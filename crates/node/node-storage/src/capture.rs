@@ -13,8 +13,6 @@ pub(crate) const FIRST_TOOL_FD: i32 = 10;
 pub struct ToolDisk {
     /// The value of `--image-opts`.
     pub options: String,
-    /// The values of `--object`. They are visible in the process list, so a secret is passed as one of the files.
-    pub objects: Vec<String>,
     /// The files that the tool inherits. Options name them by [`ToolDisk::path_of`] their position.
     pub files: Vec<File>,
     /// Whether the tool runs as the agent's user, to read Ceph's keyring. Only for raw disks, which it does not parse.
@@ -22,6 +20,12 @@ pub struct ToolDisk {
 }
 
 impl ToolDisk {
+    /// A qcow2 file without lower layers.
+    pub(crate) fn qcow2(file: File) -> ToolDisk {
+        let options = format!("driver=qcow2,file.driver=file,file.filename={}", ToolDisk::path_of(0));
+        ToolDisk { options, files: vec![file], needs_credentials: false }
+    }
+
     /// The path by which the tool opens the file at this position in [`ToolDisk::files`].
     pub fn path_of(position: usize) -> String {
         format!("/proc/self/fd/{}", position + FIRST_TOOL_FD.unsigned_abs() as usize)

@@ -139,7 +139,6 @@ fn spawn(
     let (program, shared) = (program.to_string_lossy(), format!("--shared={THREADS}"));
     let mut argv = vec!["--pdeathsig", "KILL", "/bin/sh", "-c", ACTIVATE, "qemu-nbd", &*program, shared.as_str()];
     argv.push(if access == Access::Write { "--cache=writeback" } else { "--read-only" });
-    argv.extend(disk.objects.iter().flat_map(|object| ["--object", object.as_str()]));
     argv.extend(["--image-opts", disk.options.as_str()]);
     let mut descriptors = vec![(OwnedFd::from(listener), LISTEN_FD)];
     for (file, number) in disk.files.iter().zip(FIRST_TOOL_FD..) {

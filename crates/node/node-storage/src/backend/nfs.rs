@@ -191,9 +191,7 @@ impl Backend for Nfs<'_> {
             }
             let bytes = self.storage.img.volume_bytes(&path).await?;
             let allocated = data_ranges(&self.storage.img, &path).await?;
-            let files = vec![File::open(&path).context("cannot open the capture")?];
-            let options = format!("driver=qcow2,file.driver=file,file.filename={}", ToolDisk::path_of(0));
-            let disk = ToolDisk { options, files, ..ToolDisk::default() };
+            let disk = ToolDisk::qcow2(File::open(&path).context("cannot open the capture")?);
             Ok(OpenCapture { bytes, disk, allocated, changed: None, guard: None })
         })
         .await

@@ -74,9 +74,8 @@ impl ImageSource for Packs {
 }
 
 async fn open_file(storage: &NodeStorage, path: &Path, access: Access) -> NbdDisk {
-    let files = vec![std::fs::File::options().read(true).write(true).open(path).unwrap()];
-    let options = format!("driver=qcow2,file.driver=file,file.filename={}", ToolDisk::path_of(0));
-    NbdDisk::open(storage, &ToolDisk { options, files, ..ToolDisk::default() }, access).await.unwrap()
+    let file = std::fs::File::options().read(true).write(true).open(path).unwrap();
+    NbdDisk::open(storage, &ToolDisk::qcow2(file), access).await.unwrap()
 }
 
 fn content() -> Vec<u8> {
