@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use driver::{ImageFormat, ImageRef, ImageSource, Volume};
 use qemu::host::free_bytes;
 use qemu::tools::run_tool;
-use qemu::{Result, failed, format_name, io_error, refused};
+use qemu::{Context, Result, failed, format_name, io_error, refused};
 use tokio::process::Command;
 
 use crate::convert::convert;
@@ -16,7 +16,33 @@ use crate::images::FREE_BYTES_MIN;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
 
+/// A qcow2 file on this node's disk, which is removed when this is dropped.
+pub(crate) struct StagedFile {
+    pub(crate) path: PathBuf,
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        let _may_not_exist = std::fs::remove_file(&self.path);
+    }
+}
+
 impl NodeStorage {
+    /// Writes the initial content of a volume in a pool to this node's disk. So the process that reads a tenant's image
+    /// needs no access to the pool, and the plaintext of an encrypted volume never reaches it.
+    pub(crate) async fn stage(&self, volume: &Volume, images: &dyn ImageSource) -> Result<StagedFile> {
+        let (dir, source) = (self.layout.volume(volume.id), volume.image.as_ref());
+        std::fs::create_dir_all(&dir).context("cannot create the volume")?;
+        self.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
+        let staged = StagedFile { path: dir.join("image.new") };
+        match source {
+            Some(source) => self.copy_image(source, images, &staged.path).await?,
+            None => self.img.create_empty(&staged.path, bytes_of(volume.gib)?).await?,
+        }
+        self.encrypt(volume, &staged.path, source.is_none()).await?;
+        Ok(staged)
+    }
+
     /// Writes the image's disk to `fresh`.
     pub(crate) async fn copy_image(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
         if image.is_streamed_backup() {

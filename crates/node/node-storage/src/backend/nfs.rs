@@ -292,29 +292,12 @@ impl Nfs<'_> {
             (None, Some(image)) if image.is_streamed_backup() && !encrypts => {
                 storage.copy_image(image, images, fresh).await
             }
-            (None, _) => return self.fill_staged(volume, images, fresh).await,
+            (None, _) => {
+                let staged = storage.stage(volume, images).await?;
+                storage.img.flatten(&staged.path, fresh).await
+            }
         };
         written.map_err(|error| self.in_pool(error))
-    }
-
-    /// The data is staged on this node's disk: the confined process that reads a tenant's image has no access to the
-    /// share, and the content of an encrypted volume must not reach it as plaintext.
-    async fn fill_staged(&self, volume: &Volume, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
-        let (storage, source) = (self.storage, volume.image.as_ref());
-        let staged = storage.layout.volume(volume.id).join("image.new");
-        std::fs::create_dir_all(storage.layout.volume(volume.id)).context("cannot create the volume")?;
-        storage.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
-        let written = async {
-            match source {
-                Some(source) => storage.copy_image(source, images, &staged).await?,
-                None => storage.img.create_empty(&staged, bytes_of(volume.gib)?).await?,
-            }
-            storage.encrypt(volume, &staged, source.is_none()).await?;
-            storage.img.flatten(&staged, fresh).await.map_err(|error| self.in_pool(error))
-        };
-        let written = written.await;
-        let _may_not_exist = std::fs::remove_file(&staged);
-        written
     }
 
     /// Stores the epoch of this attachment. Returns false if a later one owns the volume. A guest that still has the

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use driver::{ImageRef, ImageSource, Volume, VolumeId};
-use qemu::{Context, Result, failed};
+use qemu::{Result, failed};
 
 use super::Rbd;
 use crate::backend::nfs::Nfs;
@@ -154,24 +154,10 @@ async fn copies(rbd: &Rbd<'_>, prefix: &str) -> Result<Vec<String>> {
     Ok(names.iter().map(|name| format!("{}/{name}", rbd.pool)).collect())
 }
 
-/// Writes a volume's initial content to the new image `into`. The data is staged on this node's disk, so the process
-/// that reads tenant files never has the Ceph key.
+/// Writes a volume's initial content to the new image `into`.
 async fn write(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource, into: &str) -> Result<()> {
-    let (storage, source) = (rbd.storage, volume.image.as_ref());
-    let staged = storage.layout.volume(volume.id).join("image.new");
-    std::fs::create_dir_all(storage.layout.volume(volume.id)).context("cannot create the volume")?;
-    storage.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
-    let written = async {
-        match source {
-            Some(source) => storage.copy_image(source, images, &staged).await?,
-            None => storage.img.create_empty(&staged, bytes_of(volume.gib)?).await?,
-        }
-        storage.encrypt(volume, &staged, source.is_none()).await?;
-        upload(rbd, &staged, into).await
-    };
-    let written = written.await;
-    let _may_not_exist = std::fs::remove_file(&staged);
-    written
+    let staged = rbd.storage.stage(volume, images).await?;
+    upload(rbd, &staged.path, into).await
 }
 
 /// Writes a qcow2 file to the new image `into`.
