@@ -77,6 +77,12 @@ pub(crate) fn check_controllers(server: &Server, attached: &[Attachment]) -> Res
 
 /// Rejects detaching a CD-ROM from a server that runs.
 pub(crate) fn require_detachable(server: &Server, attachment: &Attachment) -> Result<(), AcceptError> {
+    if attachment.is_cdrom && server.state == VmState::Resized && !server.is_off {
+        return Err(AcceptError::Conflict(format!(
+            "The volume {} is a CD-ROM, which cannot be hot-unplugged. Confirm or revert the resize, and stop the server.",
+            attachment.volume
+        )));
+    }
     if attachment.is_cdrom && matches!(server.state, VmState::Active | VmState::Paused) {
         return Err(AcceptError::Conflict(format!(
             "The volume {} is a CD-ROM, which cannot be hot-unplugged. Stop the server first.",
