@@ -106,7 +106,7 @@ impl Images {
         result.map(|()| path)
     }
 
-    /// Locks the cache's entry with this name.
+    /// Locks the entry with this name, in the node's cache or in that of a pool.
     pub(crate) async fn lock(&self, name: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = Arc::clone(self.fetches.lock().entry(name.to_owned()).or_default());
         lock.lock_owned().await

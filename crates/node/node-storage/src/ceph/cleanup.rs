@@ -60,25 +60,12 @@ pub(crate) struct PoolTasks {
     /// The pools with a cleanup task, and whether each has changed since its last cleanup began.
     scheduled: parking_lot::Mutex<BTreeMap<String, bool>>,
     flattens: tokio::sync::Semaphore,
-    /// One lock for each image that this node has added to a pool's cache.
-    fills: parking_lot::Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl PoolTasks {
     pub(crate) fn new(world: &World) -> Arc<PoolTasks> {
-        let (scheduled, fills) = <_>::default();
-        Arc::new(PoolTasks {
-            world: world.clone(),
-            scheduled,
-            flattens: tokio::sync::Semaphore::new(FLATTENS_MAX),
-            fills,
-        })
-    }
-
-    /// Waits until no other task of this node writes the cached image with this name.
-    pub(crate) async fn lock_fill(&self, name: String) -> tokio::sync::OwnedMutexGuard<()> {
-        let lock = Arc::clone(self.fills.lock().entry(name).or_default());
-        lock.lock_owned().await
+        let flattens = tokio::sync::Semaphore::new(FLATTENS_MAX);
+        Arc::new(PoolTasks { world: world.clone(), scheduled: <_>::default(), flattens })
     }
 
     /// Flattens a volume soon, and then removes its pin.

@@ -102,7 +102,8 @@ async fn clone_image(
     if clone_cached(rbd, &prefix, into).await? {
         return Ok(());
     }
-    let lock = rbd.storage.pool_tasks.lock_fill(format!("{}/{prefix}", rbd.pool)).await;
+    let name = format!("{}/{prefix}", rbd.pool);
+    let lock = rbd.storage.images.lock(&name).await;
     if first_complete(rbd, &prefix).await?.is_none() {
         let own = format!("{}/{prefix}{:016x}", rbd.pool, u64::from_le_bytes(rbd.storage.world.random()));
         let filled = async {
