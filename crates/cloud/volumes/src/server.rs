@@ -37,9 +37,7 @@ pub trait ServerLookup: Send + Sync {
     fn find(&self, reader: &Reader<'_>, server: GuestId) -> Result<Option<AttachedServer>, DecodeError>;
 
     /// The server with this id, if it is on a node, and has a channel to a guest agent or requires one.
-    fn freezable_guest(&self, _reader: &Reader<'_>, _server: GuestId) -> Result<Option<FreezableGuest>, DecodeError> {
-        Ok(None)
-    }
+    fn freezable_guest(&self, reader: &Reader<'_>, server: GuestId) -> Result<Option<FreezableGuest>, DecodeError>;
 
     /// Whether `operation` builds the server that is its subject.
     fn is_boot(&self, operation: &Operation) -> bool;
