@@ -100,7 +100,6 @@ impl Quiesces {
         let mut is_active = false;
         if let Some(running) = &running {
             self.target(guest, running).resume().await?;
-            let _pausing = running.pausing.lock().await;
             let status = running.execute(qemu::commands::QueryStatus).await.context("cannot query the guest")?;
             if !status.running && status.status != RunState::Paused && request.freeze == Freeze::Required {
                 return Err(refused!("{}: it is waiting for its storage", hold::NOT_FROZEN));

@@ -61,8 +61,6 @@ pub struct Running {
     pub powered_off: AtomicBool,
     /// Held while volumes and NICs are hot-plugged or unplugged.
     pub plugging: tokio::sync::Mutex<()>,
-    /// Held from a query of the vCPUs' state until a pause or a resume that depends on it.
-    pub pausing: tokio::sync::Mutex<()>,
     pub(crate) activity: crate::activity::Activity,
     /// Its access to the files of local volumes; unset: QEMU's defaults.
     pub disk_io: std::sync::OnceLock<crate::DiskIo>,
@@ -100,7 +98,6 @@ impl Running {
             world: world.clone(),
             powered_off: AtomicBool::new(false),
             plugging: tokio::sync::Mutex::default(),
-            pausing: tokio::sync::Mutex::default(),
             activity: <_>::default(),
             disk_io: <_>::default(),
             measuring: Arc::default(),

@@ -138,7 +138,6 @@ impl Hold {
             watchdog.restart_timer();
         }
         if request.pauses {
-            let _pausing = running.pausing.lock().await;
             effects.resumes = running.resumes();
             running.pause(true).await.map_err(|error| error.to_string())?;
         }
@@ -183,7 +182,6 @@ impl Target {
     pub(super) async fn resume(&self) -> Result<()> {
         let mut record = self.record();
         if record.paused_by.take().is_some() {
-            let _pausing = self.running.pausing.lock().await;
             self.running.pause(false).await?;
             record.write_or_remove(&self.dir);
         }
