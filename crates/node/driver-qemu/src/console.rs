@@ -6,7 +6,6 @@ mod session;
 use driver::GuestId;
 use qemu::{Context, Result, console_log};
 
-pub(crate) use crate::agent_channel::pass_socket;
 use crate::guest::guests::Guests;
 
 impl Guests {

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::{broadcast, mpsc};
 
-use crate::console::pass_socket;
+use crate::agent_channel::pass_socket;
 use crate::guest::guests::Guests;
 
 /// Chunks queued for a slow reader. When the queue is full, a serial reader misses output, and VNC updates wait.
