@@ -13,6 +13,7 @@ use proto::agent::v1::{self as wire, PerformRequest, perform_request::Action as 
 
 use super::rules::Stage::Apply;
 use super::rules::{Context, Decision, Plan, PortChecks, Rules};
+use super::volume::location;
 use crate::ids::{Subject, SubjectId};
 
 /// An action of a streamed backup.
@@ -91,9 +92,9 @@ impl BackupAction {
 
     pub(super) fn from_wire(request: &mut PerformRequest) -> message::Result<Option<Self>> {
         Ok(Some(match request.action.take() {
-            Some(Wire::CaptureVolume(capture)) => Self::capture(capture)?,
+            Some(Wire::CaptureVolume(capture)) => Self::capture(&capture)?,
             Some(Wire::BackUpVolume(job)) => Self::stream(&request.guest, job)?,
-            Some(Wire::RetainCapture(retain)) => Self::retain(retain)?,
+            Some(Wire::RetainCapture(retain)) => Self::retain(&retain)?,
             other => {
                 request.action = other;
                 return Ok(None);
@@ -103,9 +104,9 @@ impl BackupAction {
 
     pub(super) fn from_log(record: &mut stored::ActionBegun) -> message::Result<Option<Self>> {
         Ok(Some(match record.action.take() {
-            Some(Log::CaptureVolume(capture)) => Self::capture(capture)?,
+            Some(Log::CaptureVolume(capture)) => Self::capture(&capture)?,
             Some(Log::BackUpVolume(job)) => Self::stream(&record.guest, job)?,
-            Some(Log::RetainCapture(retain)) => Self::retain(retain)?,
+            Some(Log::RetainCapture(retain)) => Self::retain(&retain)?,
             other => {
                 record.action = other;
                 return Ok(None);
@@ -113,20 +114,16 @@ impl BackupAction {
         }))
     }
 
-    fn capture(it: wire::CaptureVolume) -> message::Result<Self> {
-        Ok(Self::Capture(location(&it.volume, it.pool)?, CaptureId::from_uuid(id(&it.capture)?)))
+    fn capture(it: &wire::CaptureVolume) -> message::Result<Self> {
+        Ok(Self::Capture(location(&it.volume, &it.pool)?, CaptureId::from_uuid(id(&it.capture)?)))
     }
 
     fn stream(backup: &Bytes, job: wire::BackUpVolume) -> message::Result<Self> {
         Ok(Self::Stream(Arc::new(BackupJob::decode(ImageId::from_uuid(id(backup)?), job)?)))
     }
 
-    fn retain(it: wire::RetainCapture) -> message::Result<Self> {
+    fn retain(it: &wire::RetainCapture) -> message::Result<Self> {
         let capture = (!it.capture.is_empty()).then(|| id(&it.capture)).transpose()?;
-        Ok(Self::Retain(location(&it.volume, it.pool)?, capture.map(CaptureId::from_uuid)))
+        Ok(Self::Retain(location(&it.volume, &it.pool)?, capture.map(CaptureId::from_uuid)))
     }
-}
-
-fn location(volume: &Bytes, pool: String) -> message::Result<VolumeLocation> {
-    Ok(VolumeLocation { volume: VolumeId::from_uuid(id(volume)?), pool: node_spec::volume::pool(pool) })
 }

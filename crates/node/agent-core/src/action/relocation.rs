@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use driver::{DriverError, GuestSpec, Op, Volume, VolumeId, VolumeLocation};
-use node_spec::message::{self, bytes, id};
+use node_spec::message::{self, bytes};
 use proto::agent::state::v1::{self as stored, action_begun::Action as Log};
 use proto::agent::v1::{self as wire, PerformRequest, perform_request::Action as Wire};
 
 use super::rules::Stage::Apply;
 use super::rules::{Context, Decision, Plan, PortChecks, Rules};
+use super::volume::location;
 
 const NOT_ATTACHED: &str = "the volume is not attached to the guest";
 
@@ -94,8 +95,8 @@ impl RelocationAction {
 
     pub(super) fn from_wire(request: &mut PerformRequest) -> message::Result<Option<Self>> {
         Ok(Some(match request.action.take() {
-            Some(Wire::RelocateVolume(it)) => Self::Relocate(location(&it.volume, it.pool)?, it.attachment_epoch),
-            Some(Wire::EraseVolumeCopy(it)) => Self::EraseCopy(location(&it.volume, it.pool)?),
+            Some(Wire::RelocateVolume(it)) => Self::Relocate(location(&it.volume, &it.pool)?, it.attachment_epoch),
+            Some(Wire::EraseVolumeCopy(it)) => Self::EraseCopy(location(&it.volume, &it.pool)?),
             other => {
                 request.action = other;
                 return Ok(None);
@@ -105,8 +106,8 @@ impl RelocationAction {
 
     pub(super) fn from_log(record: &mut stored::ActionBegun) -> message::Result<Option<Self>> {
         Ok(Some(match record.action.take() {
-            Some(Log::RelocateVolume(it)) => Self::Relocate(location(&it.volume, it.pool)?, it.attachment_epoch),
-            Some(Log::EraseVolumeCopy(it)) => Self::EraseCopy(location(&it.volume, it.pool)?),
+            Some(Log::RelocateVolume(it)) => Self::Relocate(location(&it.volume, &it.pool)?, it.attachment_epoch),
+            Some(Log::EraseVolumeCopy(it)) => Self::EraseCopy(location(&it.volume, &it.pool)?),
             other => {
                 record.action = other;
                 return Ok(None);
@@ -117,8 +118,4 @@ impl RelocationAction {
 
 fn relocated(volume: &Volume, to: &VolumeLocation, attachment_epoch: u64) -> Volume {
     Volume { pool: to.pool.clone(), exporter: None, attachment_epoch, ..volume.clone() }
-}
-
-fn location(volume: &bytes::Bytes, pool: String) -> message::Result<VolumeLocation> {
-    Ok(VolumeLocation { volume: VolumeId::from_uuid(id(volume)?), pool: node_spec::volume::pool(pool) })
 }

@@ -284,7 +284,7 @@ fn volume_id(volume: &Bytes) -> message::Result<VolumeId> {
     id(volume).map(VolumeId::from_uuid)
 }
 
-fn location(volume: &Bytes, pool: &str) -> message::Result<VolumeLocation> {
+pub(super) fn location(volume: &Bytes, pool: &str) -> message::Result<VolumeLocation> {
     Ok(VolumeLocation { volume: volume_id(volume)?, pool: node_spec::volume::pool(pool.to_owned()) })
 }
 
