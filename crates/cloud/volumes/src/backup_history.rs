@@ -50,12 +50,12 @@ fn running(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<VolumeRecord>
     Ok(None)
 }
 
-/// The backup that is being taken of a volume or of one of its snapshots. A volume has one at a time.
-pub fn backup_in_progress(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<VolumeId>, VolumeError> {
-    Ok(running(reader, volume)?.map(|backup| backup.id))
+/// Rejects a second backup of a volume or of its snapshots while one is running.
+pub(crate) fn require_none_running(reader: &Reader<'_>, volume: VolumeId) -> Result<(), VolumeError> {
+    running(reader, volume)?.map_or(Ok(()), |backup| Err(in_progress_error(volume, backup.id)))
 }
 
-pub(crate) fn in_progress_error(volume: VolumeId, backup: VolumeId) -> VolumeError {
+fn in_progress_error(volume: VolumeId, backup: VolumeId) -> VolumeError {
     VolumeError::Conflict(format!(
         "Volume {volume} is being backed up to {backup}. Try again when that backup has ended."
     ))

@@ -56,7 +56,6 @@ pub use accept::{NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snaps
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
-pub use backup_history::backup_in_progress;
 pub use change::{Change, METADATA_MAX};
 pub use charge::refund;
 pub use create::{NewVolume, new_volume};

@@ -18,7 +18,7 @@ use telemetry::Cx;
 
 use super::copies::{NewSnapshot, new_copy_record};
 use crate::access::changeable;
-use crate::backup_history::{backup_in_progress, image_of, in_progress_error, latest, require_no_backup};
+use crate::backup_history::{image_of, latest, require_no_backup, require_none_running};
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::fields::bytes;
@@ -129,9 +129,7 @@ pub fn add_backup(
 ) -> Result<VolumeRecord, VolumeError> {
     require_complete(reader, from)?;
     let (volume, is_streamed) = (from.snapshot_of().unwrap_or(from.id), has_format(reader, Format::V3));
-    if let Some(running) = backup_in_progress(reader, volume)? {
-        return Err(in_progress_error(volume, running));
-    }
+    require_none_running(reader, volume)?;
     if is_streamed && from.node.is_some() {
         // Written, so that a concurrent request for the volume sees this backup.
         txn.replace(from.key(), revision, from.encode());
