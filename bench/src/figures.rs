@@ -90,7 +90,8 @@ pub enum Figure {
     Packets,
     /// A network with a thousand ports on a hundred nodes: propagation time and cost of one more port.
     Ports,
-    /// Volumes: creates, writes, attachments, snapshots, images, backups and 10 TB, compared with the bare tools.
+    /// Volumes: creates, writes, attachments, snapshots, images, backups and 10 TB, compared with the bare tools. About an
+    /// hour and 15 GiB of memory with the default sizes. Only by name.
     Volumes,
     /// Disk and network speed inside guests, compared with plain QEMU with the options of Proxmox.
     Guests,
@@ -138,7 +139,7 @@ fn is_chosen(figure: Figure, settings: &Settings) -> bool {
     match (settings.only.is_empty(), &settings.against_binary) {
         (false, _) => settings.only.contains(&figure),
         (true, Some(_)) => figure == Figure::Rounds,
-        (true, None) => figure != Figure::Scale,
+        (true, None) => !matches!(figure, Figure::Scale | Figure::Volumes),
     }
 }
 

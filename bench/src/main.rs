@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: a cell's throughput and cost, compared with bare baselines (peers) under the same load.
 //!
 //! ```text
-//! cargo xtask bench                                   all figures but `scale`, about an hour
+//! cargo xtask bench                                   all figures but `scale` and `volumes`, about half an hour
 //! cargo xtask bench --only creates --seconds 20       one of them, shorter
 //! cargo xtask bench volumes --part backups            one part of one
 //! cargo xtask bench --against HEAD~5                  the ratios to an earlier revision

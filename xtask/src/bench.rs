@@ -49,7 +49,7 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
         command.arg("--binary").arg(paths::target().join("release/mainstay"));
     }
     let figures = args.iter().skip_while(|arg| *arg != "--only").nth(1).and_then(|only| only.to_str());
-    if !asks && figures.map_or(!is(&["--against-binary"]), |only| only.contains("volumes")) {
+    if !asks && figures.is_some_and(|only| only.contains("volumes")) {
         crate::packages::for_volume_benchmarks()?;
     }
     if !asks {
