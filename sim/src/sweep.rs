@@ -12,20 +12,20 @@
 //! Boundaries are not listed by hand: a new workflow step is swept because it has effects, and a new workflow without a
 //! script is reported as not covered.
 
+mod branch;
 pub mod coverage;
+mod outcome;
 pub mod report;
 pub mod script;
 pub mod trial;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-use parking_lot::Mutex;
 use planted::Bug;
 
 use crate::cell::Daemon;
 use crate::exec::points::{Boundary, Failure};
 use crate::rng::Rng;
 
+use outcome::Outcome;
 pub use report::{ScriptResult, Table};
 pub use script::{
     Change, Data, DedicatedCase, DeviceCase, NfsCase, RelocationCase, RootDiskCase, Script, ServerBackupCase,
@@ -50,60 +50,56 @@ pub struct Extent {
     /// Determines the sampling and the task order.
     pub seed: u64,
     /// Number of parallel runs.
-    pub threads: usize,
+    pub processes: usize,
     /// The bug to plant in the product.
     pub planted: Option<Bug>,
 }
 
+/// Plans with their outcomes.
+type Runs = Vec<(Vec<Injection>, Outcome)>;
+
 /// Sweeps `script`.
+///
+/// # Panics
+/// If the process has a second thread, or cannot fork.
 pub fn sweep(script: Script, extent: Extent) -> ScriptResult {
     let _planted = planted::plant(extent.planted);
     let plain = trial::run(script, extent.seed, &[]);
-    let mut line = ScriptResult::new(script, &plain);
-    line.judge("unharmed", &[], &plain);
+    let mut line = ScriptResult::new(script, extent.seed, &plain);
+    line.judge("unharmed", &[], &Outcome::of(&[], &plain));
     if !plain.violations.is_empty() {
         return line;
     }
-    let recovered = line.run("crash", script, extent, &everywhere(&plain, FaultKind::Crash));
-    line.run("pause", script, extent, &everywhere(&plain, FaultKind::Pause));
-    line.run("guests end", script, extent, &guests_end(&plain));
-    line.run("delete", script, extent, &everywhere(&plain, FaultKind::Delete));
-    line.run("late calls", script, extent, &changed_meanwhile(script, extent.seed).collect::<Vec<_>>());
+    let recovered = line.run("crash", extent, everywhere(&plain, FaultKind::Crash));
+    if let Some((plan, outcome)) = recovered.get(recovered.len() / 2) {
+        line.repeat(plan, outcome);
+    }
+    line.run("pause", extent, everywhere(&plain, FaultKind::Pause));
+    line.run("guests end", extent, guests_end(&plain));
+    line.run("delete", extent, everywhere(&plain, FaultKind::Delete));
 
     let two = trial::run_with_two(script, extent.seed);
-    line.judge("no faults, with two coordinators", &[], &two);
-    let taken_over = line.run("take-over", script, extent, &losses(&two));
-    let failed = line.run("failure", script, extent, &failures(&plain));
+    line.judge("no faults, with two coordinators", &[], &Outcome::of(&[], &two));
+    let taken_over = line.run("take-over", extent, losses(&two));
+    let failed = line.run("failure", extent, failures(&plain));
+    let points = |injection| failed.iter().find(|(plan, _)| *plan == [injection]).map_or(0, |(_, run)| run.points);
+    line.run("late calls", extent, late_calls(&plain, points).collect());
 
     let mut rng = Rng::new(extent.seed, &format!("pairs {}", script.name()));
-    let second = |trials: &[(Vec<Injection>, Trial)], faults: &dyn Fn(&trial::Point) -> Vec<FaultKind>| {
-        let mut pairs = Vec::new();
-        for (plan, trial) in trials {
-            let after = plan.last().map_or(0, |injection| injection.at + 1);
-            for at in after..trial.points.len() {
-                for fault in faults(&trial.points[at]) {
-                    pairs.push([plan.as_slice(), &[Injection { at, fault }]].concat());
-                }
-            }
-        }
-        pairs
-    };
-    let mut pairs = second(&recovered, &|_| vec![FaultKind::Crash]);
-    pairs.extend(second(&taken_over, &|_| vec![FaultKind::Crash]));
-    line.pairs = pairs.len();
-    let drawn = draw(pairs, extent.pairs_max, &mut rng);
-    line.pairs_run = drawn.len();
-    line.run("two crashes", script, extent, &drawn);
+    let crashes = recovered.iter().chain(&taken_over).flat_map(|(plan, outcome)| {
+        let after = plan.last().map_or(0, |injection| injection.at + 1);
+        (after..outcome.points).map(|at| (plan.as_slice(), Injection { at, fault: FaultKind::Crash }))
+    });
+    let (drawn, pairs) = draw_pairs(crashes.collect(), extent.pairs_max, &mut rng);
+    (line.pairs_run, line.pairs) = (drawn.len(), pairs);
+    line.run("two crashes", extent, drawn);
 
     // Failures during rollback: each undo fails persistently.
-    let undone = second(&failed, &|point| {
-        let modes = point.boundary.failures().iter();
-        modes.map(|failure| FaultKind::Fail(*failure, FAILURES_LASTING)).collect()
-    });
-    line.undone = undone.len();
-    let drawn = draw(undone, extent.pairs_max, &mut rng);
-    line.undone_run = drawn.len();
-    line.run("two failures", script, extent, &drawn);
+    let undone =
+        failed.iter().flat_map(|(plan, outcome)| outcome.later_failures.iter().map(|later| (plan.as_slice(), *later)));
+    let (drawn, pairs) = draw_pairs(undone.collect(), extent.pairs_max, &mut rng);
+    (line.undone_run, line.undone) = (drawn.len(), pairs);
+    line.run("two failures", extent, drawn);
     line
 }
 
@@ -126,13 +122,17 @@ pub fn single_faults(script: Script, seed: u64) -> Vec<Vec<Injection>> {
 /// Plans in which a call is delivered late, when it is obsolete: the server was deleted before any attempt of the call
 /// arrived, or all guests powered off after the call was first served.
 pub fn changed_meanwhile(script: Script, seed: u64) -> impl Iterator<Item = Vec<Injection>> {
-    let plain = trial::run(script, seed, &[]);
+    late_calls(&trial::run(script, seed, &[]), move |injection| trial::run(script, seed, &[injection]).points.len())
+}
+
+/// [`changed_meanwhile`], given the number of boundaries of a run with one fault.
+fn late_calls<F: Fn(Injection) -> usize>(plain: &Trial, points: F) -> impl Iterator<Item = Vec<Injection>> + use<F> {
     let is_call = |(at, point): (usize, &trial::Point)| (point.boundary == Boundary::CallSent).then_some(at);
     let calls: Vec<usize> = plain.points.iter().enumerate().filter_map(is_call).collect();
     calls.into_iter().flat_map(move |at| {
         let late = Injection { at, fault: FaultKind::Fail(Failure::DoneLate, FAILURES_LASTING) };
         let again = Injection { at, fault: FaultKind::Fail(Failure::DoneAgain, 1) };
-        let last = |injection| trial::run(script, seed, &[injection]).points.len() - 1;
+        let last = |injection| points(injection).saturating_sub(1);
         let deleted = (last(late) > at).then(|| vec![late, Injection { at: at + 1, fault: FaultKind::Delete }]);
         let end = last(again);
         let ended = (end > at).then(|| vec![again, Injection { at: end, fault: FaultKind::GuestsEnd }]);
@@ -187,34 +187,12 @@ fn failures(plain: &Trial) -> Vec<Vec<Injection>> {
     all
 }
 
-/// Samples at most `most` elements of `from`, uniformly.
-fn draw<T>(mut from: Vec<T>, most: usize, rng: &mut Rng) -> Vec<T> {
-    let mut drawn = Vec::new();
+/// Samples at most `most` plans with a further fault, uniformly. Also returns the number of candidates.
+fn draw_pairs(mut from: Vec<(&[Injection], Injection)>, most: usize, rng: &mut Rng) -> (Vec<Vec<Injection>>, usize) {
+    let (mut drawn, candidates) = (Vec::new(), from.len());
     while drawn.len() < most && !from.is_empty() {
-        let index = rng.index(from.len());
-        drawn.push(from.swap_remove(index));
+        let (plan, second) = from.swap_remove(rng.index(from.len()));
+        drawn.push([plan, &[second]].concat());
     }
-    drawn
-}
-
-/// Runs all plans in parallel.
-fn run_all(script: Script, extent: Extent, plans: &[Vec<Injection>]) -> Vec<(Vec<Injection>, Trial)> {
-    let next = AtomicUsize::new(0);
-    let done = Mutex::new(Vec::with_capacity(plans.len()));
-    std::thread::scope(|scope| {
-        for _ in 0..extent.threads.max(1) {
-            scope.spawn(|| {
-                let _planted = planted::plant(extent.planted);
-                loop {
-                    let index = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(plan) = plans.get(index) else { return };
-                    let trial = trial::run(script, extent.seed, plan);
-                    done.lock().push((index, trial));
-                }
-            });
-        }
-    });
-    let mut done = done.into_inner();
-    done.sort_by_key(|(index, _)| *index);
-    done.into_iter().map(|(index, trial)| (plans[index].clone(), trial)).collect()
+    (drawn, candidates)
 }

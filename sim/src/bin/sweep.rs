@@ -56,8 +56,9 @@ fn main() -> ExitCode {
         let _planted = planted::plant(args.plant);
         return once(script, args.seed, strikes);
     }
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let extent = Extent { pairs_max: args.pairs, seed: args.seed, threads, planted: args.plant };
+    // Results are collected in order, so further runs fill the time behind a long one.
+    let processes = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+    let extent = Extent { pairs_max: args.pairs, seed: args.seed, processes, planted: args.plant };
     let begun = begin();
     let mut lines = Vec::new();
     let is_whole = args.script.is_empty();

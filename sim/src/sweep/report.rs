@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::trial::{Injection, Trial};
-use super::{Extent, Script, run_all};
+use super::outcome::Outcome;
+use super::trial::{self, Injection, Trial};
+use super::{Extent, Runs, Script, branch};
 
 /// The result of sweeping one script.
 #[derive(Clone, Debug)]
@@ -45,7 +46,7 @@ pub struct ScriptResult {
 const FINDINGS_MAX: usize = 12;
 
 impl ScriptResult {
-    pub(super) fn new(script: Script, plain: &Trial) -> ScriptResult {
+    pub(super) fn new(script: Script, seed: u64, plain: &Trial) -> ScriptResult {
         ScriptResult {
             script,
             points: plain.points.len(),
@@ -62,30 +63,31 @@ impl ScriptResult {
             kinds: BTreeSet::new(),
             undone_steps: BTreeSet::new(),
             findings: Vec::new(),
-            seed: 0,
+            seed,
         }
     }
 
-    pub(super) fn run(
-        &mut self,
-        label: &str,
-        script: Script,
-        extent: Extent,
-        plans: &[Vec<Injection>],
-    ) -> Vec<(Vec<Injection>, Trial)> {
-        self.seed = extent.seed;
-        let trials = run_all(script, extent, plans);
-        for (plan, trial) in &trials {
-            self.judge(label, plan, trial);
+    pub(super) fn run(&mut self, label: &str, extent: Extent, plans: Vec<Vec<Injection>>) -> Runs {
+        let outcomes = branch::run_all(self.script, self.seed, extent.processes, &plans);
+        let runs: Runs = plans.into_iter().zip(outcomes).collect();
+        for (plan, outcome) in &runs {
+            self.judge(label, plan, outcome);
             if label == "crash" || label == "two crashes" {
-                self.worst_effects = self.worst_effects.max(trial.recovery_effects);
-                self.worst_nanos = self.worst_nanos.max(trial.recovery_nanos);
+                self.worst_effects = self.worst_effects.max(outcome.recovery_effects);
+                self.worst_nanos = self.worst_nanos.max(outcome.recovery_nanos);
             }
         }
-        trials
+        runs
     }
 
-    pub(super) fn judge(&mut self, label: &str, plan: &[Injection], trial: &Trial) {
+    /// Repeats a forked run from the start, as `--strikes` would, and reports a different outcome.
+    pub(super) fn repeat(&mut self, plan: &[Injection], forked: &Outcome) {
+        if Outcome::of(plan, &trial::run(self.script, self.seed, plan)) != *forked {
+            self.findings.push(format!("{}: the run is not reproducible: {}", self.script.name(), forked.faults));
+        }
+    }
+
+    pub(super) fn judge(&mut self, label: &str, plan: &[Injection], trial: &Outcome) {
         self.runs += 1;
         self.missed += usize::from(!trial.injected);
         self.leaked += usize::from(!trial.violations.is_empty());
@@ -97,8 +99,7 @@ impl ScriptResult {
         let missed = (!trial.injected).then(|| "the run never reached the injection point".to_owned());
         let found: Vec<String> = wrong.chain(stuck).chain(missed).collect();
         if !found.is_empty() && self.findings.len() < FINDINGS_MAX {
-            let points =
-                plan.iter().map(|injection| describe_injection(trial, injection)).collect::<Vec<_>>().join(", then ");
+            let points = &trial.faults;
             let injections = plan.iter().map(Injection::to_string).collect::<Vec<_>>().join(",");
             self.findings.push(format!(
                 "{label}: {points}\n    {}\n    again: cargo xtask sweep --script {} --seed {} --strikes '{injections}'",
@@ -113,12 +114,6 @@ impl ScriptResult {
     pub fn is_clean(&self) -> bool {
         self.missed == 0 && self.leaked == 0 && self.stuck == 0 && self.findings.is_empty()
     }
-}
-
-fn describe_injection(trial: &Trial, injection: &Injection) -> String {
-    let point = trial.points.get(injection.at);
-    let describe_injection = point.map(|point| format!("{} at {} {}", point.who, point.boundary.name(), point.detail));
-    format!("{injection} ({})", describe_injection.unwrap_or_default())
 }
 
 /// Human-readable table of all results.

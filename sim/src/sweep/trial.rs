@@ -26,7 +26,7 @@ const fn size(script: Script, coordinators: usize) -> Size {
 }
 
 /// Number of coordinators that the faults of `plan` require.
-fn coordinators(plan: &[Injection]) -> usize {
+pub(super) fn coordinators(plan: &[Injection]) -> usize {
     if plan.iter().any(|injection| matches!(injection.fault, FaultKind::Lost | FaultKind::PauseUnreplaced)) {
         2
     } else {
@@ -74,7 +74,8 @@ pub enum FaultKind {
 }
 
 /// A fault and the boundary at which it is injected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub struct Injection {
     /// The boundary's number.
     pub at: usize,
@@ -104,6 +105,20 @@ impl std::fmt::Display for Injection {
                 write!(f, "{}:{}:{times}", self.at, failure.name().replace(", ", "-").replace(' ', "-"))
             }
         }
+    }
+}
+
+impl From<Injection> for String {
+    fn from(injection: Injection) -> String {
+        injection.to_string()
+    }
+}
+
+impl TryFrom<String> for Injection {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Injection, String> {
+        text.parse()
     }
 }
 
@@ -172,12 +187,20 @@ pub struct Trial {
     pub undone: BTreeSet<(String, usize)>,
     /// The event log.
     pub lines: Vec<String>,
+    /// A hash of the order and the times at which tasks ran.
+    pub fingerprint: u64,
 }
+
+/// Called with each boundary's number, until it returns the plan of the run.
+pub(super) type ChoosePlan = Box<dyn FnMut(usize) -> Option<Vec<Injection>> + Send>;
 
 #[derive(Default)]
 struct Progress {
     points: Vec<Point>,
     plan: Vec<Injection>,
+    choose: Option<ChoosePlan>,
+    /// The number of faults of the plan that were injected.
+    injected: usize,
     failing: Option<(Point, Failure, u32)>,
     /// Time and boundary of the last injected fault.
     last: (u64, usize),
@@ -185,32 +208,43 @@ struct Progress {
     pending_requests: usize,
 }
 
+impl Progress {
+    fn new(plan: &[Injection]) -> Progress {
+        Progress { plan: plan.to_vec(), ..Progress::default() }
+    }
+}
+
 /// Runs `script` with the faults of `plan`, which is sorted by boundary number.
 pub fn run(script: Script, seed: u64, plan: &[Injection]) -> Trial {
-    run_in(script, size(script, coordinators(plan)), 0, seed, plan).0
+    run_among(script, 0, seed, plan)
+}
+
+/// Runs `script` with a plan that is chosen during the run.
+pub(super) fn run_choosing(script: Script, coordinators: usize, seed: u64, choose: ChoosePlan) -> Trial {
+    run_in(script, size(script, coordinators), 0, seed, Progress { choose: Some(choose), ..Progress::default() }).0
 }
 
 /// [`run`], for the recordings of its operations.
 pub fn recorders(script: Script, seed: u64, plan: &[Injection]) -> Vec<Arc<Recorder>> {
-    run_in(script, size(script, coordinators(plan)), 0, seed, plan).1
+    run_in(script, size(script, coordinators(plan)), 0, seed, Progress::new(plan)).1
 }
 
 /// Runs `script` without faults in a cell with two coordinators.
 pub fn run_with_two(script: Script, seed: u64) -> Trial {
-    run_in(script, size(script, 2), 0, seed, &[]).0
+    run_in(script, size(script, 2), 0, seed, Progress::default()).0
 }
 
 /// Runs `script` in a cell with `others` other servers.
 pub fn run_among(script: Script, others: usize, seed: u64, plan: &[Injection]) -> Trial {
-    run_in(script, size(script, coordinators(plan)), others, seed, plan).0
+    run_in(script, size(script, coordinators(plan)), others, seed, Progress::new(plan)).0
 }
 
-fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injection]) -> (Trial, Vec<Arc<Recorder>>) {
+fn run_in(script: Script, size: Size, others: usize, seed: u64, progress: Progress) -> (Trial, Vec<Arc<Recorder>>) {
     let exec = Exec::new(seed, false);
     let (cell, exited) = Cell::new(&exec, size);
-    let progress = Arc::new(Mutex::new(Progress { plan: plan.to_vec(), ..Progress::default() }));
+    let progress = Arc::new(Mutex::new(progress));
     let oracle = Arc::new(Mutex::new(Oracle::default()));
-    let scene = play(script, others, Arc::clone(&cell), exited, Arc::clone(&progress), oracle, plan.to_vec());
+    let scene = play(script, others, Arc::clone(&cell), exited, Arc::clone(&progress), oracle);
     let played = catch_unwind(AssertUnwindSafe(|| exec.block_on(cell.outside_process, LIMITS, scene)));
     let mut trial = match played {
         Ok(Ok(trial)) => trial,
@@ -219,12 +253,12 @@ fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injectio
     };
     let progress = std::mem::take(&mut *progress.lock());
     trial.recovery_effects = progress.points.len().saturating_sub(progress.last.1);
-    trial.injected = progress.plan.is_empty();
+    trial.injected = progress.injected == progress.plan.len();
     trial.points = progress.points;
     let operations = cell.store.operations();
     (trial.kinds, trial.undone) = (operations.kinds(), operations.undone);
     trial.violations.extend(cell.violations());
-    trial.lines = exec.lines();
+    (trial.lines, trial.fingerprint) = (exec.lines(), exec.fingerprint());
     cell.end();
     (trial, cell.take_recorders())
 }
@@ -236,7 +270,6 @@ async fn play(
     mut exited: tokio::sync::mpsc::UnboundedReceiver<Daemon>,
     progress: Arc<Mutex<Progress>>,
     oracle: Arc<Mutex<Oracle>>,
-    plan: Vec<Injection>,
 ) -> Trial {
     let world = cell.outside.clone();
     cell.daemons().into_iter().for_each(|who| cell.start(who));
@@ -270,6 +303,7 @@ async fn play(
     let mut trial = Trial { recovery_nanos: now.saturating_sub(progress.lock().last.0), ..Trial::default() };
     cell.exec.note("sweep", "ended", "");
     trial.stuck = ended.err().unwrap_or_default();
+    let plan = progress.lock().plan.clone();
     if plan.iter().any(Injection::delays_messages) {
         world.sleep(Duration::from_nanos(LATE_NANOS)).await;
         trial.stuck.extend(wait_idle(&cell).await.err().unwrap_or_default());
@@ -314,9 +348,12 @@ fn hook(cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracle: &Arc<Mutex<Or
             let point = Point { who, boundary, detail: detail.to_owned() };
             let number = progress.points.len();
             cell.exec.note(&who.to_string(), "boundary", &format!("{number}: {} {detail}", boundary.name()));
-            let injection = progress.plan.first().copied().filter(|injection| injection.at == number);
+            if let Some(plan) = progress.choose.as_mut().and_then(|choose| choose(number)) {
+                (progress.plan, progress.choose) = (plan, None);
+            }
+            let injection = progress.plan.get(progress.injected).copied().filter(|injection| injection.at == number);
             if let Some(injection) = injection {
-                progress.plan.remove(0);
+                progress.injected += 1;
                 let paused = matches!(injection.fault, FaultKind::Pause | FaultKind::PauseUnreplaced);
                 let end = if paused { PAUSE_NANOS } else { 0 };
                 progress.last = (cell.exec.now() + end, number + 1);
