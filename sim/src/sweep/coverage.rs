@@ -26,13 +26,14 @@ pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::exec::points::{Boundary, Failure};
+    use crate::sweep::outcome::Outcome;
     use crate::sweep::trial::{self, FaultKind, Injection};
     use crate::sweep::{Data, Script};
 
     fn gaps_after(script: Script) -> Vec<String> {
         let plain = trial::run(script, 1, &[]);
-        let mut line = ScriptResult::new(script, &plain);
-        line.judge("unharmed", &[], &plain);
+        let mut line = ScriptResult::new(script, 1, &plain);
+        line.judge("unharmed", &[], &Outcome::of(&[], &plain));
         assert_eq!(line.findings, [""; 0]);
         gaps(&[line])
     }

@@ -27,7 +27,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub fn of(plan: &[Injection], trial: &Trial) -> Outcome {
+    pub(super) fn of(plan: &[Injection], trial: &Trial) -> Outcome {
         let later = trial.points.iter().enumerate().skip(plan.last().map_or(0, |injection| injection.at + 1));
         let later_failures = later.flat_map(|(at, point)| {
             let modes = point.boundary.failures().iter();
