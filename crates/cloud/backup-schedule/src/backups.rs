@@ -8,7 +8,6 @@ use images::{Image, ImageId};
 use servers::{AcceptError, Action, Server};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
-use time::OffsetDateTime;
 use volumes::{FailedAction, MessageId, UserMessage, VolumeId, VolumeRecord, VolumeStatus};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -137,9 +136,7 @@ impl Source {
 
 /// A time in UTC, as `2026-01-31T02:05:09Z`.
 pub(crate) fn time_text(time: Wall) -> String {
-    let time = i64::try_from(time.as_secs()).ok().and_then(|it| OffsetDateTime::from_unix_timestamp(it).ok());
-    let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
+    format!("{:.19}Z", diagnostics::timestamp(time))
 }
 
 fn backup_name(subject: &str, started: Wall) -> String {

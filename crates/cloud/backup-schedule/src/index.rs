@@ -1,24 +1,27 @@
 //! Finds the schedules that need a step, without decoding the others.
 //!
-//! A resource with a policy and its schedule have the same term in two indexes while they agree. A term in only one of
-//! them is a policy that was set, changed or removed.
+//! Resources are joined with their schedules, and schedules with their resources. So a policy that was set, changed or removed
+//! has a term of its own, until its schedule agrees.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::ProjectId;
 use bytes::Bytes;
 use servers::Server;
-use store::{Index, Key, Reader, Record, Terms};
+use store::{Index, IndexJoin, Key, Reader, Record, Terms};
 use volumes::VolumeRecord;
 use world::Wall;
 
 use crate::record::{Schedule, Subject};
 
-/// The policies in the metadata of servers and volumes.
-const WANTED: &str = "backup policy";
-/// The policies of schedules.
-const ADOPTED: &str = "backup schedule by policy";
+/// Servers and volumes with a policy that their schedule does not have.
+const SERVER_POLICY: &str = "backup policy of a server";
+const VOLUME_POLICY: &str = "backup policy of a volume";
+/// Schedules whose server or volume has no policy.
+const SERVER_SCHEDULE: &str = "backup schedule of a server";
+const VOLUME_SCHEDULE: &str = "backup schedule of a volume";
+/// The prefix of the subjects in those four indexes. Their other terms are the joined keys.
+const CHANGED: &str = "changed ";
 /// Schedules by due time.
 const BY_DUE: &str = "backup schedule by due time";
 /// Schedules under [`ACTIVE`] and [`FAILING`].
@@ -31,32 +34,102 @@ pub(crate) const FAILING: &str = "failing";
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
     vec![
-        Index::of::<Server>(WANTED, |server, terms| {
-            terms.extend(wanted(Subject::Server(server.id), &server.project, &server.metadata));
-        }),
-        Index::new(WANTED, VolumeRecord::TABLE, volume_terms),
-        Index::of::<Schedule>(ADOPTED, |it, terms| terms.add(policy_term(it.subject, &it.project, &it.policy))),
+        Index::joined(
+            SERVER_POLICY,
+            Server::TABLE,
+            IndexJoin {
+                table: Schedule::TABLE,
+                key: |server| Some(Schedule::key_of(&Policy::of_server(server)?.subject)),
+                terms: |server, schedule| unadopted(Policy::of_server(server), schedule),
+            },
+        ),
+        Index::joined(
+            VOLUME_POLICY,
+            VolumeRecord::TABLE,
+            IndexJoin {
+                table: Schedule::TABLE,
+                key: |volume| Some(Schedule::key_of(&Policy::of_volume(volume)?.subject)),
+                terms: |volume, schedule| unadopted(Policy::of_volume(volume), schedule),
+            },
+        ),
+        Index::joined(
+            SERVER_SCHEDULE,
+            Schedule::TABLE,
+            IndexJoin {
+                table: Server::TABLE,
+                key: |schedule| Some(Server::key_of(&server_of(schedule)?.uuid())),
+                terms: |schedule, server| orphaned(server_of(schedule), server.and_then(Policy::of_server)),
+            },
+        ),
+        Index::joined(
+            VOLUME_SCHEDULE,
+            Schedule::TABLE,
+            IndexJoin {
+                table: VolumeRecord::TABLE,
+                key: |schedule| Some(VolumeRecord::key_of(&volume_of(schedule)?.uuid())),
+                terms: |schedule, volume| orphaned(volume_of(schedule), volume.and_then(Policy::of_volume)),
+            },
+        ),
         Index::of::<Schedule>(BY_DUE, |it, terms| terms.extend(it.due.map(due_term))),
         Index::of(BY_STATE, state_terms),
     ]
 }
 
-fn policy_term(subject: Subject, project: &ProjectId, policy: &str) -> String {
-    format!("{subject} {project} {policy}")
+/// The policy of a resource or of a schedule.
+#[derive(PartialEq, Eq)]
+struct Policy {
+    subject: Subject,
+    project: ProjectId,
+    text: String,
 }
 
-fn wanted(subject: Subject, project: &ProjectId, metadata: &BTreeMap<String, String>) -> Option<String> {
-    backup_policy::text_in(metadata).map(|policy| policy_term(subject, project, policy))
-}
-
-fn volume_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
-    // Most volumes have no policy, and are not decoded.
-    let key = backup_policy::KEY.as_bytes();
-    if !bytes.windows(key.len()).any(|window| window == key) {
-        return Vec::new();
+impl Policy {
+    fn in_metadata(subject: Subject, project: &ProjectId, metadata: &BTreeMap<String, String>) -> Option<Policy> {
+        Some(Policy { subject, project: project.clone(), text: backup_policy::text_in(metadata)?.to_owned() })
     }
-    let volume = VolumeRecord::decode(bytes).ok().filter(|record| record.as_volume().is_some());
-    volume.and_then(|it| wanted(Subject::Volume(it.id), &it.project, &it.metadata)).into_iter().collect()
+
+    fn of_server(bytes: &Bytes) -> Option<Policy> {
+        let server: Server = decode_with_policy(bytes)?;
+        Policy::in_metadata(Subject::Server(server.id), &server.project, &server.metadata)
+    }
+
+    fn of_volume(bytes: &Bytes) -> Option<Policy> {
+        let volume = decode_with_policy::<VolumeRecord>(bytes).filter(|record| record.as_volume().is_some())?;
+        Policy::in_metadata(Subject::Volume(volume.id), &volume.project, &volume.metadata)
+    }
+
+    fn of_schedule(bytes: &Bytes) -> Option<Policy> {
+        let Schedule { subject, project, policy, .. } = Schedule::decode(bytes).ok()?;
+        Some(Policy { subject, project, text: policy })
+    }
+}
+
+/// Most resources have no policy, and are not decoded.
+fn decode_with_policy<R: Record>(bytes: &Bytes) -> Option<R> {
+    let key = backup_policy::KEY.as_bytes();
+    let has_key = bytes.windows(key.len()).any(|window| window[0] == key[0] && window == key);
+    if has_key { R::decode(bytes).ok() } else { None }
+}
+
+fn server_of(schedule: &Bytes) -> Option<Subject> {
+    Some(Policy::of_schedule(schedule)?.subject).filter(|subject| matches!(subject, Subject::Server(_)))
+}
+
+fn volume_of(schedule: &Bytes) -> Option<Subject> {
+    Some(Policy::of_schedule(schedule)?.subject).filter(|subject| matches!(subject, Subject::Volume(_)))
+}
+
+fn changed_terms(subject: Option<Subject>) -> Vec<String> {
+    subject.map(|subject| format!("{CHANGED}{subject}")).into_iter().collect()
+}
+
+fn unadopted(policy: Option<Policy>, schedule: Option<&Bytes>) -> Vec<String> {
+    let differs = |policy: &Policy| schedule.and_then(Policy::of_schedule).as_ref() != Some(policy);
+    changed_terms(policy.filter(differs).map(|policy| policy.subject))
+}
+
+fn orphaned(subject: Option<Subject>, policy: Option<Policy>) -> Vec<String> {
+    changed_terms(subject.filter(|_| policy.is_none()))
 }
 
 fn due_term(due: Wall) -> String {
@@ -74,26 +147,9 @@ fn subject_at(key: &Key) -> Option<Subject> {
 
 /// The subjects whose schedule is missing, outdated or no longer needed.
 pub(crate) fn changed(reader: &Reader<'_>) -> BTreeSet<Subject> {
-    let terms = |index| reader.terms_under(index, "", (None, None)).map(|(term, _)| term).peekable();
-    let (mut wanted, mut adopted, mut changed) = (terms(WANTED), terms(ADOPTED), BTreeSet::new());
-    loop {
-        let order = match (wanted.peek(), adopted.peek()) {
-            (None, None) => return changed,
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(one), Some(other)) => one.cmp(other),
-        };
-        let unmatched = match order {
-            Ordering::Less => wanted.next(),
-            Ordering::Greater => adopted.next(),
-            Ordering::Equal => {
-                wanted.next();
-                adopted.next();
-                None
-            }
-        };
-        changed.extend(unmatched.and_then(|term| Subject::parse(term.split_once(' ')?.0)));
-    }
+    let indexes = [SERVER_POLICY, VOLUME_POLICY, SERVER_SCHEDULE, VOLUME_SCHEDULE].into_iter();
+    let terms = indexes.flat_map(|index| reader.terms_under(index, CHANGED, (None, None)));
+    terms.filter_map(|(term, _)| Subject::parse(term.strip_prefix(CHANGED)?)).collect()
 }
 
 /// The subjects with a due time, the earliest first.

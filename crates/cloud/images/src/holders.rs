@@ -19,6 +19,9 @@ use world::Wall;
 use crate::image::{Image, ImageId, Status, Upload};
 use crate::pack_page::PackPage;
 
+/// The index from a blob's hash to the images and the pages of packs that reference it.
+pub(crate) const BY_BLOB: &str = "image-by-blob";
+
 /// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
 /// under another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +94,11 @@ impl Object {
         let all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
         all.filter(|(object, _)| object.state == ObjectState::Complete).map(|(object, _)| object.bucket).collect()
     }
+}
+
+/// Whether a service or a bucket has a recorded replica of a blob.
+pub(crate) fn has_holder(reader: &Reader<'_>, hash: Sha256) -> bool {
+    reader.range(Replica::of(hash)).next().is_some() || !Object::buckets(reader, hash).is_empty()
 }
 
 /// A snapshot of all blob records at one revision. An unreadable record is logged and skipped, and is assumed to

@@ -39,7 +39,7 @@ impl Layout {
 pub struct PackLayout {
     /// The size of the volume.
     pub volume_bytes: u64,
-    /// The only node that may store its packs and complete it.
+    /// The only node that may store its packs and complete it; empty after a cancellation.
     pub writer: String,
     /// The backup whose packs it may reference, until it is complete.
     pub parent: Option<ImageId>,

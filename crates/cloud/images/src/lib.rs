@@ -17,6 +17,7 @@
 //! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `share` stores the new
 //!   chunks, and reassembles the data.
 //! - [`packs`]: streamed backups, whose data nodes store and read as opaque blobs; `pack_page` lists them.
+//!   `intact_pages` and `upload_totals` are derived from those lists.
 //! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
 //! - [`verify`]: checksums of stored blobs, and the repair of bad replicas.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
@@ -38,6 +39,7 @@ pub mod image;
 pub mod import;
 mod import_queue;
 pub mod ingest;
+mod intact_pages;
 pub mod layout;
 pub mod list;
 pub mod metadefs;
@@ -57,6 +59,7 @@ mod state;
 pub mod tasks;
 mod tombstone;
 mod upload_slots;
+mod upload_totals;
 pub mod usage;
 pub mod verify;
 pub mod web;

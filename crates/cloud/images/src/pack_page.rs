@@ -63,11 +63,16 @@ pub(crate) fn created_by(image: ImageId) -> KeyRange {
     KeyRange::prefix(format!("{}{image}/", PackPage::TABLE).as_bytes())
 }
 
-/// The packs that a pending backup has stored. Of those with one number, the latest is last.
-pub(crate) fn uploaded(reader: &Reader<'_>, image: ImageId) -> Result<Vec<Pack>, DecodeError> {
-    let mut packs = Vec::new();
-    for (_, entry) in reader.range(KeyRange::prefix(format!("{}{image}/{UPLOAD}", PackPage::TABLE).as_bytes())) {
-        packs.extend(PackPage::decode_entry(entry)?.0.packs);
+/// Whether `key` is that of an upload page.
+pub(crate) fn is_upload(key: &Key) -> bool {
+    id_in(key).and_then(|id| id.split_once('/')).is_some_and(|(_, name)| name.starts_with(UPLOAD))
+}
+
+/// The packs that a pending backup has stored, from the number `from` on. Of those with one number, the latest is last.
+pub(crate) fn uploaded(reader: &Reader<'_>, image: ImageId, from: u32) -> Result<Vec<Pack>, DecodeError> {
+    let (first, mut packs) = (PackPage::for_upload(image, from).key(), Vec::new());
+    for (_, entry) in reader.range(created_by(image)).filter(|(key, _)| is_upload(key) && **key >= first) {
+        packs.extend(PackPage::decode_entry(entry)?.0.packs.into_iter().filter(|pack| pack.number >= from));
     }
     Ok(packs)
 }

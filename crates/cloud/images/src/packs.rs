@@ -75,6 +75,13 @@ pub fn assign(image: &Image, revision: Revision, node: &str, txn: &mut Txn) -> b
     true
 }
 
+/// Leaves a pending backup without a writer. Its node stops at its next pack, which is refused.
+pub fn fence(image: &Image, revision: Revision, txn: &mut Txn) {
+    if image.pending_packs().is_some() {
+        assign(image, revision, "", txn);
+    }
+}
+
 /// Whether `image` is a streamed backup, pending or complete.
 pub fn is_streamed(image: &Image) -> bool {
     image.layout.packs.is_some()

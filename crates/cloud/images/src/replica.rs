@@ -21,11 +21,11 @@ use futures_util::StreamExt;
 use store::{DecideError, Key, ReadError, Reader, Record, Revision};
 
 use crate::error::ImageError;
-use crate::holders::{Object, Replica, ReplicaIndex};
+use crate::holders::{BY_BLOB, Object, Replica, ReplicaIndex};
 use crate::image::Image;
 use crate::pack_page::{self, PackPage};
 use crate::replication::is_bucket;
-use crate::service::{BY_BLOB, Images};
+use crate::service::Images;
 use crate::state::BlobPin;
 
 /// How long an unreferenced blob is retained, in addition to the time that the requester waits for replicas: it is
@@ -380,11 +380,6 @@ pub(crate) fn find_blob(reader: &Reader<'_>, hash: Sha256) -> Option<BlobRef> {
             None => Image::decode_entry(entry).ok()?.0.blobs().into_iter().find(is_wanted),
         }
     })
-}
-
-/// Whether a service or a bucket has a recorded replica of a blob.
-pub(crate) fn has_holder(reader: &Reader<'_>, hash: Sha256) -> bool {
-    reader.range(Replica::of(hash)).next().is_some() || !Object::buckets(reader, hash).is_empty()
 }
 
 /// All recorded holders of a blob: services and buckets.

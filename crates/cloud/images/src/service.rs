@@ -18,6 +18,7 @@ use world::World;
 
 use crate::context::ServiceContext;
 use crate::error::{ImageError, UpdateError};
+use crate::holders::BY_BLOB;
 use crate::image::{Image, ImageId, Project, Status, Visibility};
 use crate::import_queue::ImportQueue;
 use crate::layout::Layout;
@@ -26,10 +27,8 @@ use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
 use crate::upload_slots::UploadSlots;
 use crate::usage::{self, Usages};
-use crate::{list, needed, quota, record, tasks, tombstone};
+use crate::{intact_pages, list, needed, quota, record, tasks, tombstone, upload_totals};
 
-/// The index from a blob's hash to the images and the pages of packs that reference it.
-pub(crate) const BY_BLOB: &str = "image-by-blob";
 /// The index from the hash of chunked data to its images.
 pub(crate) const IN_CHUNKS: &str = "image in pieces";
 
@@ -42,6 +41,8 @@ pub fn indexes() -> Vec<Index> {
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
         tombstone::index(),
+        intact_pages::index(),
+        upload_totals::index(),
         Index::of::<PackPage>(BY_BLOB, |page, terms| terms.extend(page.blobs().map(|blob| blob.hash))),
         Index::of::<Image>(BY_PAGE, |image, terms| terms.extend(image.layout.page_ids())),
         Index::of::<Image>(BY_WRITER, |image, terms| terms.extend(image.pending_packs().map(|it| &it.writer))),

@@ -19,11 +19,11 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use store::Reader;
 
-use crate::holders::Object;
+use crate::holders::{BY_BLOB, Object, has_holder};
 use crate::image::Image;
-use crate::replica::{ReplicaError, find_blob, has_holder, holders_of, unconfirmed};
+use crate::replica::{ReplicaError, find_blob, holders_of, unconfirmed};
 use crate::replication::is_bucket;
-use crate::service::{BY_BLOB, Images};
+use crate::service::Images;
 use crate::state::BlobPin;
 
 /// No limit on the read rate.
@@ -50,6 +50,15 @@ pub(crate) fn time_for(blob: BlobRef, bytes_per_second: u64) -> Duration {
 /// Whether a blob of `image` has no recorded replica.
 pub fn is_lost(reader: &Reader<'_>, image: &Image) -> bool {
     crate::pack_page::blobs(reader, image).iter().any(|blob| !has_holder(reader, blob.hash))
+}
+
+/// [`is_lost`] in a time that depends on the pages of a backup, not on its packs. Steps cannot use it: a cache is not recorded.
+pub fn is_lost_cached(reader: &Reader<'_>, image: &Image) -> bool {
+    let pages = image.layout.page_ids();
+    if pages.is_empty() || !reader.is_complete() || reader.has_unreadable() {
+        return is_lost(reader, image);
+    }
+    image.blobs().iter().any(|blob| !has_holder(reader, blob.hash)) || crate::intact_pages::has_lost_pack(reader, pages)
 }
 
 /// The first blob after `last`, in the order of hashes, that an image needs.

@@ -66,6 +66,14 @@ impl RecordedView {
         revision
     }
 
+    /// Waits until `is_met`, which depends only on the keys under `prefixes`. It is not recorded, so it belongs in
+    /// [`world::inputs::wait`].
+    pub async fn until(&self, prefixes: &'static [&'static str], is_met: impl Fn(&Reader<'_>) -> bool) {
+        while let Some(seen) = self.0.peek(|reader| (!is_met(reader)).then(|| reader.revision())) {
+            self.0.changed(prefixes, seen).await;
+        }
+    }
+
     /// [`View::decide`]. It is not recorded, so it belongs in [`world::inputs::unrecorded`].
     pub async fn decide<T, E: From<DecideError>>(
         &self,

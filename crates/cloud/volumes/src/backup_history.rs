@@ -1,5 +1,6 @@
 //! The backups of one volume: the latest one, which the next builds on, and the one in progress.
 
+use coordinator::Operation;
 use images::{Image, ImageId};
 use node_spec::VolumeId;
 use store::{DecodeError, Reader, Revision};
@@ -38,12 +39,17 @@ pub(crate) fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<Sto
     Ok(None)
 }
 
+/// The operation that is creating the streamed backup `backup`.
+pub(crate) fn streaming_operation(reader: &Reader<'_>, backup: VolumeId) -> Option<(Operation, Revision)> {
+    let operation = coordinator::record::running(reader, &backup.to_string());
+    operation.filter(|(it, _)| it.kind == VOLUME_BACKUP && it.version >= BACKUP_STREAMED)
+}
+
 /// The running streamed backup of a volume, or of one of its snapshots.
 fn running(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<VolumeRecord>, VolumeError> {
     for backup in reader.by::<VolumeRecord>(BY_ORIGINAL, &backups_of(volume)) {
         let (backup, _) = backup?;
-        let operation = coordinator::record::running(reader, &backup.id.to_string());
-        if operation.is_some_and(|(it, _)| it.kind == VOLUME_BACKUP && it.version >= BACKUP_STREAMED) {
+        if streaming_operation(reader, backup.id).is_some() {
             return Ok(Some(backup));
         }
     }

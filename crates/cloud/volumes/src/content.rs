@@ -23,6 +23,19 @@ pub(crate) const CONTENT_LOST: &str = "its stored content is missing or damaged"
 
 /// Why the data of `volume` is lost, if the records show that.
 pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> {
+    find_loss(reader, volume, images::verify::is_lost)
+}
+
+/// [`loss`] for statuses, which are computed often. A step cannot use it, because it cannot be replayed.
+pub fn cached_loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> {
+    find_loss(reader, volume, images::verify::is_lost_cached)
+}
+
+fn find_loss(
+    reader: &Reader<'_>,
+    volume: &VolumeRecord,
+    is_lost: fn(&Reader<'_>, &Image) -> bool,
+) -> Option<&'static str> {
     if let Some(host) = volume.host() {
         if volume.fault.as_deref() == Some(NOT_ON_HOST) {
             return Some(NOT_ON_HOST);
@@ -31,8 +44,7 @@ pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> 
         return node.is_retired().then_some("its host was removed from the cloud");
     }
     let (image, _) = reader.get::<Image>(&volume.backing_image()?).ok()??;
-    let is_lost = image.content().is_some() && images::verify::is_lost(reader, &image);
-    is_lost.then_some(CONTENT_LOST)
+    (image.content().is_some() && is_lost(reader, &image)).then_some(CONTENT_LOST)
 }
 
 /// The volumes and snapshots whose host has reported that it lacks their data.
@@ -47,13 +59,20 @@ pub(crate) fn index() -> Index {
     })
 }
 
+fn has_source(operation: &Operation, source: VolumeId) -> bool {
+    VolumeOperation::decode(operation.input.clone()).is_ok_and(|it| it.source == source.as_uuid().as_bytes().as_slice())
+}
+
+/// An operation that overwrites a volume with this backup or snapshot.
+pub fn restore_from(reader: &Reader<'_>, source: VolumeId) -> Option<Operation> {
+    let mut operations = reader.all::<Operation>().flatten().map(|(operation, _)| operation);
+    operations.find(|it| [VOLUME_RESTORE, VOLUME_REVERT].contains(&it.kind.as_str()) && has_source(it, source))
+}
+
 /// The running operations that read the data of `source` for another volume.
 pub(crate) fn readers(reader: &Reader<'_>, servers: &dyn ServerLookup, source: VolumeId) -> Vec<Operation> {
     let reads = |operation: &Operation| match operation.kind.as_str() {
-        VOLUME_COPY | VOLUME_BACKUP | VOLUME_RESTORE | VOLUME_REVERT => {
-            VolumeOperation::decode(operation.input.clone())
-                .is_ok_and(|it| it.source == source.as_uuid().as_bytes().as_slice())
-        }
+        VOLUME_COPY | VOLUME_BACKUP | VOLUME_RESTORE | VOLUME_REVERT => has_source(operation, source),
         _ if servers.is_boot(operation) => {
             let attached = reader.by::<Attachment>(BY_SERVER, &operation.subject).flatten();
             let mut volumes = attached.filter_map(|(it, _)| reader.get::<VolumeRecord>(&it.volume).ok().flatten());

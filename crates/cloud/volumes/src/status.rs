@@ -87,7 +87,7 @@ impl VolumeStatus {
             Some(VOLUME_MIGRATE) if volume.snapshot_of().is_none() => return VolumeStatus::Migrating,
             Some(_) | None => {}
         }
-        if crate::content::loss(reader, volume).is_some() {
+        if crate::content::cached_loss(reader, volume).is_some() {
             return VolumeStatus::Error;
         }
         match (attachment.map(|attachment| attachment.phase), &volume.fault) {

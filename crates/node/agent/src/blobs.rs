@@ -1,5 +1,6 @@
 //! Transfer of image content between this node and the image service.
 
+mod interruptions;
 mod packs;
 
 use std::path::Path;
@@ -24,6 +25,7 @@ use throttle::{BudgetSettings, RetryBudget};
 use tokio::sync::oneshot;
 use world::World;
 
+use self::interruptions::Interruptions;
 use crate::files::{Chunks, Files};
 
 /// A transfer without progress for this long is abandoned, and retried.
@@ -43,6 +45,7 @@ pub struct Blobs {
     directory: Arc<Directory>,
     files: Arc<dyn Files>,
     retries: RetryBudget,
+    pub(crate) interruptions: Interruptions,
 }
 
 /// [`Blobs`] within a trace.
@@ -62,8 +65,9 @@ impl Blobs {
         files: &Arc<dyn Files>,
     ) -> Blobs {
         let (ring, peers, files) = (Arc::clone(ring), Arc::clone(peers), Arc::clone(files));
-        let retries = RetryBudget::new(RETRIES);
-        Blobs { ring, peers, targets: targets.to_vec(), directory: Arc::clone(directory), files, retries }
+        let (retries, interruptions) = (RetryBudget::new(RETRIES), Interruptions::default());
+        let (targets, directory) = (targets.to_vec(), Arc::clone(directory));
+        Blobs { ring, peers, targets, directory, files, retries, interruptions }
     }
 
     /// The sources of content: the preferred targets, then each image service that accepts calls. One service may reach

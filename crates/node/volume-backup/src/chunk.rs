@@ -1,5 +1,6 @@
 //! Batches of chunks between a disk and their stored form. These functions block, and run on workers.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use driver::DriverError;
@@ -12,6 +13,16 @@ use crate::{Disk, Result};
 const ZSTD_LEVEL: i32 = 1;
 
 pub(crate) static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+
+/// The buffer and the compressor of a thread. New ones would be zeroed and paged in for each batch.
+struct Scratch {
+    buffer: Vec<u8>,
+    compressor: Compressor<'static>,
+}
+
+thread_local! {
+    static SCRATCH: RefCell<Option<Scratch>> = const { RefCell::new(None) };
+}
 
 /// A chunk that is not zeros.
 pub(crate) enum Content {
@@ -51,12 +62,17 @@ pub(crate) fn read(
     positions: &[u32],
     known: &BTreeMap<Hash, Chunk>,
 ) -> Result<Vec<(u32, Content)>> {
-    let mut compressor = Compressor::new(ZSTD_LEVEL).map_err(zstd_error)?;
+    let Scratch { mut buffer, mut compressor } = match SCRATCH.take() {
+        Some(scratch) => scratch,
+        None => Scratch { buffer: Vec::new(), compressor: Compressor::new(ZSTD_LEVEL).map_err(zstd_error)? },
+    };
     let mut contents = Vec::with_capacity(positions.len());
     for run in positions.chunk_by(|one, next| one + 1 == *next) {
-        let mut data = vec![0; run.len() * CHUNK_BYTES];
-        let (offset, length) = area.clamp(run[0], data.len());
+        let bytes = run.len() * CHUNK_BYTES;
+        buffer.resize(bytes.max(buffer.len()), 0);
+        let (data, (offset, length)) = (&mut buffer[..bytes], area.clamp(run[0], bytes));
         disk.read(offset, &mut data[..length])?;
+        data[length..].fill(0);
         for (position, chunk) in run.iter().zip(data.chunks(CHUNK_BYTES)).filter(|(_, chunk)| !is_zero(chunk)) {
             let hash = sha256(chunk);
             let content = match known.get(&hash) {
@@ -69,6 +85,7 @@ pub(crate) fn read(
             contents.push((*position, content));
         }
     }
+    SCRATCH.set(Some(Scratch { buffer, compressor }));
     Ok(contents)
 }
 
@@ -99,4 +116,18 @@ pub(crate) fn write(
         disk.write(offset, &data[..length])?;
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    #[test]
+    fn last_chunk_is_not_padded_with_an_earlier_read() {
+        let (disk, area) = (MemoryDisk::default(), Area { segment: 0, disk_bytes: CHUNK_BYTES as u64 + 512 });
+        disk.write(0, &vec![7; CHUNK_BYTES]).unwrap();
+        let stored = [0, 1].map(|position| read(&disk, area, &[position], &BTreeMap::new()).unwrap().len());
+        assert_eq!(stored, [1, 0]);
+    }
 }

@@ -120,7 +120,7 @@ api::body! {
     pub(crate) struct Action {
         /// Only `error` can be reset: other statuses are derived from the running operation.
         "os-reset_status" => reset: Option<Reset>,
-        /// A running operation on it still has to finish first.
+        /// Cancels a backup that is being created. Any other running operation still has to finish first.
         "os-force_delete" => force_delete: Option<IgnoredMembers>,
     }
 }
@@ -145,7 +145,11 @@ pub(crate) async fn run_action<S: Collection>(
         Action { reset: Some(Reset { status }), force_delete: None } => {
             action::reset::<S>(&cloud, &caller, &id, Some(&status)).await.map(|()| StatusCode::ACCEPTED)
         }
-        Action { reset: None, force_delete: Some(()) } => delete::<S>(State(cloud), cx, caller, Path(Id { id })).await,
+        Action { reset: None, force_delete: Some(()) } => {
+            let (call, mut span) = cloud.open(&cx, S::DELETE_ROUTE, &id);
+            let deleted = cloud.volumes.force_delete(&call, &caller, (S::RESOURCE_KIND, &id)).await;
+            span.note(deleted).map(|()| StatusCode::ACCEPTED).map_err(fault::volume)
+        }
         Action { .. } => Err(Fault::bad_request("Malformed request body: exactly one action is expected")),
     }
 }

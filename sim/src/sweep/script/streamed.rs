@@ -8,12 +8,12 @@ use driver_fake::{DriverCall, Fault, Latency};
 use images::packs::PackPage;
 use node_spec::VolumeLocation;
 use parking_lot::Mutex;
-use volumes::VolumeRecord;
+use volumes::{ResourceKind, VolumeRecord};
 
 use super::create::create;
-use super::delete;
 use super::disks::{self, VolumeAction};
-use crate::cell::Cell;
+use super::{cx, delete, outcome_of};
+use crate::cell::{Cell, caller};
 use crate::churn::Oracle;
 use crate::content::records;
 use crate::sweep::trial;
@@ -34,17 +34,20 @@ pub enum StreamedCase {
     Refused,
     /// It is deleted with its server during its backup.
     Deleted,
+    /// Its second backup is cancelled.
+    Cancelled,
     /// It is restored from an incremental backup, and attached again.
     Restore,
 }
 
 impl StreamedCase {
-    pub(super) const ALL: [StreamedCase; 6] = [
+    pub(super) const ALL: [StreamedCase; 7] = [
         StreamedCase::Full,
         StreamedCase::Incremental,
         StreamedCase::InPool,
         StreamedCase::Refused,
         StreamedCase::Deleted,
+        StreamedCase::Cancelled,
         StreamedCase::Restore,
     ];
 
@@ -55,6 +58,7 @@ impl StreamedCase {
             StreamedCase::InPool => "stream-in-pool",
             StreamedCase::Refused => "stream-refused",
             StreamedCase::Deleted => "stream-deleted",
+            StreamedCase::Cancelled => "stream-cancelled",
             StreamedCase::Restore => "stream-restore",
         }
     }
@@ -76,7 +80,7 @@ impl StreamedCase {
         let requests: &[VolumeAction] = match self {
             StreamedCase::Full => &[VolumeAction::Attach],
             StreamedCase::Deleted => &[VolumeAction::AttachDeleteOnTermination],
-            StreamedCase::Incremental | StreamedCase::InPool | StreamedCase::Refused => {
+            StreamedCase::Incremental | StreamedCase::InPool | StreamedCase::Refused | StreamedCase::Cancelled => {
                 &[VolumeAction::Attach, VolumeAction::BackUp]
             }
             StreamedCase::Restore => {
@@ -88,7 +92,9 @@ impl StreamedCase {
             let _checked_at_the_end = trial::wait_idle(cell).await;
         }
         cell.machine.faults(|faults| match self {
-            StreamedCase::Full | StreamedCase::Deleted => faults.latency.extend([(DriverCall::BackUp, SLOW)]),
+            StreamedCase::Full | StreamedCase::Deleted | StreamedCase::Cancelled => {
+                faults.latency.extend([(DriverCall::BackUp, SLOW)]);
+            }
             StreamedCase::Refused => faults.fail(DriverCall::BackUp, Fault::Refused("simulated".into()), 1),
             StreamedCase::Incremental | StreamedCase::InPool | StreamedCase::Restore => {}
         });
@@ -103,6 +109,8 @@ impl StreamedCase {
         disks::ask(cell, oracle, VolumeAction::BackUp).await;
         if self == StreamedCase::Deleted {
             delete(cell, oracle).await;
+        } else if self == StreamedCase::Cancelled {
+            cancel(cell).await;
         }
     }
 
@@ -131,10 +139,25 @@ impl StreamedCase {
             }
             StreamedCase::Refused => (complete.len(), failed) == (1, 1) && retains_latest,
             StreamedCase::Deleted => volume.is_none() && failed == 1,
+            StreamedCase::Cancelled => (complete.len(), failed) == (1, 0) && retains_latest,
             StreamedCase::Restore => {
                 volume.is_some_and(is_streamed) && disks::has_expected_result(cell, VolumeAction::Attach)
             }
         };
         (!is_done).then(|| format!("the backups are not as expected: {all:?}, with the captures {captures:?}"))
     }
+}
+
+/// Force-deletes the latest backup while its node streams it.
+async fn cancel(cell: &Cell) {
+    cell.outside.sleep(SLOW.min / 2).await;
+    let backups = records::<VolumeRecord>(cell).into_iter().filter(|it| it.as_backup().is_some());
+    let Some(latest) = backups.max_by_key(|backup| backup.created).map(|backup| backup.id.to_string()) else { return };
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            let (cx, named) = (cx(&control, "req-cancel"), (ResourceKind::Backups, latest.as_str()));
+            control.volumes.force_delete(&cx, &caller(), named).await.map_err(servers::AcceptError::from)
+        })
+    });
+    cell.exec.note("client", "volume", &format!("cancel: {:?}", outcome_of(&answer.await)));
 }

@@ -10,10 +10,10 @@ use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
 use super::{PackError, parent, written_by};
+use crate::holders::has_holder;
 use crate::image::{Content, Image, ImageId, Status};
 use crate::layout::PackLayout;
 use crate::pack_page::{self, PAGE_PACKS, PackPage};
-use crate::replica::has_holder;
 use crate::service::Images;
 
 /// Pages that are written in one commit: about 300 KiB.
@@ -68,7 +68,7 @@ fn advance(
     for page in parent(reader, &image)?.iter().flat_map(|parent| parent.layout.page_ids()) {
         inherited.extend(reader.get::<PackPage>(page)?.map(|(page, _)| page));
     }
-    let own: Vec<BlobRef> = pack_page::uploaded(reader, id)?.iter().map(|pack| pack.blob).collect();
+    let own: Vec<BlobRef> = pack_page::uploaded(reader, id, 0)?.iter().map(|pack| pack.blob).collect();
     let unknown = |hash: Sha256| refused(&format!("names the pack {hash}, which neither it nor its parent has stored"));
     let pages = paginate(id, inherited, &own, needed).map_err(unknown)?;
     if let Some(lost) = needed.iter().find(|hash| !has_holder(reader, **hash)) {

@@ -8,10 +8,11 @@ use blobstore::{BlobRef, Sha256};
 use store::{Reader, Record};
 
 use super::{PackError, parent};
+use crate::holders::{BY_BLOB, has_holder};
 use crate::image::Image;
 use crate::pack_page::{self, BY_WRITER};
-use crate::replica::{find_blob, has_holder};
-use crate::service::{BY_BLOB, Images};
+use crate::replica::find_blob;
+use crate::service::Images;
 use crate::verify::{UNLIMITED, has_good_replica};
 
 /// Whether a node may read the pack `hash`: it writes a backup that has stored it or whose parent references it, or it

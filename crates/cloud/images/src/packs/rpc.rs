@@ -61,10 +61,10 @@ impl PacksService for Service {
         let node = rpc::peer_of(&request)?.name;
         let wire::ListPacksRequest { image, from } = request.into_inner();
         let mut response = wire::ListPacksResponse::default();
-        match self.images.backup_progress(&node, image_id(&image)?).await? {
+        match self.images.backup_progress(&node, image_id(&image)?, from).await? {
             Progress::Complete(manifest) => response.manifest = Bytes::copy_from_slice(&manifest.0),
             Progress::Pending(packs) => {
-                let mut packs = packs.into_iter().filter(|pack| pack.number >= from).map(|pack| wire::StoredPack {
+                let mut packs = packs.into_iter().map(|pack| wire::StoredPack {
                     number: pack.number,
                     sha256: Bytes::copy_from_slice(&pack.blob.hash.0),
                     size_bytes: pack.blob.size_bytes,

@@ -20,12 +20,13 @@ use node_spec::{PACK_BYTES_MAX, PACKS_MAX};
 use store::{Reader, Record, Txn};
 
 use super::{PackError, written_by};
+use crate::holders::has_holder;
 use crate::image::{Image, ImageId, Project};
 use crate::ingest::SLOT_WAIT_MAX;
 use crate::pack_page::{self, PAGE_PACKS, Pack, PackPage};
-use crate::replica::has_holder;
 use crate::service::Images;
 use crate::state::BlobPin;
+use crate::upload_totals::UploadTotal;
 use crate::verify::{UNLIMITED, time_for};
 
 /// How often a writer may store its whole volume, or each pack number, with different content.
@@ -98,14 +99,14 @@ impl Images {
         answer.await.unwrap_or_else(|_| Err(PackError::Unavailable("the upload's task ended".into())))
     }
 
-    /// The state of the backup that `node` writes.
-    pub async fn backup_progress(&self, node: &str, id: ImageId) -> Result<Progress, PackError> {
+    /// The state of the backup that `node` writes, with its packs from the number `from` on.
+    pub async fn backup_progress(&self, node: &str, id: ImageId, from: u32) -> Result<Progress, PackError> {
         let progress = self.view.read(|reader| {
             if let Some(content) = written_by(reader, id, node)?.0.content() {
                 return Ok(Progress::Complete(content.sha256));
             }
             let latest: BTreeMap<u32, Pack> =
-                pack_page::uploaded(reader, id)?.into_iter().map(|pack| (pack.number, pack)).collect();
+                pack_page::uploaded(reader, id, from)?.into_iter().map(|pack| (pack.number, pack)).collect();
             let stored = latest.into_values().filter(|pack| has_holder(reader, pack.blob.hash));
             Ok::<_, PackError>(Progress::Pending(stored.collect()))
         });
@@ -196,13 +197,12 @@ impl Images {
 fn allowed_bytes(reader: &Reader<'_>, image: &Image) -> Result<u64, PackError> {
     let refused = |reason: &str| PackError::Refused(format!("the backup {} {reason}", image.id));
     let volume_bytes = image.pending_packs().ok_or_else(|| refused("is complete"))?.volume_bytes;
-    let stored = pack_page::uploaded(reader, image.id)?;
-    let stored_bytes: u64 = stored.iter().map(|pack| pack.blob.size_bytes).sum();
+    let stored = UploadTotal::by(reader, image.id);
     let bytes_max = volume_bytes.saturating_mul(ATTEMPTS_MAX as u64).saturating_add(EXTRA_BYTES);
-    if stored_bytes >= bytes_max || stored.len() as u64 >= EXTRA_PACKS + volume_bytes / VOLUME_BYTES_PER_PACK {
+    if stored.bytes >= bytes_max || stored.packs >= EXTRA_PACKS + volume_bytes / VOLUME_BYTES_PER_PACK {
         return Err(refused("has stored more than its volume can need"));
     }
-    Ok(bytes_max - stored_bytes)
+    Ok(bytes_max - stored.bytes)
 }
 
 /// Makes `pack` the latest with its number. Earlier ones stay, so a delayed upload cannot remove a pack that the

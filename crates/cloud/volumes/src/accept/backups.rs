@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use auth::{Caller, UserId};
 use coordinator::OperationId;
 use dispatch::Owners;
-use images::{needed, packs};
+use images::{Image, needed, packs};
 use node_spec::VolumeId;
 use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
@@ -18,14 +18,16 @@ use telemetry::Cx;
 
 use super::copies::{NewSnapshot, new_copy_record};
 use crate::access::changeable;
-use crate::backup_history::{image_of, latest, require_no_backup, require_none_running};
+use crate::backup_history::{image_of, latest, require_no_backup, require_none_running, streaming_operation};
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::fields::bytes;
-use crate::operation::{self, VOLUME_BACKUP, VOLUME_RESTORE};
+use crate::operation::{self, VOLUME_BACKUP, VOLUME_DELETE, VOLUME_RESTORE};
 use crate::resource::{Backup, Resource, ResourceKind};
 use crate::volume::{Origin, VolumeRecord};
 use crate::{VolumeError, Volumes, zone};
+
+const CANCELLED: &str = "the backup was cancelled";
 
 /// A backup to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +77,29 @@ impl Volumes {
             require_complete(reader, &from)?;
             require_detached_or_forced(reader, &from, new.force)?;
             add_backup(cx, reader, &self.owners, txn, (&from, revision), &backup)
+        })
+        .await
+    }
+
+    /// [`Volumes::delete_volume`] that also cancels a running streamed backup. The deletion begins when that is undone.
+    pub async fn force_delete(&self, cx: &Cx, caller: &Caller, named: (ResourceKind, &str)) -> Result<(), VolumeError> {
+        self.decide(cx, |reader, txn| {
+            let (backup, revision) = changeable(reader, caller, named)?;
+            let Some(running) = streaming_operation(reader, backup.id) else {
+                return self.add_deletion(cx, reader, txn, (&backup, revision));
+            };
+            if coordinator::record::waits(reader, &backup.id.to_string()) {
+                return Ok(());
+            }
+            crate::server_backup::require_independent(reader, &backup)?;
+            txn.unchanged(backup.key(), revision);
+            if let Some((image, revision)) = reader.get::<Image>(&image_of(backup.id))? {
+                packs::fence(&image, revision, txn);
+            }
+            let input = VolumeOperation::default();
+            let deletion = operation::new(cx, reader, &self.owners, backup.id, VOLUME_DELETE, &input)?;
+            deletion.supersede(cx, &running, CANCELLED, txn);
+            Ok(())
         })
         .await
     }

@@ -153,10 +153,10 @@ impl PackStore for TracedBlobs<'_> {
         let mut client = PacksServiceClient::new(self.blobs.peers.channel(&target, &self.cx));
         let (call, stall) =
             (pin!(client.put_pack(stream::unfold(upload, Upload::next))), pin!(stall(world, &deadline)));
-        match select(call, stall).await {
-            Either::Left((result, _)) => result.map(drop).map_err(|status| refusal(NOT_STORED, status)),
-            Either::Right(_) => Err(silent()),
-        }
+        let Either::Left((result, _)) = select(call, stall).await else { return Err(silent()) };
+        result.map_err(|status| refusal(NOT_STORED, status))?;
+        self.blobs.interruptions.record_pack(image, number);
+        Ok(())
     }
 
     async fn list(&self, image: ImageId) -> Result<StoredPacks> {

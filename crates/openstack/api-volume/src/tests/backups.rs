@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{BLUE, Cloud, RED};
+use super::{ADMIN, BLUE, Cloud, RED};
 
 #[tokio::test]
 async fn backups_outlive_their_volumes_and_are_restored() {
@@ -59,4 +59,23 @@ async fn backups_outlive_their_volumes_and_are_restored() {
     assert_eq!(cloud.call(BLUE, &format!("PUT {backup}"), renamed).await.is(200)["backup"]["name"], "tuesday");
     cloud.call(BLUE, &format!("DELETE {backup}"), Value::Null).await.is(202);
     cloud.get(BLUE, &backup).await.is(404);
+}
+
+#[tokio::test]
+async fn force_delete_cancels_a_running_backup() {
+    let cloud = Cloud::new().await;
+    let now = cloud.world.wall();
+    let raised =
+        cloud.view.decide(|reader, txn| store_format::mark::raise(reader, txn, now).map_err(|it| it.to_string()));
+    raised.await.unwrap();
+    let volume = cloud.volume(BLUE, "data", json!({})).await["id"].as_str().unwrap().to_owned();
+    cloud.attach(&volume).await;
+    let new = json!({ "backup": { "volume_id": volume, "force": true } });
+    let id = cloud.call(BLUE, "POST backups", new).await.is(202)["backup"]["id"].as_str().unwrap().to_owned();
+    cloud.call(BLUE, &format!("DELETE backups/{id}"), Value::Null).await.is(409);
+    for (token, status) in [(BLUE, 403), (ADMIN, 202), (ADMIN, 202)] {
+        cloud.call(token, &format!("POST backups/{id}/action"), json!({ "os-force_delete": {} })).await.is(status);
+    }
+    let (image, _) = cloud.view.read(|reader| reader.get::<images::Image>(&id)).await.unwrap().unwrap().unwrap();
+    assert_eq!(image.layout.packs.unwrap().writer, "", "the node is fenced");
 }

@@ -10,6 +10,7 @@ use super::buckets::BUCKET;
 use super::several::Hub;
 use crate::packs::read::may_read;
 use crate::packs::{self, NewBackup, PackChunk, PackError, PackPage, Progress};
+use crate::upload_totals::UploadTotal;
 use crate::{Sha256, verify};
 
 use super::*;
@@ -114,13 +115,18 @@ async fn writer_resumes_after_a_restart() {
     send(&images, id, 300, "later", Some(hash("later"))).await.unwrap();
     drop(images);
     let images = home.open(store, Limits::default()).await;
-    let Progress::Pending(stored) = images.backup_progress(NODE, id).await.unwrap() else { panic!("it is complete") };
+    let Progress::Pending(stored) = images.backup_progress(NODE, id, 0).await.unwrap() else {
+        panic!("it is complete")
+    };
     let stored: Vec<_> = stored.iter().map(|pack| (pack.number, pack.blob.hash)).collect();
     assert_eq!(stored, [(0, hash("zero")), (1, hash("one again")), (300, hash("later"))]);
+    let later = images.backup_progress(NODE, id, 1).await.unwrap();
+    assert!(matches!(&later, Progress::Pending(packs) if packs.len() == 2), "{later:?}");
+    assert_eq!(images.read(|reader| UploadTotal::by(reader, id)).await.unwrap(), UploadTotal { packs: 4, bytes: 21 });
     for _ in 0..2 {
         complete(&images, id, &["later", "zero", "one"]).await.unwrap();
     }
-    assert_eq!(images.backup_progress(NODE, id).await.unwrap(), Progress::Complete(hash("later")));
+    assert_eq!(images.backup_progress(NODE, id, 0).await.unwrap(), Progress::Complete(hash("later")));
     assert!(matches!(complete(&images, id, &["zero"]).await, Err(PackError::Refused(_))));
 }
 
@@ -185,7 +191,12 @@ async fn pack_is_replicated_repaired_and_reported_lost() {
     assert_eq!(hub.holders_on_disk(hash("data")).len(), 2);
     let backup = complete(&a, id, &["manifest", "data"]).await.unwrap();
     let file = |service: &str| hub.home.dir.join(service).join("blobs").join(hash("data").to_string());
-    let is_lost = async || a.read(|reader| verify::is_lost(reader, &backup)).await.unwrap();
+    let is_lost = async || {
+        let found = a.read(|reader| (verify::is_lost(reader, &backup), verify::is_lost_cached(reader, &backup)));
+        let (is_lost, cached) = found.await.unwrap();
+        assert_eq!(is_lost, cached);
+        is_lost
+    };
     std::fs::write(file("a"), "junk").unwrap();
     assert_eq!(read(&a, "data", 0, true).await.unwrap(), b"data");
     assert!(!is_lost().await);

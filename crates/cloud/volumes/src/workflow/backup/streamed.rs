@@ -24,8 +24,10 @@ use crate::workflow::Context;
 use crate::workflow::step::{self, End};
 use crate::{quiesce, reach};
 
-/// The pause between two questions to the node, during which the backup holds no command slot.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The store shows that a backup is complete, but only its node knows that it has failed. The pause between two questions
+/// to the node doubles up to the second value. The backup holds no command slot meanwhile.
+const PAUSE_MIN: Duration = Duration::from_secs(4);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 const NOT_CAPTURED: &str = "the disks of the server could not be captured";
 
@@ -82,8 +84,8 @@ async fn retain(context: &Context, cx: &StepCx, retained: Option<CaptureId>) -> 
         Ok::<_, DecodeError>(source.and_then(|source| Some((node_for(context, reader, &source, "")?, source))))
     });
     let Some((node, source)) = found.await?? else { return Ok(Advance::nothing()) };
-    // A snapshot never changes, and a capture on NFS does not show changes.
-    let retained = retained.filter(|_| source.as_volume().is_some() && !source.is_on_nfs());
+    // A snapshot never changes.
+    let retained = retained.filter(|_| source.as_volume().is_some());
     let command = Action::RetainCapture(wire::RetainCapture {
         volume: bytes(source.id.as_uuid()),
         pool: source.pool.unwrap_or_default(),
@@ -195,6 +197,7 @@ impl Step<()> for Stream {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (backup, from) = (step::subject(cx)?, step::source(cx)?);
+        let mut pause = PAUSE_MIN;
         loop {
             let (node, job) = match cx.view.read(|reader| self.next(reader, backup, from)).await?? {
                 Next::Advance(advance) => return Ok(advance),
@@ -205,9 +208,16 @@ impl Step<()> for Stream {
             if !answer.map_err(StepError::refused)?.is_running {
                 return Ok(Advance::nothing());
             }
-            cx.cx.world().sleep(POLL_INTERVAL).await;
+            world::inputs::wait("end of the backup", await_completion(cx, backup, pause)).await;
+            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
+}
+
+/// Waits until the image of `backup` is complete, for at most `timeout`.
+async fn await_completion(cx: &StepCx, backup: VolumeId, timeout: Duration) {
+    let is_complete = |reader: &Reader<'_>| matches!(reader.get::<Image>(&image_of(backup)), Ok(Some((image, _))) if image.content().is_some());
+    let _still_running = cx.cx.world().timeout(timeout, cx.view.until(&[Image::TABLE], is_complete)).await;
 }
 
 struct RetainCapture(Context);
