@@ -93,10 +93,20 @@ fn every_data_script_preserves_content() {
 /// The suite `sweep` injects faults into them.
 #[test]
 fn storage_scripts_reach_their_results() {
-    use Script::{Nfs, Relocation, RootDisk, Schedule, Streamed};
-    let is_storage =
-        |script: &Script| matches!(script, Nfs(_) | Relocation(_) | RootDisk(_) | Schedule(_) | Streamed(_));
+    use Script::{Nfs, Relocation, RootDisk, Schedule, ServerBackup, Streamed};
+    let is_storage = |script: &Script| {
+        matches!(script, Nfs(_) | Relocation(_) | RootDisk(_) | Schedule(_) | ServerBackup(_) | Streamed(_))
+    };
     for script in Script::all().filter(is_storage) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+#[test]
+fn erase_neither_trusts_nor_awaits_a_removed_node() {
+    use crate::sweep::script::RemovedNodeCase::{Destination, NfsErase};
+    for script in [Destination, NfsErase].map(Script::RemovedNode) {
         let trial = trial::run(script, 1, &[]);
         assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }

@@ -13,6 +13,7 @@ mod many_volumes;
 mod nfs;
 mod nics;
 mod relocations;
+mod removed_nodes;
 mod root_disks;
 mod schedules;
 mod server_backups;
@@ -34,6 +35,7 @@ pub use many_volumes::ManyVolumes;
 pub use nfs::NfsCase;
 use parking_lot::Mutex;
 pub use relocations::RelocationCase;
+pub use removed_nodes::RemovedNodeCase;
 pub use root_disks::RootDiskCase;
 pub use schedules::ScheduleCase;
 pub use server_backups::ServerBackupCase;
@@ -83,6 +85,7 @@ impl Script {
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
+            Script::RemovedNode(case) => case.prepare(cell, oracle).await,
             Script::Nfs(case) => case.prepare(cell, oracle).await,
             Script::Streamed(case) => case.prepare(cell, oracle).await,
             Script::Schedule(case) => case.prepare(cell, oracle).await,
@@ -248,6 +251,7 @@ impl Script {
             Script::Device(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
+            Script::RemovedNode(case) => case.missed(cell),
             Script::Nfs(case) => case.missed(cell),
             Script::Streamed(case) => case.missed(cell),
             Script::Schedule(case) => case.missed(cell),
@@ -387,6 +391,7 @@ impl Script {
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,
+            Script::RemovedNode(case) => case.execute(cell, oracle).await,
             Script::Nfs(case) => case.execute(cell, oracle).await,
             Script::Streamed(case) => case.execute(cell, oracle).await,
             Script::Schedule(case) => case.execute(cell).await,

@@ -79,9 +79,15 @@ pub(crate) const RULES: &[Rule] = &[
     ),
     rule(
         Tenant,
-        &["the image was deleted or deactivated while the volume was being reimaged"],
+        &["the volume is unchanged, because the image was deactivated or no longer fits"],
         Matched,
         "Reimage it with another image.",
+    ),
+    rule(
+        Infrastructure,
+        &["the volume is unchanged, because the image's data is damaged or unavailable"],
+        Matched,
+        "Reimage it with another image, or contact your operator.",
     ),
     rule(
         Tenant,

@@ -189,6 +189,12 @@ pub(crate) fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
     Ok(Origin::of(id, format, content, image_metadata(image, content)))
 }
 
+/// The same without any check of the image's status or size; `None` if it has no data.
+pub(crate) fn stored_origin(image: &Image) -> Option<Origin> {
+    let (Status::Active(content) | Status::Deactivated(content)) = &image.status else { return None };
+    Some(Origin::of(image.id, image.disk_format?, content, image_metadata(image, content)))
+}
+
 /// The image's attributes as Cinder's volume image metadata, under Cinder's names.
 fn image_metadata(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
     let container = image.container_format.map_or("", images::ContainerFormat::name);

@@ -82,6 +82,7 @@ pub const BY_SECRETS_KEY: &str = "volume by secrets key";
 pub fn indexes() -> Vec<Index> {
     vec![
         Index::new(list::BY_AGE, VolumeRecord::TABLE, list::terms),
+        list::attachment_index(),
         Index::joined(
             images::needed::NEEDED,
             VolumeRecord::TABLE,
@@ -91,6 +92,7 @@ pub fn indexes() -> Vec<Index> {
                 terms: volume::needed_image,
             },
         ),
+        Index::new(images::needed::NEEDED, coordinator::Operation::TABLE, operation::needed_image),
         Index::new(volume::BY_VOLUME_TYPE, VolumeRecord::TABLE, volume::volume_types),
         Index::new(volume::BY_HOST, VolumeRecord::TABLE, volume::hosts),
         Index::new(volume::BY_ORIGINAL, VolumeRecord::TABLE, volume::originals),

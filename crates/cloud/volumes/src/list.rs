@@ -1,15 +1,18 @@
-//! Listing volumes by age, separately from snapshots. A page decodes only its own entries.
+//! Listing volumes and their attachments by age, separately from snapshots. A page decodes only its own entries.
 
 use ::bytes::Bytes;
 use auth::ProjectId;
 use node_spec::VolumeId;
-use store::{DecodeError, Key, Reader, Record};
+use store::{DecodeError, Index, IndexJoin, Key, Reader, Record};
 
+use crate::attachment::Attachment;
 use crate::resource::ResourceKind;
 use crate::volume::VolumeRecord;
 
 /// Indexes the [position](position_of) of each volume, per project and overall.
 pub(crate) const BY_AGE: &str = "volume by age";
+/// Indexes each attachment under the terms of its volume.
+const ATTACHMENT_BY_AGE: &str = "attachment by age of its volume";
 /// Digits of the time in a position.
 const TIME_DIGITS: usize = 16;
 
@@ -33,7 +36,20 @@ fn term_prefix(resource_kind: ResourceKind, project: Option<&ProjectId>) -> Stri
     }
 }
 
+pub(crate) fn attachment_index() -> Index {
+    let join = IndexJoin {
+        table: VolumeRecord::TABLE,
+        key: |attachment| Some(VolumeRecord::key_of(&Attachment::decode(attachment).ok()?.volume)),
+        terms: |_, volume| volume.map(positions).unwrap_or_default(),
+    };
+    Index::joined(ATTACHMENT_BY_AGE, Attachment::TABLE, join)
+}
+
 pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
+    positions(bytes)
+}
+
+fn positions(bytes: &Bytes) -> Vec<String> {
     let Some(volume) = VolumeRecord::decode(bytes).ok().filter(|volume| !volume.is_server_disk()) else {
         return Vec::new();
     };
@@ -57,4 +73,16 @@ pub fn in_order<'r, 'a>(
     let mut terms = reader.terms_under(BY_AGE, &term_prefix, bounds);
     let keys = std::iter::from_fn(move || if reverse { terms.next_back() } else { terms.next() });
     keys.filter_map(|(_, key)| reader.entry(key)).map(|entry| Ok(VolumeRecord::decode_entry(entry)?.0))
+}
+
+/// The attachments of a project, or of all, with the newest volume first, starting after the position `from`.
+pub fn attachments<'r, 'a>(
+    reader: &'r Reader<'a>,
+    project: Option<&ProjectId>,
+    from: Option<&str>,
+) -> impl Iterator<Item = Result<Attachment, DecodeError>> + use<'r, 'a> {
+    let term_prefix = term_prefix(ResourceKind::Volumes, project);
+    let from = from.map(|position| format!("{term_prefix}{position}"));
+    let terms = reader.terms_under(ATTACHMENT_BY_AGE, &term_prefix, (None, from.as_deref())).rev();
+    terms.filter_map(|(_, key)| reader.entry(key)).map(|entry| Ok(Attachment::decode_entry(entry)?.0))
 }

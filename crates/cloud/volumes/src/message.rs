@@ -135,7 +135,7 @@ impl UserMessage {
 
     /// Its position in lists: unique, and sorted by age.
     pub fn position(&self) -> String {
-        format!("{}{}", time_text(self.created.as_micros()), self.id)
+        format!("{}{}", sort_key(self.created.as_micros()), self.id)
     }
 
     /// Adds its creation to `txn`, unless the cell is at the previous format or its project was deleted. No limit refuses
@@ -163,13 +163,13 @@ fn lifetime_us() -> u64 {
     u64::try_from(LIFETIME.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn time_text(micros: u64) -> String {
+fn sort_key(micros: u64) -> String {
     format!("{micros:016x}")
 }
 
 /// A text that sorts after the positions of the messages that have expired at `now`, and before all others.
 fn expiry_bound(now: Wall) -> String {
-    time_text(now.as_micros().saturating_sub(lifetime_us()))
+    sort_key(now.as_micros().saturating_sub(lifetime_us()))
 }
 
 /// The oldest messages of the project of the `new` one, beyond the `max` that are retained.

@@ -1,13 +1,17 @@
 //! The operations on volumes: their stored names and versions.
 
+use ::bytes::Bytes;
+use coordinator::Operation;
 use dispatch::{AssignedOperation, OperationRequest, Owners, VERSION};
 use node_spec::VolumeId;
+use prost::Message;
 use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
-use store::Reader;
+use store::{Key, Reader, Record};
 use telemetry::Cx;
 
 use crate::error::VolumeError;
+use crate::fields::uuid;
 
 /// Attaches a volume to a server.
 pub const VOLUME_ATTACH: &str = "volume.attach";
@@ -61,4 +65,11 @@ pub fn new(
     };
     let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input).covering(&input.source) };
     request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))
+}
+
+/// The image of a stored reimage operation, for [`images::needed`].
+pub(crate) fn needed_image(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let reimage = Operation::decode(bytes).ok().filter(|operation| operation.kind == VOLUME_REIMAGE);
+    let input = reimage.and_then(|operation| VolumeOperation::decode(operation.input).ok());
+    input.and_then(|input| uuid(&input.image).ok()).map(|image| image.to_string()).into_iter().collect()
 }

@@ -51,7 +51,7 @@ pub fn fault(report: PoolReport, marker: Option<&str>) -> Option<String> {
 }
 
 /// Refuses new data in a full pool.
-pub(crate) fn require_space(reader: &Reader<'_>, pool: Option<&str>) -> Result<(), VolumeError> {
+pub fn require_space(reader: &Reader<'_>, pool: Option<&str>) -> Result<(), VolumeError> {
     match pool.filter(|pool| space(reader, pool).is_some_and(PoolSpace::is_full)) {
         Some(pool) => Err(VolumeError::Conflict(format!(
             "Backend {} is full. Delete volumes or snapshots, choose another volume type, or contact your operator.",

@@ -76,7 +76,6 @@ fn request(
         volume: bytes(source.id.as_uuid()),
         freezes: true,
         requires_freeze: guest.requires_freeze,
-        ends_with_copy: source.is_on_nfs(),
         ..QuiesceRequest::default()
     };
     Ok(Some((guest.node, request)))

@@ -1,12 +1,9 @@
 //! The volume backups that belong to the backup of a whole server. That is an image, and they are deleted with it.
 
 use auth::Caller;
-use coordinator::Operation;
 use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::{ChangeError, Image, ImageError, ImageId};
 use node_spec::VolumeId;
-use prost::Message;
-use proto::volume::state::v1::VolumeOperation;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
@@ -14,7 +11,6 @@ use crate::charge::{insert, refund};
 use crate::check::require_complete;
 use crate::create::{Storage, storage};
 use crate::error::VolumeError;
-use crate::operation::VOLUME_RESTORE;
 use crate::resource::{Resource, Volume};
 use crate::volume::{BY_ORIGINAL, VolumeRecord, parts_of};
 use crate::{content, volume_type};
@@ -27,7 +23,7 @@ pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result
         return Ok(());
     }
     for (part, revision) in parts(reader, image)? {
-        if is_being_restored(reader, part.id) {
+        if content::restore_from(reader, part.id).is_some() {
             let needed = "a volume is being restored from one of its backups; delete it when that has ended";
             return Err(ChangeError::Status { status: "in use", needed }.into());
         }
@@ -58,13 +54,6 @@ pub fn loss(reader: &Reader<'_>, image: ImageId) -> Result<Option<&'static str>,
         return Ok(Some(content::CONTENT_LOST));
     }
     Ok(parts(reader, &image)?.iter().find_map(|(part, _)| content::loss(reader, part)))
-}
-
-/// Whether an operation overwrites a volume with this backup.
-pub fn is_being_restored(reader: &Reader<'_>, backup: VolumeId) -> bool {
-    let restores = reader.all::<Operation>().flatten().filter(|(operation, _)| operation.kind == VOLUME_RESTORE);
-    let mut inputs = restores.filter_map(|(operation, _)| VolumeOperation::decode(operation.input).ok());
-    inputs.any(|input| input.source == backup.as_uuid().as_bytes()[..])
 }
 
 /// The existing server backup that `backup` belongs to.

@@ -8,14 +8,14 @@ use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx,
 use axum::extract::State;
 use http::Uri;
 use serde_json::{Value, json};
-use store::Reader;
+use store::{DecodeError, Reader};
 use volumes::attachment::{BY_ID, BY_SERVER};
+use volumes::list::position_of;
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use crate::BlockStorage;
-use crate::collection::VolumeCollection;
 use crate::common::{Cloud, Id, ScopedCaller, check_known_params, flag, last, since};
-use crate::query::{PAGE, Query, number};
+use crate::query::{PAGE, number};
 
 /// The microversion that added attachments.
 const SINCE: u16 = 27;
@@ -79,40 +79,65 @@ fn with_volume(
     Ok(volume.map(|(volume, _)| (attachment, volume)))
 }
 
-/// The attachments that match a query, without paging.
-fn matching(
+/// The attachment with this id and its volume, if the caller may see that.
+fn find(reader: &Reader<'_>, caller: &ScopedCaller, id: &str) -> Result<(Attachment, VolumeRecord), Fault> {
+    let found = reader.by::<Attachment>(BY_ID, &id.to_ascii_lowercase()).next().transpose()?;
+    found.map_or(Ok(None), |(attachment, _)| with_volume(reader, caller, attachment))?.ok_or_else(|| missing(id))
+}
+
+/// The attachments of a server, in the order of the list.
+fn of_server(reader: &Reader<'_>, server: &str) -> Result<Vec<Attachment>, DecodeError> {
+    let mut all = Vec::new();
+    for found in reader.by::<Attachment>(BY_SERVER, server) {
+        let (attachment, _) = found?;
+        let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
+        all.push((volume.map(|(volume, _)| position_of(&volume)), attachment));
+    }
+    all.sort_by(|one, other| other.0.cmp(&one.0));
+    Ok(all.into_iter().map(|(_, attachment)| attachment).collect())
+}
+
+/// The page that a query requests, and whether more attachments follow.
+fn page(
     reader: &Reader<'_>,
-    cx: &RequestCx,
     caller: &ScopedCaller,
     pairs: &[(String, String)],
-) -> Result<Vec<(Attachment, VolumeRecord)>, Fault> {
+) -> Result<(Vec<(Attachment, VolumeRecord)>, bool), Fault> {
     let id = |name| last(pairs, name).map(str::to_ascii_lowercase);
-    let (volume, server) = (id("volume_id"), id("instance_id"));
-    let candidates: Vec<Attachment> = match (&volume, &server) {
-        (Some(volume), _) => reader.get::<Attachment>(volume)?.map(|(it, _)| it).into_iter().collect(),
-        (None, Some(server)) => {
-            reader.by::<Attachment>(BY_SERVER, server).map(|found| found.map(|(it, _)| it)).collect::<Result<_, _>>()?
-        }
+    let (volume, server, own) = (id("volume_id"), id("instance_id"), caller.project()?.as_str());
+    let project = if flag(pairs, "all_tenants")? && caller.is_admin() { last(pairs, "project_id") } else { Some(own) };
+    let marker = last(pairs, "marker").filter(|marker| !marker.is_empty());
+    let from = marker.map(|marker| find(reader, caller, marker)).transpose()?.map(|(_, volume)| position_of(&volume));
+    let candidates: Box<dyn Iterator<Item = Result<Attachment, DecodeError>> + '_> = match (&volume, &server) {
+        (Some(volume), _) => Box::new(reader.get::<Attachment>(volume)?.into_iter().map(|(it, _)| Ok(it))),
+        (None, Some(server)) => Box::new(of_server(reader, server)?.into_iter().map(Ok)),
         (None, None) => {
-            let is_scope = |(name, _): &&(String, String)| name == "all_tenants" || name == "project_id";
-            let scope: Vec<_> = pairs.iter().filter(is_scope).cloned().collect();
-            let all = Query::parse::<VolumeCollection>(caller, &scope, cx.microversion)?.all(reader)?;
-            all.into_iter().filter_map(|info| info.attachment).collect()
+            let Ok(scope) = project.map(str::parse::<auth::ProjectId>).transpose() else {
+                return Ok((Vec::new(), false));
+            };
+            Box::new(volumes::list::attachments(reader, scope.as_ref(), from.as_deref()))
         }
     };
-    let own = caller.project()?.as_str();
-    let project = if flag(pairs, "all_tenants")? && caller.is_admin() { last(pairs, "project_id") } else { Some(own) };
+    let (mut offset, limit) = (number(pairs, "offset", 0)?, number(pairs, "limit", PAGE_ENTRIES_MAX)?);
+    let is_in_scope = |(_, volume): &(Attachment, VolumeRecord)| {
+        project.is_none_or(|project| project == volume.project.as_str())
+            && from.as_ref().is_none_or(|from| position_of(volume) < *from)
+    };
     let mut found = Vec::new();
     for attachment in candidates {
+        let attachment = attachment?;
         let is_match = server.as_ref().is_none_or(|server| *server == attachment.server.to_string())
             && ["status", "attach_status"]
                 .iter()
                 .all(|name| last(pairs, name).is_none_or(|it| it == status(&attachment)));
         let visible = if is_match { with_volume(reader, caller, attachment)? } else { None };
-        found.extend(visible.filter(|(_, volume)| project.is_none_or(|project| project == volume.project.as_str())));
+        match visible.filter(is_in_scope) {
+            Some(_) if offset > 0 => offset -= 1,
+            Some(_) if found.len() == limit.min(PAGE_ENTRIES_MAX) => return Ok((found, true)),
+            entry => found.extend(entry),
+        }
     }
-    found.sort_by_cached_key(|(_, volume)| std::cmp::Reverse(volumes::list::position_of(volume)));
-    Ok(found)
+    Ok((found, false))
 }
 
 fn missing(id: &str) -> Fault {
@@ -129,16 +154,10 @@ async fn list(
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, SINCE)?;
     check_known_params::<AttachmentListParameters>(&pairs, cx.microversion)?;
-    let all = cloud.volumes.read(|reader| matching(reader, &cx, &caller, &pairs)).await??;
-    let first = match last(&pairs, "marker").filter(|marker| !marker.is_empty()) {
-        Some(marker) => all.iter().position(|(it, _)| it.id.to_string() == marker).ok_or_else(|| missing(marker))? + 1,
-        None => 0,
-    };
-    let rest = all.get(first.saturating_add(number(&pairs, "offset", 0)?)..).unwrap_or_default();
-    let page = &rest[..rest.len().min(number(&pairs, "limit", PAGE_ENTRIES_MAX)?).min(PAGE_ENTRIES_MAX)];
+    let (page, has_more) = cloud.volumes.read(|reader| page(reader, &caller, &pairs)).await??;
     let is_detailed = uri.path().ends_with("/detail");
     let mut out = json!({ "attachments": page.iter().map(|entry| shown(entry, is_detailed)).collect::<Vec<_>>() });
-    if let Some((attachment, _)) = page.last().filter(|_| page.len() < rest.len()) {
+    if let Some((attachment, _)) = page.last().filter(|_| has_more) {
         let pairs: Vec<_> = pairs.iter().filter(|(name, _)| name != "offset").cloned().collect();
         let href = next_url(&format!("{}{}", cx.platform.public_url, uri.path()), &pairs, &attachment.id.to_string());
         out["attachments_links"] = json!([{ "rel": "next", "href": href }]);
@@ -154,10 +173,6 @@ async fn show(
     Path(Id { id }): Path<Id>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, SINCE)?;
-    let term = id.to_ascii_lowercase();
-    let found = cloud.volumes.read(|reader| {
-        let found = reader.by::<Attachment>(BY_ID, &term).next().transpose()?;
-        found.map_or(Ok(None), |(attachment, _)| with_volume(reader, &caller, attachment))
-    });
-    Ok(Json(json!({ "attachment": shown(&found.await??.ok_or_else(|| missing(&id))?, true) })))
+    let found = cloud.volumes.read(|reader| find(reader, &caller, &id)).await??;
+    Ok(Json(json!({ "attachment": shown(&found, true) })))
 }

@@ -1,8 +1,8 @@
 //! The cases, and their names.
 
 use super::{
-    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RootDiskCase, ScheduleCase,
-    ServerBackupCase, StreamedCase, Wide,
+    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RemovedNodeCase, RootDiskCase,
+    ScheduleCase, ServerBackupCase, StreamedCase, Wide,
 };
 
 /// A case to sweep.
@@ -137,6 +137,8 @@ pub enum Script {
     Nfs(NfsCase),
     /// An attached volume migrates.
     Relocation(RelocationCase),
+    /// A node is removed during an operation.
+    RemovedNode(RemovedNodeCase),
     /// A backup is streamed or restored.
     Streamed(StreamedCase),
     /// A server's volumes exceed one transaction.
@@ -233,6 +235,7 @@ impl Script {
             Script::RootDisk(case) => case.name(),
             Script::Nfs(case) => case.name(),
             Script::Relocation(case) => case.name(),
+            Script::RemovedNode(case) => case.name(),
             Script::Streamed(case) => case.name(),
             Script::Schedule(case) => case.name(),
             Script::ServerBackup(case) => case.name(),

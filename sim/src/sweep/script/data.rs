@@ -19,6 +19,8 @@ use crate::sweep::trial;
 pub enum Data {
     /// A detached volume is overwritten with an image.
     Reimage,
+    /// The only replica of that image is corrupt.
+    ReimageCorrupt,
     /// A backup is verified and restored.
     RestoreVerified,
     /// The only replica of that backup is corrupt.
@@ -36,8 +38,9 @@ pub enum Data {
 }
 
 impl Data {
-    pub(super) const ALL: [Data; 8] = [
+    pub(super) const ALL: [Data; 9] = [
         Data::Reimage,
+        Data::ReimageCorrupt,
         Data::RestoreVerified,
         Data::RestoreCorrupt,
         Data::RestoreLost,
@@ -50,6 +53,7 @@ impl Data {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Data::Reimage => "reimage",
+            Data::ReimageCorrupt => "reimage-corrupt",
             Data::RestoreVerified => "restore-verified",
             Data::RestoreCorrupt => "restore-corrupt",
             Data::RestoreLost => "restore-lost",
@@ -69,7 +73,7 @@ impl Data {
             }
             Data::Drain | Data::LostDisk => &[VolumeAction::Attach, VolumeAction::Snapshot, VolumeAction::Detach],
             Data::DeleteWithSnapshot => &[VolumeAction::AttachDeleteOnTermination, VolumeAction::Snapshot],
-            Data::Reimage => &[VolumeAction::Attach, VolumeAction::Detach],
+            Data::Reimage | Data::ReimageCorrupt => &[VolumeAction::Attach, VolumeAction::Detach],
             Data::DeleteDuringClone => &[VolumeAction::AttachDeleteOnTermination],
         };
         for request in requests {
@@ -84,7 +88,10 @@ impl Data {
         });
         cell.exec.note("operator", "upgrade", &format!("{:?}", finished.await));
         match self {
-            Data::RestoreCorrupt | Data::RestoreLost => destroy_backup(cell, self == Data::RestoreLost).await,
+            Data::RestoreCorrupt | Data::RestoreLost => {
+                destroy_images(cell, images::needed::is_retained, self == Data::RestoreLost).await;
+            }
+            Data::ReimageCorrupt => destroy_images(cell, |_| true, false).await,
             Data::Drain => delete(cell, oracle).await,
             Data::Reimage
             | Data::RestoreVerified
@@ -106,7 +113,7 @@ impl Data {
                 });
                 cell.exec.note("operator", "drain", &format!("{:?}", outcome_of(&drain.await)));
             }
-            Data::Reimage => {
+            Data::Reimage | Data::ReimageCorrupt => {
                 let volume = records::<VolumeRecord>(cell).pop().map(|it| it.id.to_string()).unwrap_or_default();
                 let reimage = cell.ask(|control| {
                     Box::pin(async move {
@@ -137,7 +144,9 @@ impl Data {
         }
         let is_done = volume.is_some_and(|volume| match self {
             Data::RestoreVerified => disks::has_expected_result(cell, VolumeAction::Restore),
-            Data::RestoreCorrupt | Data::RestoreLost => volume.node.is_some() && volume.fault.is_some(),
+            Data::RestoreCorrupt | Data::RestoreLost | Data::ReimageCorrupt => {
+                volume.node.is_some() && volume.fault.is_some()
+            }
             Data::Drain => all.iter().all(|it| it.host().is_some_and(is_enabled)),
             Data::LostDisk => all.iter().all(|it| it.fault.is_some()),
             Data::Reimage => volume.node.is_none() && volume.bootable,
@@ -149,9 +158,9 @@ impl Data {
     }
 }
 
-async fn destroy_backup(cell: &Cell, removes: bool) {
-    let backups = records::<Image>(cell).into_iter().filter(images::needed::is_retained);
-    let blobs: Vec<_> = backups.flat_map(|image| image.blobs()).map(|blob| blob.hash).collect();
+async fn destroy_images(cell: &Cell, is_chosen: fn(&Image) -> bool, removes: bool) {
+    let chosen = records::<Image>(cell).into_iter().filter(is_chosen);
+    let blobs: Vec<_> = chosen.flat_map(|image| image.blobs()).map(|blob| blob.hash).collect();
     cell.damage.lock().destroyed.extend(&blobs);
     for replica in records::<Replica>(cell).iter().filter(|it| blobs.contains(&it.hash)) {
         content::damage_replica(cell, replica, removes).await;

@@ -241,12 +241,22 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     let groups = Server { flavor: flavor.clone(), ..server.clone() }.request_groups(reader);
     servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
     servers::pci::check(reader, &flavor, &server.nics).map_err(AcceptError::Invalid)?;
+    require_pool_space(reader, server, &flavor)?;
     if !store_format::mark::has_format(reader, proto::release::Format::V3) {
         return Ok(flavor);
     }
     let devices: Vec<String> = servers::attached_to(reader, server)?.into_iter().map(|it| it.device).collect();
     let local_disks = servers::local_disks::after_resize(server, &flavor, &devices).map_err(AcceptError::Invalid)?;
     Ok(Flavor { local_disks, ..flavor })
+}
+
+/// Rejects a flavor that extends a root disk in a full pool.
+fn require_pool_space(reader: &Reader<'_>, server: &Server, flavor: &Flavor) -> Result<(), AcceptError> {
+    for root in servers::attached_to(reader, server)?.iter().filter(|it| it.is_root && server.content.is_in_pool) {
+        let grown = reader.get::<VolumeRecord>(&root.volume)?.filter(|(disk, _)| disk.gib < flavor.disk_gib);
+        volumes::pool::require_space(reader, grown.and_then(|(disk, _)| disk.pool).as_deref())?;
+    }
+    Ok(())
 }
 
 /// A migration and its requester.

@@ -130,12 +130,10 @@ fn begin(
         if request.backup.is_some() { (BACKUP, CREATE_BACKUP) } else { (SNAPSHOT_VOLUMES, "createImage") };
     in_state(action, &server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Suspended])?;
     require_attachments_idle(reader, &server, txn)?;
-    let (mut disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
+    let (disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
     let owner = images::Project::new(server.project.as_str());
     assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;
 
-    // A full copy releases the guest when it starts, so it is the last.
-    disks.sort_by_key(|disk| disk.volume.is_on_nfs());
     let copies = disks.iter().map(|disk| VolumeCopy { volume: disk.volume.id, copy: disk.copy });
     let to_stored =
         |it: VolumeCopy| stored::VolumeCopy { volume: bytes(it.volume.as_uuid()), copy: bytes(it.copy.as_uuid()) };
@@ -190,15 +188,6 @@ fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server) -> Result<Vec<Disk>, Acc
              backup or a snapshot of each volume.",
             server.id,
             disks.len()
-        )));
-    }
-    let full_copies =
-        disks.iter().filter(|disk| disk.volume.is_on_nfs()).count() + usize::from(server.has_local_root());
-    if full_copies > 1 && server.state == VmState::Active {
-        return Err(AcceptError::Invalid(format!(
-            "Server {} has {full_copies} disks that are copied in full (volumes on NFS, and a local root disk), so it would \
-             be paused for the whole copy. Stop or pause it first, or copy each volume separately.",
-            server.id
         )));
     }
     Ok(disks)

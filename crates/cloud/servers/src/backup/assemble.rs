@@ -11,8 +11,8 @@ use proto::compute::state::v1::ServerImageState;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Txn};
 use volumes::VolumeRecord;
+use volumes::content::restore_from;
 use volumes::operation::VOLUME_DELETE;
-use volumes::server_backup::is_being_restored;
 use world::Wall;
 
 use super::step::{Input, is_busy, release_root_image, require_copied, root_image, wait_for};
@@ -96,7 +96,8 @@ impl Step<ServerImageState> for Discard {
 /// A copy that its owner has begun to use is left to that owner.
 fn delete_copy(cx: &StepCx, reader: &Reader<'_>, id: volumes::VolumeId) -> Result<Txn, StepError> {
     let mut txn = Txn::new();
-    let unused = reader.get::<VolumeRecord>(&id)?.filter(|_| !is_busy(reader, id) && !is_being_restored(reader, id));
+    let unused =
+        reader.get::<VolumeRecord>(&id)?.filter(|_| !is_busy(reader, id) && restore_from(reader, id).is_none());
     match unused {
         Some((copy, revision)) if copy.node.is_none() => {
             txn.remove(copy.key(), revision);

@@ -12,7 +12,7 @@ use proto::agent::v1::QuiesceRequest;
 use proto::compute::state::v1::{ServerImageOperation, ServerImageState};
 use store::{Reader, Record, Txn};
 
-use super::step::{Input, release_root_image, source};
+use super::step::{Input, release_root_image};
 use crate::fields::bytes;
 use crate::operation::ASSEMBLE_IMAGE;
 use crate::server::{Server, Task};
@@ -31,14 +31,13 @@ fn request(
     let found = reader.get::<Server>(&input.server)?.and_then(|(server, _)| Some((server.node.clone()?, server)));
     let (node, server) = found.ok_or_else(|| StepError::refused("the server is on no node"))?;
     let hardware = Hardware::from_properties(&server.content.hardware).unwrap_or_default();
-    let last = input.volumes.last().map(|last| source(reader, last.volume)).transpose()?;
     let request = QuiesceRequest {
         guest: bytes(server.id.as_uuid()),
         id: state.quiesce.clone(),
         freezes: hardware.agent,
         requires_freeze: hardware.requires_quiesce,
         pauses: input.volumes.len() + usize::from(server.has_local_root()) > 1,
-        ends_with_copy: server.has_local_root() || last.is_some_and(|(volume, _)| volume.is_on_nfs()),
+        ends_with_copy: server.has_local_root(),
         ..QuiesceRequest::default()
     };
     Ok((request.freezes || is_essential(&request)).then_some((node, request)))

@@ -42,8 +42,7 @@ pub(super) fn add_snapshot(
     volumes::add_quiesced_snapshot(cx, reader, owners, txn, (&volume, revision), (it.copy, user, name))
 }
 
-/// One after the other, so that a full copy, which releases the guest, is the last. Nothing to undo: the assembly deletes
-/// the snapshots of a failed image.
+/// One after the other. Nothing to undo: the assembly deletes the snapshots of a failed image.
 struct TakeSnapshots;
 
 #[async_trait]

@@ -5,6 +5,7 @@ use auth::Caller;
 use dispatch::OperationRequest;
 use placement::Claim;
 use placement::provider::DISK_GB;
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
@@ -51,7 +52,7 @@ impl Servers {
     ) -> Result<Attachment, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, server)?;
-            require_attachable("attach_volume", &server)?;
+            require_attachable(reader, "attach_volume", &server)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
             require_revertible(reader, &server, &volume)?;
             require_hints(reader, &server, &volume)?;
@@ -117,7 +118,7 @@ impl Servers {
             if attachment.phase == Phase::Detaching && !force {
                 return Ok(());
             }
-            require_attachable("detach_volume", &server)?;
+            require_attachable(reader, "detach_volume", &server)?;
             if attachment.is_root {
                 return Err(AcceptError::Forbidden("Cannot detach a root device volume".into()));
             }
@@ -158,7 +159,7 @@ impl Servers {
                 return Err(AcceptError::Conflict(format!("the volume {volume} is being detached")));
             }
             // When a server is deleted, its node is sent the volumes to delete only once.
-            require_attachable("update_volume", &server)?;
+            require_attachable(reader, "update_volume", &server)?;
             txn.unchanged(server.key(), server_revision);
             txn.replace(attachment.key(), revision, Attachment { delete_on_termination: !keep, ..attachment }.encode());
             Ok(())
@@ -220,8 +221,21 @@ pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Res
 }
 
 /// The same for volumes, which can also be attached and detached while the server is shelved, or its resize is unconfirmed.
-fn require_attachable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
-    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved, VmState::Resized])
+fn require_attachable(reader: &Reader<'_>, action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    in_state(
+        action,
+        server,
+        &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved, VmState::Resized],
+    )?;
+    // A coordinator of release 0.1.0 reverts a resize as if the server still had the same volumes.
+    if server.state == VmState::Resized && !store_format::mark::has_format(reader, Format::V3) {
+        return Err(AcceptError::Conflict(format!(
+            "Cannot '{action}' instance {} while its resize is unconfirmed, until `mainstay upgrade finish`. Confirm or \
+             revert the resize first.",
+            server.id
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects a volume that has changed since it migrated in the server's unconfirmed resize. A revert would give it the capacity

@@ -1,7 +1,6 @@
 //! Extending and deleting volumes.
 
 use auth::Caller;
-use coordinator::Operation;
 use placement::quota;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Hookable, Record};
@@ -11,7 +10,7 @@ use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::{check_size, refund};
 use crate::check::{busy, require_available, require_data, require_no_operation, snapshots_of};
-use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND, VOLUME_RESTORE, VOLUME_REVERT};
+use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND};
 use crate::{Attachment, Phase, ResourceKind, VolumeError, Volumes, content};
 
 impl Volumes {
@@ -64,10 +63,9 @@ impl Volumes {
         require_available(reader, volume)?;
         require_no_backup(reader, volume)?;
         crate::server_backup::require_independent(reader, volume)?;
-        let is_restore = |operation: &Operation| [VOLUME_RESTORE, VOLUME_REVERT].contains(&operation.kind.as_str());
         // Only snapshots and backups are restored from, and the search reads all operations.
         if volume.resource_kind() != ResourceKind::Volumes
-            && let Some(operation) = content::readers(reader, &*self.servers, volume.id).into_iter().find(is_restore)
+            && let Some(operation) = content::restore_from(reader, volume.id)
         {
             return Err(VolumeError::Conflict(format!(
                 "Volume {} is being restored from the {} {}. Delete it when the restore has ended.",

@@ -22,8 +22,8 @@ impl Volumes {
             require_no_backup(reader, &volume)?;
             let (image, image_revision) = usable(reader, caller, &volume.project, image)?;
             let origin = origin(&image, volume.gib)?;
+            images::needed::need(&image, image_revision, txn);
             if volume.node.is_none() {
-                images::needed::need(&image, image_revision, txn);
                 txn.absent(Attachment::key_of(&volume.id));
                 txn.replace(volume.key(), revision, volume.reimaged(origin, cx.world().wall()).encode());
                 return Ok(());

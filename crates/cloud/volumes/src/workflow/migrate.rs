@@ -2,6 +2,7 @@
 //!
 //! `Export` (call): the source serves the data by NBD. `Copy` (call): the destination copies it, compares both, and syncs.
 //! `Switch` (store): the copy is the volume; this is the point of no return. `Erase` (call): the source removes its data.
+//! If the destination has been removed from the cell by then, the volume returns to the source instead.
 //!
 //! A cell that was restored from a backup does not know which copy is current. It erases neither, and `audit` reports the spare one.
 
@@ -106,12 +107,7 @@ impl UndoableStep<VolumeMigration> for Export {
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        let input = input(cx)?;
-        if is_member(cx, &input.source).await? {
-            let end = VolumeExport { attachment_epoch: cx.created.as_u64(), key: None, node: String::new() };
-            send(&self.0, cx, &input.source, Action::Export((&end).into())).await?.done_or_retry()?;
-        }
-        Ok(Advance::nothing())
+        end_export(&self.0, cx, &input(cx)?.source).await
     }
 }
 
@@ -173,8 +169,39 @@ impl Step<VolumeMigration> for EraseSource {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, _state: &mut VolumeMigration) -> Result<Advance, StepError> {
-        erase(&self.0, cx, &input(cx)?.source).await
+        let VolumeMigration { source, destination, .. } = input(cx)?;
+        let (volume, revision) = step::required_volume(cx).await?;
+        if volume.node.as_ref() == Some(&source) {
+            // It has returned. The answer also confirms that no earlier command to erase it is pending.
+            return end_export(&self.0, cx, &source).await;
+        }
+        if cx.restored || is_member(cx, &destination).await? {
+            return erase(&self.0, cx, &source).await;
+        }
+        let returned = cx.view.read(|reader| {
+            let node = reader.get::<Node>(&source)?.filter(|(node, _)| !node.is_retired());
+            Ok::<_, StepError>(node.map(|(node, _)| return_to(reader, (&volume, revision), &node)))
+        });
+        Ok(returned.await??.map_or_else(Advance::nothing, Advance::Again))
     }
+}
+
+/// A transaction that makes the data on `source` the volume again. Nothing has written to it since the copy. If that node has
+/// no capacity any more, the claim stays where it is, and `audit` reports it.
+fn return_to(reader: &Reader<'_>, (volume, revision): (&VolumeRecord, Revision), source: &Node) -> Txn {
+    let mut txn = Txn::new();
+    match claim::relocate(reader, (volume.clone(), revision), source, &mut txn) {
+        Ok(()) => txn,
+        Err(_) => step::save(&VolumeRecord { node: Some(source.name.clone()), ..volume.clone() }, revision),
+    }
+}
+
+async fn end_export(context: &Context, cx: &StepCx, source: &String) -> Result<Advance, StepError> {
+    if is_member(cx, source).await? {
+        let end = VolumeExport { attachment_epoch: cx.created.as_u64(), key: None, node: String::new() };
+        send(context, cx, source, Action::Export((&end).into())).await?.done_or_retry()?;
+    }
+    Ok(Advance::nothing())
 }
 
 async fn send(context: &Context, cx: &StepCx, node: &str, action: Action) -> Result<CommandOutcome, StepError> {

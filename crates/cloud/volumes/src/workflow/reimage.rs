@@ -1,32 +1,62 @@
-//! Replaces the data of a volume with an image. It starts past its point of no return.
+//! Replaces the data of a volume with an image, which cannot be deleted while the operation exists.
 //!
-//! `Erase` (call): the node erases the data. `ResetToImage` (store): the volume has no host, and is populated from the image at
-//! its next attachment. If the image was deleted meanwhile, the volume has no data and shows `error` until it is reimaged.
+//! `Verify` (call): the image fits, and each of its blobs has a replica with the right checksum; otherwise the volume is
+//! unchanged. `Erase` (call): the node erases the data. `ResetToImage` (store): the volume has no host, and is populated
+//! from the image at its next attachment.
 
 use async_trait::async_trait;
-use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
+use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use images::{Image, needed};
-use store::{DecodeError, Record, Txn};
+use images::{Image, needed, packs};
+use store::{Record, Txn};
 
+use super::Context;
 use super::delete::Erase;
-use super::{Context, step};
-use crate::create::origin;
+use super::step::{self, RECORD_FAULT};
+use crate::create::{origin, stored_origin};
 use crate::fields::uuid;
 use crate::message::FailedAction;
 use crate::operation::VOLUME_REIMAGE;
-use crate::volume::VolumeRecord;
 
-const IMAGE_GONE: &str = "the image was deleted or deactivated while the volume was being reimaged";
+const UNUSABLE: &str = "the volume is unchanged, because the image was deactivated or no longer fits";
+const DAMAGED: &str = "the volume is unchanged, because the image's data is damaged or unavailable";
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_REIMAGE, VERSION)
+        .step(Verify)
         .no_return()
         .step(Erase::before_refill(context))
         .step(ResetToImage)
-        .build(NoConclusion)
+        .build(step::WithMessage(FailedAction::Reimage, RECORD_FAULT))
 }
 
+struct Verify;
+
+#[async_trait]
+impl Step<()> for Verify {
+    const NAME: &'static str = "verify the image";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        if cx.restored {
+            return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+        }
+        let (volume, _) = step::required_volume(cx).await?;
+        let id = uuid(&step::input(cx)?.image).map_err(StepError::refused)?;
+        let blobs = cx.view.read(|reader| {
+            let usable = reader.get::<Image>(&id)?.filter(|(image, _)| origin(image, volume.gib).is_ok());
+            usable.map(|(image, _)| packs::blobs(reader, &image)).ok_or_else(|| StepError::refused(UNUSABLE))
+        });
+        for blob in blobs.await?? {
+            if !step::has_good_replica(cx, blob).await? {
+                return Err(StepError::refused(DAMAGED));
+            }
+        }
+        step::journalled(cx).await
+    }
+}
+
+/// The old data is gone, so the image is used even if it was deactivated after its verification.
 struct ResetToImage;
 
 #[async_trait]
@@ -36,35 +66,17 @@ impl Step<()> for ResetToImage {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
-        let (image, now) = (uuid(&step::input(cx)?.image).map_err(StepError::fatal)?, cx.cx.world().wall());
+        let (id, now) = (uuid(&step::input(cx)?.image).map_err(StepError::fatal)?, cx.cx.world().wall());
         let decided = cx.view.read(|reader| {
+            let found = reader.get::<Image>(&id)?.and_then(|found| Some((stored_origin(&found.0)?, found)));
+            let (origin, (image, image_revision)) =
+                found.ok_or_else(|| StepError::fatal(format!("the image {id} has no data")))?;
             let mut txn = Txn::new();
             placement::claim::release(reader, volume.consumer(), &mut txn)?;
-            let found = reader.get::<Image>(&image)?;
-            let next = match found.and_then(|found| Some((origin(&found.0, volume.gib).ok()?, found))) {
-                Some((origin, (image, image_revision))) => {
-                    needed::need(&image, image_revision, &mut txn);
-                    volume.reimaged(origin, now)
-                }
-                None => {
-                    let fault = Some(IMAGE_GONE.to_owned());
-                    VolumeRecord {
-                        image: None,
-                        node: None,
-                        is_failed_copy: true,
-                        fault,
-                        updated: now,
-                        ..volume.clone()
-                    }
-                }
-            };
-            txn.replace(next.key(), revision, next.encode());
-            Ok::<_, DecodeError>((txn, next.is_failed_copy))
+            needed::need(&image, image_revision, &mut txn);
+            txn.replace(volume.key(), revision, volume.reimaged(origin, now).encode());
+            Ok::<_, StepError>(txn)
         });
-        let (mut txn, has_failed) = decided.await??;
-        if has_failed {
-            txn.merge(step::failure_message(cx, FailedAction::Reimage, IMAGE_GONE).await?);
-        }
-        Ok(Advance::Done(txn))
+        Ok(Advance::Done(decided.await??))
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! `ClaimCapacity` (store): moves the claim to the server's host, if that receives the data. `Relocate` (call): that host
 //! copies the data and switches the guest to it; this is the point of no return. `RecordLocation` (store). `EraseSource`
-//! (call).
+//! (call), unless the host with the new copy has been removed by then.
 //!
 //! Until the node has answered, only it knows which location has the data. So the server can be neither moved nor deleted
 //! while the operation runs.
@@ -240,7 +240,10 @@ impl Step<()> for EraseSource {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (route, id, sessions) = (self.1(cx)?, step::subject(cx)?, &self.0.sessions);
-        if route.exporter.is_empty() {
+        if route.pool.is_empty() && !is_member(cx, &route.node).await? {
+            // It lacks the writes since the switch, so the volume does not return to it.
+            tracing::warn!(volume = %id, "the new host of a migrated volume was removed: its old copy is retained");
+        } else if route.exporter.is_empty() {
             if let Some((attachment, _)) = own_attachment(cx).await?
                 && is_member(cx, &route.node).await?
             {

@@ -7,7 +7,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use images::{Image, packs, verify};
+use images::{Image, packs};
 use node_spec::VolumeId;
 use planted::Bug;
 use proto::volume::state::v1::VolumeOperation;
@@ -21,8 +21,6 @@ use crate::message::FailedAction;
 use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
 use crate::volume::VolumeRecord;
 
-/// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
-const VERIFIER: &str = "image service";
 /// The blobs that are verified between two journal entries. A streamed backup may have thousands.
 const VERIFY_BATCH: usize = 64;
 const BACKUP_DELETED: &str = "the backup was deleted before the volume had its data";
@@ -69,11 +67,7 @@ impl Step<VolumeOperation> for Verify {
         let (start, total) = (state.verified_blobs as usize, blobs.len());
         blobs.truncate(start + VERIFY_BATCH);
         for blob in blobs.into_iter().skip(start) {
-            let _slot = cx.command_slot(VERIFIER).await;
-            let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
-            // A verification leaves nothing to undo, regardless of the call's outcome.
-            let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
-            if !verify::has_good_replica(&replicas) && !planted::is(Bug::RestoresUnverified) {
+            if !step::has_good_replica(cx, blob).await? && !planted::is(Bug::RestoresUnverified) {
                 return Err(refused("its content is missing, damaged or unreachable"));
             }
         }

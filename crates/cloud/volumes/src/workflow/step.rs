@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
 use dispatch::Subject;
+use images::{BlobRef, verify};
 use node_spec::{GuestId, VolumeId};
 use prost::Message;
 use proto::volume::state::v1::VolumeOperation;
@@ -14,6 +15,9 @@ use crate::fields::uuid;
 use crate::message::{FailedAction, MessageId, UserMessage};
 use crate::reach;
 use crate::volume::VolumeRecord;
+
+/// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
+const VERIFIER: &str = "image service";
 
 /// The subject of a command that does not relocate a volume: the guest that has it attached, or else the volume itself.
 pub(super) async fn command_subject(
@@ -41,7 +45,7 @@ pub(super) async fn read_subject(context: &Context, cx: &StepCx, volume: &Volume
 
 /// Reassigns a detached pool volume to another node if its own is unreachable, or has lost its NFS share. A command that
 /// may already have been sent stays with its node, unless `is_idempotent` allows several nodes to execute it. On NFS it
-/// always stays: a late execution could change the file of a later attachment.
+/// also needs that node to be removed from the cell: a late execution could change the file of a later attachment.
 pub(super) async fn reassign_node(
     context: &Context,
     cx: &StepCx,
@@ -50,7 +54,7 @@ pub(super) async fn reassign_node(
 ) -> Result<Option<Advance>, StepError> {
     let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
     let is_connected = context.sessions.target(node).is_some();
-    if cx.maybe_sent && (!is_idempotent || volume.is_on_nfs()) {
+    if cx.maybe_sent && (!is_idempotent || (volume.is_on_nfs() && dispatch::is_member(cx, node).await?)) {
         return Ok(None);
     }
     if is_connected && (!volume.is_on_nfs() || cx.view.read(|reader| reach::has_access(reader, node, pool)).await??) {
@@ -63,6 +67,15 @@ pub(super) async fn reassign_node(
     let connected = context.sessions.all();
     let other = capable.await??.into_iter().find(|other| other != node && connected.contains(other));
     Ok(other.map(|other| Advance::Again(save(&VolumeRecord { node: Some(other), ..volume.clone() }, revision))))
+}
+
+/// Whether a replica of `blob` can be read, and has the right checksum.
+pub(super) async fn has_good_replica(cx: &StepCx, blob: BlobRef) -> Result<bool, StepError> {
+    let _slot = cx.command_slot(VERIFIER).await;
+    let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
+    // A verification leaves nothing to undo, regardless of the call's outcome.
+    let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
+    Ok(verify::has_good_replica(&replicas))
 }
 
 /// Ends a call step with a journal entry of its own. Otherwise the next call could have its effect, and after a crash this step

@@ -1,9 +1,82 @@
 //! Volume attachments through the compute API.
 
+use ::servers::{Server, VmState};
+use ::volumes::{Attachment, Phase, VolumeRecord};
+use config::{ChangeRequest, Scope, Slot};
+use node_spec::pool::{PoolReport, PoolSpace};
+use placement::Node;
 use serde_json::{Value, json};
+use store::{Record, Txn};
 
 use super::BLUE;
 use super::cloud::Cloud;
+
+/// Changes a record as an operation or a node would.
+async fn change<R: Record>(cloud: &Cloud, id: &str, change: impl Fn(&mut R)) {
+    let changed = cloud.view.read(|reader| {
+        let ((mut record, revision), mut txn) = (reader.get::<R>(&id).unwrap().unwrap(), Txn::new());
+        change(&mut record);
+        txn.replace(record.key(), revision, record.encode());
+        txn
+    });
+    cloud.view.store().commit(changed.await.unwrap()).await.unwrap();
+}
+
+/// An active server with a volume of 1 GiB. Returns both ids.
+async fn server_with_volume(cloud: &Cloud) -> (String, String) {
+    let (server, volume) = (cloud.server(BLUE, "web", json!({})).await, cloud.volume(1).await);
+    cloud.build(&server).await;
+    let body = json!({ "volumeAttachment": { "volumeId": volume } });
+    cloud.send(BLUE, "2.1", "POST", &format!("/servers/{server}/os-volume_attachments"), body).await.is(200);
+    change(cloud, &volume, |it: &mut Attachment| it.phase = Phase::Attached).await;
+    cloud.build(&server).await;
+    (server, volume)
+}
+
+#[tokio::test]
+async fn resized_server_keeps_its_volumes_before_format_3() {
+    let cloud = Cloud::new().await;
+    let (server, volume) = server_with_volume(&cloud).await;
+    change(&cloud, &server, |it: &mut Server| it.state = VmState::Resized).await;
+    let path = format!("/servers/{server}/os-volume_attachments");
+    let attach = json!({ "volumeAttachment": { "volumeId": cloud.volume(1).await } });
+    for (method, path, body) in [("DELETE", format!("{path}/{volume}"), Value::Null), ("POST", path, attach)] {
+        let refused = cloud.send(BLUE, "2.1", method, &path, body).await.is(409);
+        assert!(refused.to_string().contains("upgrade finish"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn image_adds_no_volumes_before_format_3() {
+    let cloud = Cloud::new().await;
+    let mappings = json!([{ "source_type": "blank", "destination_type": "volume", "volume_size": 1 }]);
+    change(&cloud, &cloud.image, |it: &mut images::Image| {
+        it.properties.insert("block_device_mapping".to_owned(), mappings.to_string());
+    })
+    .await;
+    let path = format!("/servers/{}/os-volume_attachments", cloud.server(BLUE, "web", json!({})).await);
+    assert_eq!(cloud.get(BLUE, "2.1", &path).await.is(200)["volumeAttachments"], json!([]));
+}
+
+#[tokio::test]
+async fn root_disk_does_not_grow_in_a_full_pool() {
+    let cloud = Cloud::new().await;
+    let (server, volume) = server_with_volume(&cloud).await;
+    let pools = ChangeRequest::Set(Slot { key: "volume.pools".into(), scope: Scope::Cell }, "shared".into());
+    config::change(&cloud.world, &cloud.view, "operator", &pools).await.unwrap();
+    change(&cloud, &server, |it: &mut Server| it.content.is_in_pool = true).await;
+    change(&cloud, &volume, |it: &mut Attachment| it.is_root = true).await;
+    change(&cloud, &volume, |it: &mut VolumeRecord| it.pool = Some("shared".into())).await;
+    for (free_bytes, status) in [(0, 409), (50 << 30, 202)] {
+        let space = Some(PoolSpace { total_bytes: 100 << 30, free_bytes });
+        let report = PoolReport { space, ..PoolReport::default() }.to_fact("shared");
+        let facts = || node_spec::commands::own_facts().into_iter().chain([report.clone()]);
+        change(&cloud, "node-1", |it: &mut Node| it.facts.extend(facts())).await;
+        let resize = json!({ "resize": { "flavorRef": "2" } });
+        let answer = cloud.send(BLUE, "2.1", "POST", &format!("/servers/{server}/action"), resize).await.is(status);
+        assert_eq!(answer.to_string().contains("Backend shared is full"), status == 409, "{answer}");
+    }
+}
 
 #[tokio::test]
 async fn volume_attaches_to_one_server_and_is_listed() {

@@ -111,6 +111,8 @@ async fn detached_volume_is_reimaged_if_the_image_fits() {
     );
     cloud.change(id(&volume), |volume| volume.node = Some("node-1".into())).await;
     assert_eq!(reimage(&volume, 202).await["status"], "downloading");
+    // Only the operation needs the image now.
+    cloud.call(ADMIN, &format!("DELETE /image/v2/images/{}", cloud.image), Value::Null).await.is(409);
 
     let attached = cloud.volume(BLUE, "by name", json!({ "size": 2, "imageRef": "small" })).await;
     cloud.attach(id(&attached)).await;
@@ -131,7 +133,10 @@ async fn attachments_are_filtered_paged_and_shown() {
         (BLUE, by_volume.as_str(), 1),
         (BLUE, by_server.as_str(), 1),
         (BLUE, "status=detaching", 0),
+        (BLUE, "offset=1", 1),
+        (RED, "", 0),
         (RED, by_volume.as_str(), 0),
+        (ADMIN, "all_tenants=1&project_id=red", 0),
         (ADMIN, "all_tenants=1", 2),
     ] {
         assert_eq!(list(token, query).await["attachments"].as_array().unwrap().len(), count, "{token} {query}");
@@ -142,6 +147,9 @@ async fn attachments_are_filtered_paged_and_shown() {
     let path = format!("attachments/{}", id(&list(BLUE, &by_volume).await["attachments"][0]));
     assert_eq!(cloud.get(BLUE, &path).await.is(200)["attachment"]["volume_id"], one["id"]);
     cloud.get(RED, &path).await.is(404);
+    assert_ne!(first["attachments"], second["attachments"]);
+    cloud.change(id(&one), |volume| volume.project = "red".parse().unwrap()).await;
+    assert_eq!(list(RED, "").await["attachments"][0]["volume_id"], one["id"], "the list follows the volume's project");
 
     let filters = cloud.get(BLUE, "resource_filters?resource=attachment").await.is(200);
     let expected = ["project_id", "volume_id", "instance_id", "status", "attach_status"];
