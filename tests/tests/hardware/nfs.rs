@@ -24,6 +24,9 @@ const WRITE: &str = "until [ -b /dev/vdb ]; do sleep 1; done; head -c 2097152 /d
 const READ: &str = "until [ -b /dev/vdb ]; do sleep 1; done; sudo sh -c 'echo 3 > /proc/sys/vm/drop_caches'; \
                     sudo head -c 2097152 /dev/vdb | md5sum";
 
+/// Counts the distinct layers that have data.
+const COUNT_LAYERS: &str = "find /srv/share/volumes -path '*/layers/*' -size +1024k -printf '%i\\n' | sort -u | wc -l";
+
 /// Waits until `mainstay status` has this text, or lacks it.
 fn status_shows(guests: &Guests, text: &str, is_shown: bool) {
     until("the status follows the pool", WITHIN, || {
@@ -50,17 +53,26 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     let volume = storage.create(&json!({ "size": 1 }));
     storage.attach(&id, &volume);
     let checksum = guests.ssh_output(&address, WRITE);
-    assert_eq!(shell(&format!("stat -c %U /srv/share/volumes/{volume}/disk.qcow2")), "nobody");
+    assert_eq!(shell(&format!("stat -c %U /srv/share/volumes/{volume}/layers/*")), "nobody");
     assert_eq!(
         guests.ssh_output(&address, READ),
         checksum,
         "{}",
         guests.ssh_output(&address, "dmesg | tail; cat errors")
     );
+    let snapshot = storage.snapshot(&volume);
+    let clone = storage.create(&json!({ "size": 1, "snapshot_id": snapshot }));
+    storage.becomes("volume", &clone, "available");
+    assert_eq!(shell(COUNT_LAYERS), "1", "the snapshot and the clone share the data");
+    let full = storage.back_up(&volume);
+
     site::migrate_live(&guests, &id);
-    assert!(descriptors(&guests, &id, &format!("/mnt/filer/volumes/{volume}/disk.qcow2")) > 0);
+    assert!(descriptors(&guests, &id, &format!("/mnt/filer/volumes/{volume}/layers/")) > 1);
     assert_eq!(guests.ssh_output(&address, READ), checksum);
-    let backup = storage.back_up(&volume);
+    let changed = guests.ssh_output(&address, WRITE);
+    let incremental = storage.back_up_as(&volume, true);
+    assert_eq!(storage.becomes("backup", &incremental, "available")["is_incremental"], true);
+    assert_eq!(guests.ssh_output(&address, READ), changed);
 
     shell(HANG);
     status_shows(&guests, "the NFS server does not respond", true);
@@ -69,14 +81,18 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     status_shows(&guests, "the pool filer", false);
 
     storage.detach(&id, &volume);
+    storage.delete("snapshot", &snapshot);
     storage.delete("volume", &volume);
-    let restored = storage.create(&json!({ "size": 1, "backup_id": backup }));
+    let restored = storage.create(&json!({ "size": 1, "backup_id": incremental }));
     storage.becomes("volume", &restored, "available");
-    storage.attach(&id, &restored);
-    assert_eq!(guests.ssh_output(&address, READ), checksum);
-    storage.detach(&id, &restored);
-    storage.delete("volume", &restored);
-    storage.delete("backup", &backup);
+    for (copy, content) in [(&clone, &checksum), (&restored, &changed)] {
+        storage.attach(&id, copy);
+        assert_eq!(&guests.ssh_output(&address, READ), content);
+        storage.detach(&id, copy);
+        storage.delete("volume", copy);
+    }
+    storage.delete("backup", &incremental);
+    storage.delete("backup", &full);
     assert_eq!(shell("ls -A /srv/share/volumes"), "");
     guests.end_empty();
 }

@@ -19,8 +19,6 @@ use crate::status::{Outcome, PowerState, Refusal, state_and_run};
 
 /// Attempts of a stage with transient failures before it counts as failed.
 pub(crate) const TRIES_MAX: u32 = 3;
-/// The same for an action that resumes: about half an hour of backoff.
-const RESUMING_TRIES_MAX: u32 = 64;
 
 impl Core {
     /// The start of the action on `subject` is durable in the log.
@@ -150,7 +148,6 @@ impl Core {
             running.plan.insists || running.undoing.is_some() || running.stage == Stage::RemoveNetworks;
         let is_transient = match error {
             DriverError::Failed(_) if running.plan.persists => true,
-            DriverError::Failed(_) if running.plan.resumes => running.tries < RESUMING_TRIES_MAX,
             DriverError::Failed(_) => running.tries < TRIES_MAX,
             DriverError::Refused(_) => false,
         };

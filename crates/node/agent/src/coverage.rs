@@ -36,7 +36,7 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::Copy(copy) => {
             covers(&copy.from) && copy.volume.as_ref().is_some_and(|to| is_subject(operation, &to.id))
         }
-        Action::CaptureVolume(capture) => covers(&capture.volume) || is_on_server(operation),
+        Action::CaptureVolume(capture) => covers(&capture.volume),
         Action::BackUpVolume(job) => is_subject(operation, target) && covers(&job.volume),
         Action::RetainCapture(retain) => is_subject(operation, target) && covers(&retain.volume),
         Action::RelocateVolume(relocate) => covers(target) && is_subject(operation, &relocate.volume),
@@ -74,7 +74,7 @@ fn is_covered(operation: &OperationClaims, id: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use proto::agent::v1::{Destroy, Detach, Erase, OperationRef, Stop};
+    use proto::agent::v1::{CaptureVolume, Destroy, Detach, Erase, OperationRef, Stop};
 
     use super::*;
 
@@ -96,5 +96,7 @@ mod tests {
         assert!(!covers("volume.detach", 3, detach(1)) && !covers("volume.detach", 2, detach(3)));
         let erase = || Action::Erase(Erase::default());
         assert!(covers("volume.copy", 1, erase()) && !covers("volume.copy", 2, erase()), "the source is only read");
+        let capture = |volume| Action::CaptureVolume(CaptureVolume { volume: id(volume), ..<_>::default() });
+        assert!(covers("server.backup", 1, capture(2)) && !covers("server.backup", 1, capture(3)));
     }
 }

@@ -22,6 +22,7 @@ pub(crate) struct Caller {
 pub(crate) async fn call(config: &Config, blobs: &Blobs, caller: Caller, op: Op) -> Result<(), DriverError> {
     let (Caller { cx, subject, operation }, call) = (caller, op.name());
     let started = if let Op::Prepare(spec) | Op::Run(spec, _) = &op { Some(spec.id) } else { None };
+    let backup = if let Op::BackUp(job) = &op { Some(job.image) } else { None };
     let (cx, mut span) = cx.map(|cx| cx.span(call)).unzip();
     let result = if let Op::Snapshot(_, image) | Op::Upload(.., (image, _)) | Op::UploadUnallocated(_, (image, _)) = op
     {
@@ -41,7 +42,10 @@ pub(crate) async fn call(config: &Config, blobs: &Blobs, caller: Caller, op: Op)
             }
         }
     }
-    result
+    match backup {
+        Some(backup) => blobs.interruptions.record_attempt(backup, result),
+        None => result,
+    }
 }
 
 /// Adds QEMU's version and command line to `span`, if `error` came from QEMU.

@@ -132,7 +132,7 @@ impl QemuDriver {
 
     /// Gives guests the node's [`MITIGATION_FLAGS`] if `condition` holds when they boot, and lets volumes share layers. It must not
     /// hold while the previous release may still run or receive them.
-    pub fn enable_cpu_flags_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
+    pub fn enable_format_3_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
         let condition = Arc::new(condition);
         let for_layers = Arc::clone(&condition);
         self.guests.storage.layers.enable_when(move || for_layers());

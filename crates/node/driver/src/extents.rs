@@ -68,18 +68,6 @@ impl Extents {
         last.map_or(0, |offset| offset + Extents::GRANULE_BYTES)
     }
 
-    /// The ranges in ascending order, with adjacent ones joined.
-    pub fn ranges(&self) -> Vec<Range<u64>> {
-        let mut ranges: Vec<Range<u64>> = Vec::new();
-        for offset in self.regions().flat_map(|region| self.granules(region)) {
-            match ranges.last_mut() {
-                Some(last) if last.end == offset => last.end += Extents::GRANULE_BYTES,
-                Some(_) | None => ranges.push(offset..offset + Extents::GRANULE_BYTES),
-            }
-        }
-        ranges
-    }
-
     /// The offsets of the granules of a region that are in the set.
     fn granules(&self, region: u64) -> impl DoubleEndedIterator<Item = u64> {
         let offsets = (0..REGION_GRANULES).map(move |at| region * Extents::REGION_BYTES + at * Extents::GRANULE_BYTES);
@@ -110,11 +98,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_rounded_outwards_and_joined() {
+    fn ranges_are_rounded_outwards() {
         let (granule, far) = (Extents::GRANULE_BYTES, 10 << 40);
         let crossing = Extents::REGION_BYTES - 70 * granule..Extents::REGION_BYTES + 65 * granule;
         let extents: Extents = [far..far + 1, 7..7, crossing.clone(), granule - 1..granule + 1].into_iter().collect();
-        assert_eq!(extents.ranges(), [0..2 * granule, crossing, far..far + granule]);
+        let offsets = [0..2 * granule, crossing, far..far + granule].into_iter().flat_map(|it| it.step_by(64 << 10));
+        assert!(extents.regions().flat_map(|region| extents.granules(region)).eq(offsets));
         assert_eq!((extents.end(), extents.regions().count()), (far + granule, 3));
         assert!(extents.contains(far + 9) && !extents.contains(far - 1));
     }

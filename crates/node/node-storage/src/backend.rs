@@ -78,6 +78,11 @@ pub trait Backend: Send + Sync {
         Err(lost(volume))
     }
 
+    /// Fails if reads of an open capture may have returned wrong data, because it was deleted meanwhile. Open files cannot.
+    async fn confirm_capture(&self, _: VolumeId, _: CaptureId) -> Result<()> {
+        Ok(())
+    }
+
     /// Deletes the captures of a volume, except those in `keep`. It overlaps any other call.
     async fn retain_captures(&self, _: VolumeId, _keep: &[CaptureId]) -> Result<()> {
         Ok(())
@@ -101,6 +106,15 @@ pub trait Backend: Send + Sync {
     /// Fences other clients of shared storage before QEMU opens the volume. Returns false if a later attachment owns it.
     async fn acquire(&self, _: &Volume) -> Result<bool> {
         Ok(true)
+    }
+
+    /// Ensures that a volume exists, and that only the guest about to attach it can write to it. Returns false if a later
+    /// attachment owns it.
+    async fn prepare_attach(&self, volume: &Volume, images: &dyn ImageSource) -> Result<bool> {
+        self.reclaim(volume).await?;
+        self.ensure(volume, images).await?;
+        self.check(volume).await?;
+        self.acquire(volume).await
     }
 
     /// Registers the present clients of a volume. The guest's QEMU has opened it, and has not written yet.

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use driver::{BackupJob, ImageRef, ImageSource, PackStore, VolumeId};
+use driver::{BackupJob, DriverError, ImageRef, ImageSource, PackStore, VolumeId};
 use parking_lot::Mutex;
 use qemu::{Context, Result, refused};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use volume_backup::{Backup, Disk, Restore, Source, pack_bytes};
 
 use crate::capture::{OpenCapture, ToolDisk};
@@ -21,6 +22,8 @@ use crate::storage::NodeStorage;
 
 /// The backups that a node reads at once. Others wait, with their captures already taken.
 const CONCURRENT_MAX: usize = 4;
+/// How often a waiting backup checks whether it was cancelled. A running one notices that at its next pack.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The running backups of a node.
 pub struct Backups {
@@ -60,8 +63,24 @@ impl NodeStorage {
         }
     }
 
+    async fn acquire_backup_slot(&self, job: &BackupJob, store: &dyn PackStore) -> Result<SemaphorePermit<'_>> {
+        let cancelled = async {
+            loop {
+                if let Err(refusal @ DriverError::Refused(_)) = store.list(job.image).await {
+                    return refusal;
+                }
+                self.world.sleep(CANCEL_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            slot = self.backups.slots.acquire() => Ok(slot.expect("the semaphore is never closed")),
+            refusal = cancelled => Err(refusal),
+        }
+    }
+
     async fn stream(&self, job: &BackupJob, store: &dyn PackStore) -> Result<()> {
-        let _slot = self.backups.slots.acquire().await;
+        let _slot = self.acquire_backup_slot(job, store).await?;
         let Some(backup) = Backup::open(job, store).await? else { return Ok(()) };
         let (backend, volume) = (self.at(&job.volume), job.volume.volume);
         let OpenCapture { bytes, disk, allocated, changed, guard: _guard } =
@@ -73,8 +92,7 @@ impl NodeStorage {
         let written = written?;
         closed?;
         drop((source, backup));
-        // A pool may return zeros for a capture that another node deletes while it is read.
-        backend.open_capture(volume, job.capture, Some(job.capture)).await?;
+        backend.confirm_capture(volume, job.capture).await?;
         written.complete(job, store).await
     }
 

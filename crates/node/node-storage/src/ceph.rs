@@ -10,9 +10,11 @@
 pub(crate) mod cleanup;
 pub(crate) mod clones;
 mod diff;
-mod fencing;
+pub(crate) mod fencing;
 pub(crate) mod image;
 pub(crate) mod space;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -36,6 +38,7 @@ const TIMEOUT_OPTIONS: [&str; 6] =
 /// Exit codes of the tools.
 const NOT_FOUND: i32 = 2;
 const EXISTS: i32 = 17;
+const INVALID: i32 = 22;
 
 /// A client of a cluster.
 #[derive(Clone, Debug)]
@@ -43,6 +46,9 @@ pub struct Ceph {
     conf: String,
     /// The release of the Ceph tools on this node.
     pub release: String,
+    /// A shell script that replaces `rbd` and `ceph`.
+    #[cfg(test)]
+    script: Option<PathBuf>,
     key: Arc<parking_lot::Mutex<Option<CachedKey>>>,
 }
 
@@ -79,7 +85,13 @@ impl Ceph {
         let formats = Command::new(&tools.qemu_img).arg("--help").stdin(Stdio::null()).output();
         let formats = String::from_utf8_lossy(&formats.await.ok()?.stdout).into_owned();
         let release = output.strip_prefix("ceph version ")?.split_whitespace().next()?.to_owned();
-        formats.split_whitespace().any(|format| format == "rbd").then(|| Ceph { conf, release, key: Arc::default() })
+        formats.split_whitespace().any(|format| format == "rbd").then(|| Ceph {
+            conf,
+            release,
+            #[cfg(test)]
+            script: None,
+            key: Arc::default(),
+        })
     }
 
     /// The key of our user, in base64.
@@ -129,15 +141,25 @@ impl Ceph {
         run(&mut self.rbd_command(arguments)).await
     }
 
+    fn tool(&self, name: &str) -> Command {
+        #[cfg(test)]
+        if let Some(script) = &self.script {
+            let mut command = Command::new("sh");
+            command.arg(script).arg(name);
+            return command;
+        }
+        Command::new(name)
+    }
+
     fn rbd_command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new("rbd");
+        let mut command = self.tool("rbd");
         command.args(["-c", &self.conf, "--id", USER]).args(TIMEOUT_OPTIONS).args(arguments);
         command
     }
 
     /// Sends a command to the monitors, and returns its output.
     async fn monitor_command(&self, cannot: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new("ceph");
+        let mut command = self.tool("ceph");
         command.args(["-c", &self.conf, "--id", USER, "--connect-timeout", "30"]).args(arguments);
         run(&mut command).await?.map_err(|error| error.into_driver_error(cannot))
     }
@@ -174,21 +196,4 @@ async fn run(command: &mut Command) -> Result<Result<String, ToolError>> {
         return Ok(Ok(String::from_utf8_lossy(&output.stdout).into_owned()));
     }
     Ok(Err(ToolError { code: output.status.code(), text: String::from_utf8_lossy(&output.stderr).into_owned() }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missing_image_differs_from_missing_cluster() {
-        let error = |text: &str| ToolError { code: Some(NOT_FOUND), text: text.to_owned() };
-        assert!(error("rbd: error opening image x: (2) No such file or directory").is(NOT_FOUND));
-        let pool = error("rbd: error opening pool 'p': (2) No such file or directory\n");
-        assert!(
-            !pool.is(NOT_FOUND)
-                && matches!(pool.into_driver_error("cannot"), DriverError::Refused(text) if text.contains("'p'"))
-        );
-        assert!(!error("rbd: couldn't connect to the cluster!\nrbd: listing images failed: (2)").is(NOT_FOUND));
-    }
 }

@@ -13,6 +13,7 @@ use tokio::process::Command;
 
 use crate::convert::convert;
 use crate::images::FREE_BYTES_MIN;
+use crate::layers::Chain;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
 
@@ -101,6 +102,12 @@ impl NodeStorage {
         let written = written.await;
         let _may_not_exist = std::fs::remove_file(&copy);
         written
+    }
+
+    /// Writes the content of `chain` to one file, with these options of `qemu-img convert`.
+    pub(crate) async fn convert_chain(&self, chain: &Chain, options: &[&str], into: &Path) -> Result<()> {
+        let words = [&["convert", "-q", "-f", "qcow2"], options].concat();
+        self.img.image_tool("cannot copy the volume", &words, &[&chain.source(), into]).await.map(drop)
     }
 
     /// Copies a file that has no writer. File systems with reflinks share the blocks.

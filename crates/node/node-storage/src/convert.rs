@@ -1,8 +1,8 @@
 //! Converts an image from another format with a confined `qemu-img`.
 //!
 //! The file comes from a tenant. So the process has a dedicated user and no way to gain privileges, limits on memory,
-//! time and output, and two open files; it dies with the agent. The format is stated, and a file that refers to other
-//! files was refused at upload.
+//! time and output, and a sandbox with its two files; it dies with the agent. The format is stated, and a file that
+//! refers to other files was refused at upload.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -13,7 +13,7 @@ use std::path::Path;
 use driver::{ImageFormat, ImageRef};
 use qemu::accel::Accel;
 use qemu::process::Exit;
-use qemu::{Launch, Process, Result, io_error, refused, spawn_error};
+use qemu::{Launch, Process, Result, Sandbox, io_error, refused, spawn_error};
 
 /// The uid of the process; no guest uses it.
 const USER: u32 = 1_999_999_999;
@@ -95,7 +95,9 @@ pub(crate) async fn convert(
         accel: Accel::Tcg,
         background: true,
     };
-    let running = KillOnDrop(launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))?);
+    let sandbox = Sandbox { read: vec![from.to_owned()], write: vec![into.to_owned()], network: false };
+    let spawned = launch.spawn_sandboxed(sandbox.prepare(qemu_img).map_err(cannot)?);
+    let running = KillOnDrop(spawned.map_err(|error| spawn_error(Path::new("/bin/sh"), &error))?);
     running.0.ended().await.map_err(cannot)?;
     let exit = running.0.reap();
     chown_output(0).map_err(|error| cannot(error.into()))?;

@@ -99,7 +99,7 @@ impl QemuImg {
         let options =
             format!("key-secret=key,cipher-alg={cipher},cipher-mode=xts,ivgen-alg=plain64,iter-time={ITERATIONS_MS}");
         let written = async {
-            let (file, size) = (text(&luks), payload_bytes.to_string());
+            let (file, size) = (luks.to_string_lossy(), payload_bytes.to_string());
             let words = ["create", "-q", "-f", "luks", "--object", SECRET, "-o", &options, &file, &size];
             let mut tries = 0;
             while let Err(error) = self.with_key(key, &words).await {
@@ -111,7 +111,7 @@ impl QemuImg {
             }
             if !is_empty {
                 let from = format!("driver=qcow2,file.driver=file,file.filename={}", text(path));
-                let into = format!("driver=luks,key-secret=key,file.driver=file,file.filename={file}");
+                let into = format!("driver=luks,key-secret=key,file.driver=file,file.filename={}", text(&luks));
                 let words =
                     ["convert", "-q", "-n", "--object", SECRET, "--image-opts", &from, "--target-image-opts", &into];
                 self.with_key(key, &words).await?;
@@ -126,8 +126,8 @@ impl QemuImg {
     }
 
     async fn with_key(&self, key: &str, words: &[&str]) -> Result<()> {
-        let mut command = tokio::process::Command::new(&self.qemu_img);
-        command.args(words).env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut command = self.command("cannot encrypt the volume", words, &[]).await?;
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut running = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&self.qemu_img, &error))?;
         if let Some(mut input) = running.stdin.take() {
             // If it has exited, its stderr gives the reason.

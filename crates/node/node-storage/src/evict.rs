@@ -3,7 +3,7 @@
 //! A guest is recorded with its image before the image is looked up, and the image is locked meanwhile, so an image that is
 //! about to be used is never removed. An image that was removed too early is fetched again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -26,8 +26,12 @@ impl NodeStorage {
         let mut unused: Vec<(String, CachedImage)> = self.cached().map_err(cannot)?.into_iter().collect();
         unused.sort_by_key(|(_, (added, _))| *added);
         for (image, (_, files)) in unused {
-            let Some(_lock) = self.images.try_lock(&image) else { continue };
-            if (self.images_in_use)()?.contains(&image) {
+            // The layer for volumes has its own lock, and is pinned from its lookup until it is linked.
+            let stems = files.iter().filter_map(|file| file.file_stem()?.to_str());
+            let names: BTreeSet<&str> = stems.chain([image.as_str()]).collect();
+            let locks: Option<Vec<_>> = names.into_iter().map(|name| self.images.try_lock(name)).collect();
+            let Some(_locks) = locks else { continue };
+            if files.iter().any(|file| self.layers.is_pinned(file)) || (self.images_in_use)()?.contains(&image) {
                 continue;
             }
             files.iter().try_for_each(std::fs::remove_file).map_err(cannot)?;

@@ -7,6 +7,7 @@
 //! - `record`: the files of a volume; `chain`: open layers; `qcow2`: their tables
 //! - `freeze`: new tops, also under a running QEMU; `captures`: retained chains and their differences
 //! - `plan` (pure), `merge` and `background`: merges, which free space and bound the depth
+//! - `shared` and `lease`: the stricter rules for a directory that other nodes change too
 //!
 //! A *holder* is the QEMU that has a volume open: its guest's, or its exporter's. A volume without one is *idle*.
 
@@ -14,10 +15,14 @@ mod background;
 mod captures;
 mod chain;
 mod freeze;
+mod lease;
 mod merge;
 mod plan;
 mod qcow2;
 mod record;
+mod shared;
+#[cfg(test)]
+mod shared_tests;
 #[cfg(test)]
 mod tests;
 
@@ -39,15 +44,18 @@ use world::World;
 
 pub use background::Holders;
 pub use chain::Chain;
+pub(crate) use lease::{Lease, LockFile, Opener};
 pub use qcow2::{Clusters, Qcow2};
 pub use record::disk_bytes;
-pub(crate) use record::has_data;
+pub(crate) use record::{RECORD, has_data};
+pub use shared::NFS_IO;
+pub(crate) use shared::TOP_MODE;
 
 use crate::qemu_img::{QemuImg, commit_file, lost};
 use chain::{Pins, unreadable};
 use record::{FLAT, Record, VolumeDir};
 
-/// The volumes in one directory, which no other process changes.
+/// The volumes in one directory. No other process changes it, or the volume whose lease this has.
 pub struct Layers {
     world: World,
     dir: PathBuf,
@@ -58,13 +66,14 @@ pub struct Layers {
     /// Each is held while a volume's top is replaced, or its directory has files that are not recorded yet.
     volumes: parking_lot::Mutex<BTreeMap<VolumeId, Weak<tokio::sync::Mutex<()>>>>,
     pins: Arc<Pins>,
+    lease: Option<Arc<Lease>>,
 }
 
 impl Layers {
     /// The volumes in `dir`.
     pub fn new(world: &World, dir: PathBuf, tools: &Tools) -> Layers {
-        let (is_enabled, records, volumes, pins) = <_>::default();
-        Layers { world: world.clone(), dir, img: QemuImg::of(tools), is_enabled, records, volumes, pins }
+        let (is_enabled, records, volumes, pins, lease) = <_>::default();
+        Layers { world: world.clone(), dir, img: QemuImg::of(tools), is_enabled, records, volumes, pins, lease }
     }
 
     /// Lets volumes share layers once `condition` holds. It must not hold while the previous release may still run.
@@ -79,7 +88,7 @@ impl Layers {
 
     /// Whether the volume has data here.
     pub fn exists(&self, volume: VolumeId) -> bool {
-        has_data(&self.dir(volume).0)
+        has_data(&self.dir(volume).path)
     }
 
     /// The content of an idle volume, or the refusal of a damaged one. No guest may open it while it is read.
@@ -111,8 +120,9 @@ impl Layers {
     pub fn open(&self, volume: VolumeId) -> Result<VolumeData> {
         let (dir, _records) = (self.dir(volume), self.records.lock());
         let mut record = self.record(volume)?;
+        let joins_holder = shared::joins_holder(&dir, &record)?;
         let top = open_top(&dir, &record)?;
-        if !record.is_settled() {
+        if !record.is_settled() && !joins_holder {
             record.settle();
             self.store(&dir, &record)?;
         }
@@ -136,12 +146,14 @@ impl Layers {
     /// Makes the standalone qcow2 file `fresh` the data of an idle or new volume.
     pub async fn install(&self, volume: VolumeId, fresh: &Path) -> Result<()> {
         let (dir, _volume) = (self.dir(volume), self.lock(volume).await);
-        if !dir.record_file().exists() {
+        if self.lease.is_none() && !dir.record_file().exists() {
             commit_file(fresh, &dir.layer(FLAT))?;
             return self.sync();
         }
         let top = self.new_name();
+        std::fs::create_dir_all(dir.layers()).context("cannot create the volume")?;
         commit_file(fresh, &dir.layer(&top))?;
+        shared::permit_top(&dir, &top)?;
         self.replace_chain(volume, Vec::new(), top).await
     }
 
@@ -184,7 +196,7 @@ impl Layers {
         }
         off_thread("remove a volume", move || {
             drop(flat);
-            match std::fs::remove_dir_all(&dir.0) {
+            match std::fs::remove_dir_all(&dir.path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed.context("cannot remove the volume"),
             }
@@ -192,6 +204,11 @@ impl Layers {
         .await?;
         self.wake();
         self.sync()
+    }
+
+    /// Whether a reader has this file open as a layer.
+    pub(crate) fn is_pinned(&self, file: &Path) -> bool {
+        file.metadata().is_ok_and(|found| self.pins.contains(found.ino()))
     }
 
     /// Makes the background tasks look for merges, after a layer has lost a link.
@@ -218,6 +235,9 @@ impl Layers {
     /// Removes the files that neither the record, the holder nor a reader needs. The caller holds the volume's lock.
     async fn collect_garbage(&self, volume: VolumeId) -> Result<()> {
         let (dir, mut unlinked) = (self.dir(volume), Vec::new());
+        if self.lease.is_some() {
+            return shared::collect_garbage(&dir).map(drop);
+        }
         {
             let _records = self.records.lock();
             let Some(record) = dir.record()?.filter(Record::is_settled) else { return Ok(()) };
@@ -236,7 +256,7 @@ impl Layers {
         }
         self.wake();
         off_thread("free the space of layers", move || {
-            File::open(&dir.0).and_then(|dir| dir.sync_all()).context("cannot remove a layer")?;
+            File::open(&dir.path).and_then(|dir| dir.sync_all()).context("cannot remove a layer")?;
             // Before QEMU 9.1, a process whose vCPUs do not run retains the descriptors of files that it has closed.
             for (file, is_writable) in &unlinked {
                 if *is_writable && file.metadata().is_ok_and(|found| found.nlink() == 0) {
@@ -253,12 +273,13 @@ impl Layers {
         std::fs::create_dir_all(dir.layers()).context("cannot create the volume")?;
         let name = self.new_name();
         self.img.create_empty(&dir.layer(&name), bytes).await?;
+        shared::permit_top(dir, &name)?;
         File::open(dir.layer(&name)).and_then(|top| top.sync_all()).context("cannot create the volume")?;
         Ok(name)
     }
 
     fn dir(&self, volume: VolumeId) -> VolumeDir {
-        VolumeDir(self.dir.join(volume.to_string()))
+        VolumeDir { path: self.dir.join(volume.to_string()), lease: self.lease.clone() }
     }
 
     fn record(&self, volume: VolumeId) -> Result<Record> {
@@ -279,7 +300,12 @@ impl Layers {
     }
 
     fn pin<'a>(&self, dir: &VolumeDir, names: impl IntoIterator<Item = &'a String>) -> Result<Chain> {
-        Chain::open(&self.pins, names.into_iter().map(|name| dir.layer(name)))
+        let mut chain = Chain::open(&self.pins, names.into_iter().map(|name| dir.layer(name)))?;
+        chain.is_shared = self.lease.is_some();
+        if chain.is_shared {
+            chain.layers.iter().try_for_each(|layer| lease::mark_read(&layer.file)).context("cannot lock a layer")?;
+        }
+        Ok(chain)
     }
 
     async fn lock(&self, volume: VolumeId) -> tokio::sync::OwnedMutexGuard<()> {
@@ -311,8 +337,12 @@ fn open_writable(path: &Path) -> Result<File> {
 /// tasks a holder that has not taken its own locks yet.
 fn open_top(dir: &VolumeDir, record: &Record) -> Result<File> {
     let top = open_writable(&dir.layer(&record.top))?;
-    let locked = rustix::fs::flock(&top, FlockOperation::NonBlockingLockShared);
-    locked.map_err(std::io::Error::from).context("cannot lock the volume")?;
+    let locked = match &dir.lease {
+        // On NFS, a `flock` would conflict with QEMU's locks.
+        Some(lease) => lease.mark_open(&top),
+        None => rustix::fs::flock(&top, FlockOperation::NonBlockingLockShared).map_err(std::io::Error::from),
+    };
+    locked.context("cannot lock the volume")?;
     Ok(top)
 }
 
@@ -328,6 +358,9 @@ fn in_use() -> DriverError {
 
 /// Fails if a QEMU has locked a writable layer. The caller holds the lock of the records.
 fn require_idle(dir: &VolumeDir, record: &Record) -> Result<()> {
+    if dir.lease.is_some() {
+        return shared::require_idle(dir, record);
+    }
     for name in record.writable() {
         // The lock ends with the descriptor.
         match rustix::fs::fcntl_lock(open_writable(&dir.layer(name))?, FlockOperation::NonBlockingLockExclusive) {

@@ -1,6 +1,6 @@
 //! The data on a node's disk and behind it: volumes, cached images and free space.
 //!
-//! [`NodeStorage`] selects the [`Backend`] of a volume: local qcow2 layers, an RBD image, a file on NFS, or another
+//! [`NodeStorage`] selects the [`Backend`] of a volume: qcow2 layers on its disk or on NFS, an RBD image, or another
 //! node's NBD export.
 //! Data appears atomically, is never created twice, and a stale writer is fenced before a new one starts.
 //!
@@ -8,7 +8,7 @@
 //! - backups: `capture`, `backups`, and `nbd_server` and `nbd_client`, through which they read and write
 //! - pools: `pools` (configuration and capacity), `nfs`, `blocking`
 //! - images: `images`, `convert`, `evict`
-//! - the disk: `layout`, `space`, `qemu_img`
+//! - the disk: `layout`, `space`, `qemu_img` and its `confinement`
 //!
 //! Out of scope: guests and their records.
 
@@ -17,6 +17,7 @@ mod backups;
 pub mod blocking;
 mod capture;
 mod ceph;
+mod confinement;
 mod content;
 mod convert;
 mod encryption;
@@ -41,7 +42,7 @@ pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
-pub use layers::{Chain, Clusters, Holders, Layers, Qcow2, disk_bytes};
+pub use layers::{Chain, Clusters, Holders, Layers, NFS_IO, Qcow2, disk_bytes};
 pub use layout::Layout;
 pub use pools::{PoolConfig, Pools};
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};

@@ -1,19 +1,20 @@
 //! A confined `qemu-nbd` that serves one disk to this process, and dies with it.
 //!
-//! It inherits its listening socket, whose name is removed before it starts, so no other process can connect.
+//! It inherits its listening socket, whose name is removed before it starts, so no other process can connect. Its sandbox
+//! has only the files of the disk, which also separates it from the other processes of its user.
 
 use std::fs::{File, Permissions};
 use std::io::{Read, Seek};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::DriverError;
 use qemu::accel::Accel;
-use qemu::{Context, Launch, Process, Result, failed, refused};
+use qemu::{Context, Launch, Process, Result, Ruleset, Sandbox, failed, refused};
 use volume_backup::Workers;
 use world::World;
 
@@ -21,13 +22,15 @@ use crate::capture::{FIRST_TOOL_FD, ToolDisk};
 use crate::nbd_client::NbdClient;
 use crate::storage::NodeStorage;
 
-/// The uid of the process; no guest and no conversion of an image uses it.
+/// The uid of all these processes; no guest and no conversion of an image uses it.
 const USER: u32 = 1_999_999_998;
 /// The threads of a backup or a restore, each with a connection.
 const THREADS: usize = 4;
 /// Socket activation: the listening socket is descriptor 3, and the environment names the process.
 const LISTEN_FD: i32 = 3;
 const ACTIVATE: &str = r#"LISTEN_FDS=1 LISTEN_PID=$$ exec "$@""#;
+/// By default, glibc returns the buffer of each request to the kernel. The page faults triple the CPU time of `qemu-nbd`.
+const RETAIN_BUFFERS: &str = "MALLOC_MMAP_THRESHOLD_=8388608 MALLOC_TRIM_THRESHOLD_=33554432";
 /// How long a request may take. A flush writes all of the page cache that the restore has filled.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -79,7 +82,9 @@ impl NbdDisk {
         // A file on NFS may block.
         let widened = workers.run(move || permit(files, access).context(CANNOT)).await?;
         let program = storage.img.qemu_img.with_file_name("qemu-nbd");
-        let process = spawn(&program, (disk, access), user, listener, &log).context(CANNOT)?;
+        let (sandbox, tool) = (sandbox_of(disk, access), program.clone());
+        let ruleset = workers.run(move || sandbox.map(|it| it.prepare(&tool)).transpose().context(CANNOT)).await?;
+        let process = spawn(&program, (disk, access), (user, ruleset), listener, &log).context(CANNOT)?;
         let server = Server { world: storage.world.clone(), process };
         let negotiate = move || {
             let client = NbdClient::negotiate(connections);
@@ -97,6 +102,16 @@ impl NbdDisk {
         let ended = self.server.world.timeout(EXIT_TIMEOUT, self.server.process.ended()).await;
         ended.map_err(|_| failed!("qemu-nbd does not exit"))?.context("cannot wait for qemu-nbd")
     }
+}
+
+/// `None` for a raw disk in a pool: it has no header that could name a file.
+fn sandbox_of(disk: &ToolDisk, access: Access) -> Option<Sandbox> {
+    let files = disk.files.iter().map(|file| PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))).collect();
+    let sandbox = match access {
+        Access::Read => Sandbox { read: files, ..Sandbox::default() },
+        Access::Write => Sandbox { write: files, ..Sandbox::default() },
+    };
+    (!disk.needs_credentials).then_some(sandbox)
 }
 
 /// Lets the process open the files that it inherits. Other users cannot reach them: their directory is closed. Returns the
@@ -132,12 +147,14 @@ fn connect(storage: &NodeStorage) -> std::io::Result<(UnixListener, Vec<UnixStre
 fn spawn(
     program: &Path,
     (disk, access): (&ToolDisk, Access),
-    user: Option<u32>,
+    (user, ruleset): (Option<u32>, Option<Ruleset>),
     listener: UnixListener,
     log: &File,
 ) -> std::io::Result<Process> {
     let (program, shared) = (program.to_string_lossy(), format!("--shared={THREADS}"));
-    let mut argv = vec!["--pdeathsig", "KILL", "/bin/sh", "-c", ACTIVATE, "qemu-nbd", &*program, shared.as_str()];
+    let script = format!("{RETAIN_BUFFERS} {ACTIVATE}");
+    let mut argv =
+        vec!["--pdeathsig", "KILL", "/bin/sh", "-c", script.as_str(), "qemu-nbd", &*program, shared.as_str()];
     argv.push(if access == Access::Write { "--cache=writeback" } else { "--read-only" });
     argv.extend(["--image-opts", disk.options.as_str()]);
     let mut descriptors = vec![(OwnedFd::from(listener), LISTEN_FD)];
@@ -154,7 +171,10 @@ fn spawn(
         accel: Accel::Tcg,
         background: false,
     };
-    launch.spawn()
+    match ruleset {
+        Some(ruleset) => launch.spawn_sandboxed(ruleset),
+        None => launch.spawn(),
+    }
 }
 
 fn start_error(log: &mut File, program: &Path, error: &DriverError) -> DriverError {

@@ -4,24 +4,23 @@
 //! relocated; QEMU itself never follows that path (it inherits both files).
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use driver::{DriverError, ImageFormat, ImageRef, Volume, VolumeId};
 use qemu::files::rename_synced;
 use qemu::tools::{Tools, run_tool};
-use qemu::{Context, Result, failed, format_name, path_not_utf8, refused, spawn_error};
+use qemu::{Context, Result, failed, format_name, path_not_utf8, refused};
 use serde::Deserialize;
-use tokio::process::Command;
 
-/// The exit code of `qemu-img check` for harmless leaked clusters, which a killed QEMU leaves.
-const ONLY_LEAKS: i32 = 3;
-/// The qcow2 cluster size of volumes.
-const CLUSTER_BYTES: u64 = 64 << 10;
 pub(crate) const DIFFERS: &str = "the copy of the volume differs from the original, or cannot be read";
 
-/// QEMU's disk image tool.
+/// QEMU's disk image tool. It runs [confined](crate::confinement) to the files that its arguments name.
+#[derive(Clone)]
 pub struct QemuImg {
     pub(crate) qemu_img: PathBuf,
+    /// Further files that it may read.
+    pub(crate) readable: Vec<PathBuf>,
+    /// The key with which it opens RBD images.
+    pub(crate) ceph_key: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -54,7 +53,7 @@ impl Info {
 
 impl QemuImg {
     pub(crate) fn of(tools: &Tools) -> QemuImg {
-        QemuImg { qemu_img: tools.qemu_img.clone() }
+        QemuImg { qemu_img: tools.qemu_img.clone(), readable: Vec::new(), ceph_key: None }
     }
 
     /// Refuses an image that does not match its description, or that refers to other files.
@@ -99,7 +98,7 @@ impl QemuImg {
         let (backing, size) = (format!("../../images/{name}"), bytes.to_string());
         let file = fresh.to_str().ok_or_else(path_not_utf8)?;
         let arguments = ["create", "-q", "-f", "qcow2", "-F", format_name(image.format), "-b", &backing, file, &size];
-        self.image_tool("cannot create the guest's disk", &arguments, &[]).await?;
+        self.reading([base.to_owned()]).image_tool("cannot create the guest's disk", &arguments, &[]).await?;
         commit_file(&fresh, disk)
     }
 
@@ -119,7 +118,7 @@ impl QemuImg {
         self.image_tool("cannot create an empty disk", &arguments, &[]).await.map(drop)
     }
 
-    /// Writes an unused disk, together with its backing file, as one qcow2 file.
+    /// Writes an unused disk, together with its backing file, as one qcow2 file. See [`QemuImg::reading`].
     pub async fn flatten(&self, disk: &Path, into: &Path) -> Result<()> {
         let arguments = ["convert", "-q", "-f", "qcow2", "-O", "qcow2"];
         self.image_tool("cannot export the guest's disk", &arguments, &[disk, into]).await.map(drop)
@@ -147,34 +146,6 @@ impl QemuImg {
         self.image_tool("cannot extend the volume", &arguments, &[path, Path::new(&size)]).await.map(drop)
     }
 
-    /// Refuses a volume with missing clusters. Takes about half a second per 100 GiB written.
-    pub(crate) async fn check_volume(&self, path: &Path) -> Result<()> {
-        let mut command = Command::new(&self.qemu_img);
-        command.args(["check", "-f", "qcow2", "--output=json"]).arg(path);
-        // It would list each damaged cluster on stderr, and there may be millions.
-        command.stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| spawn_error(&self.qemu_img, &error))?;
-        let length = std::fs::metadata(path).context("cannot inspect the volume")?.len();
-        let is_sound = output.status.success() || output.status.code() == Some(ONLY_LEAKS);
-        let end = serde_json::from_slice(&output.stdout).map_or(u64::MAX, |CheckReport { end }| end);
-        // `qemu-img` reads zeros past the end of a file, so it finds nothing wrong if the cluster tables are truncated.
-        // The last cluster may be partly written.
-        if is_sound && end < length.saturating_add(CLUSTER_BYTES) {
-            return Ok(());
-        }
-        let path = path.display();
-        Err(refused!("the volume is damaged: `qemu-img check {path}` says more, on its node"))
-    }
-
-    /// Returns the size of an unattached local volume, or refuses it if it is damaged or missing.
-    pub async fn check_file(&self, path: &Path, volume: VolumeId) -> Result<u64> {
-        if !path.exists() {
-            return Err(lost(volume));
-        }
-        let bytes = self.volume_bytes(path).await?;
-        self.check_volume(path).await.map(|()| bytes)
-    }
-
     /// Fails unless a qcow2 file and a raw image have the same content. The larger one may end with zeros.
     pub(crate) async fn compare(&self, qcow2: &Path, raw: &Path) -> Result<()> {
         self.image_tool(DIFFERS, &["compare", "-q", "-f", "qcow2", "-F", "raw"], &[qcow2, raw]).await.map(drop)
@@ -182,7 +153,7 @@ impl QemuImg {
 
     /// Runs `qemu-img` and returns its output; `context` prefixes its errors.
     pub async fn image_tool(&self, context: &str, arguments: &[&str], files: &[&Path]) -> Result<String> {
-        let output = run_tool(Command::new(&self.qemu_img).args(arguments).args(files).env("LC_ALL", "C")).await?;
+        let output = run_tool(&mut self.command(context, arguments, files).await?).await?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -192,14 +163,6 @@ impl QemuImg {
         }
         Err(refused!("{context}: {stderr}"))
     }
-}
-
-/// The output of `qemu-img check` for a volume.
-#[derive(Deserialize)]
-struct CheckReport {
-    /// The end offset of its last cluster.
-    #[serde(rename = "image-end-offset")]
-    end: u64,
 }
 
 pub(crate) fn bytes_of(gib: u64) -> Result<u64> {

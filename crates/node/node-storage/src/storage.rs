@@ -18,6 +18,7 @@ use crate::exports::Exports;
 use crate::images::Images;
 use crate::layers::{Holders, Layers};
 use crate::layout::Layout;
+use crate::nfs::Shares;
 use crate::pools::Pools;
 use crate::qemu_img::QemuImg;
 use crate::remote_volume::RemoteLocation;
@@ -41,6 +42,7 @@ pub struct NodeStorage {
     pub ceph: Option<Ceph>,
     /// The configured pools.
     pub pools: Arc<Pools>,
+    pub(crate) shares: Arc<Shares>,
     pub(crate) pool_tasks: Arc<PoolTasks>,
     /// The running backups.
     pub backups: Backups,
@@ -73,13 +75,15 @@ impl NodeStorage {
     ) -> std::io::Result<NodeStorage> {
         let root = rustix::process::geteuid().is_root();
         let layers = Arc::new(Layers::new(world, layout.volumes(), tools));
+        let pools = Arc::new(Pools::open(world, layout));
         Ok(NodeStorage {
             world: world.clone(),
             layout: layout.clone(),
             img: QemuImg::of(tools),
             images: Images::open(layout, tools)?,
             ceph: None,
-            pools: Arc::new(Pools::open(world, layout)),
+            shares: Arc::new(Shares::new(world, layout, tools, &pools)),
+            pools,
             pool_tasks: PoolTasks::new(world),
             backups: Backups::default(),
             keys: Keys::open(root),
@@ -93,8 +97,9 @@ impl NodeStorage {
         })
     }
 
-    /// Starts the background merges of local volumes' layers, unless they run already.
-    pub fn start_merges(&self, holders: Holders) {
+    /// Starts the background merges of the layers of local volumes and of those in NFS pools, unless they run already.
+    pub fn start_merges(&self, holders: Holders, holders_in_pools: Holders) {
+        self.shares.start_maintenance(holders_in_pools);
         let (sender, dropped) = tokio::sync::oneshot::channel();
         if self.merges.set(sender).is_err() {
             return;

@@ -1,4 +1,4 @@
-//! The qcow2 layers of a local volume in QEMU: a writable *head*, and read-only lower layers as its backing chain.
+//! The qcow2 layers of a volume in QEMU: a writable *head*, and read-only lower layers as its backing chain.
 //!
 //! The head that a volume is opened with has the block node names of a flat volume. Each later head is numbered, and the
 //! highest one that has a backing node is in use. Lower layers are named after the generation of their chain, so a
@@ -166,12 +166,13 @@ pub async fn switch_head(
     drive: Drive,
     current: &Head,
     (number, top): (u32, File),
+    mode: Option<DiskIo>,
 ) -> Result<(), CommandError> {
     let names = head_names(drive, Some(number));
     for node in &names {
         let _only_after_a_crash = running.execute(BlockdevDel { node_name: node }).await;
     }
-    let file_io = running.disk_io.get().map(|mode| FileIo::prepare(&top, *mode));
+    let file_io = mode.map(|mode| FileIo::prepare(&top, mode));
     let set = running.pass(AddFd { opaque: &tag(drive, &names[1]) }, top).await?.fdset_id;
     let mut file =
         json!({"driver": "file", "node-name": names[1], "filename": format!("/dev/fdset/{set}"), "discard": "unmap"});
@@ -189,8 +190,8 @@ pub async fn replace_backing(
     drive: Drive,
     (head, top): (&Head, &File),
     backing: &Backing,
+    mode: Option<DiskIo>,
 ) -> Result<(), CommandError> {
-    let mode = running.disk_io.get().copied();
     open_backing(running, drive, backing, mode).await?;
     let names = head_names(drive, head.number);
     let file_io = mode.map(|mode| FileIo::prepare(top, mode));
@@ -249,4 +250,43 @@ pub(crate) async fn close_layers(running: &Running, drive: Drive, keep: &BTreeSe
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::process::{Command, Stdio};
+
+    use command_fds::{CommandFdExt, FdMapping};
+
+    use super::*;
+    use crate::commands::{QmpCapabilities, Quit};
+    use crate::monitor::LINE_BYTES_MAX;
+    use crate::qmp;
+
+    #[test]
+    fn nodes_of_250_deepest_chains_fit_a_monitor_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let layer = dir.path().join("layer");
+        let created = Command::new("qemu-img").args(["create", "-qf", "qcow2"]).arg(&layer).arg("1M").status();
+        assert!(created.unwrap().success());
+        // One more layer stands for the head.
+        let files = (0..=LOWER_LAYERS_MAX).map(|_| File::open(&layer).unwrap()).collect();
+        let (drive, mut descriptors) = (Drive("00000000-0000-4000-8000-000000000001".parse().unwrap()), Vec::new());
+        let inherited = Backing { generation: 1, files, largest: 0 }.inherit(drive, None, &mut descriptors, &mut 100);
+
+        let mut command = Command::new("qemu-system-x86_64");
+        command.args(["-machine", "none", "-nodefaults", "-display", "none", "-qmp", "stdio"]);
+        command.args(inherited.options.iter().flat_map(|(option, value)| [*option, value.as_str()]));
+        let mappings = descriptors.into_iter().map(|(parent_fd, child_fd)| FdMapping { parent_fd, child_fd });
+        command.fd_mappings(mappings.collect()).unwrap();
+        let mut qemu = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let query = qmp::command(2, &QueryNamedBlockNodes { flat: true });
+        let requests = [qmp::command(1, &QmpCapabilities), query, qmp::command(3, &Quit)].concat();
+        qemu.stdin.as_mut().unwrap().write_all(&requests).unwrap();
+        let lines = BufReader::new(qemu.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let reply = lines.max_by_key(String::len).unwrap();
+        assert!(qemu.wait().unwrap().success() && reply.contains(&inherited.node.unwrap()));
+        assert!(250 * reply.len() < LINE_BYTES_MAX, "{} bytes per volume", reply.len());
+    }
 }

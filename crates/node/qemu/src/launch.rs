@@ -1,9 +1,9 @@
 //! Starting a confined process that outlives the agent.
 //!
 //! The child enters its cgroups, leaves the agent's session, drops its user and all ways to gain privileges, and only
-//! then execs QEMU. Small base-system programs do this in a chain of execs in one process, so none of our code runs
-//! between fork and exec. Descriptors are passed by number ; every other descriptor of the agent
-//! is closed on exec.
+//! then execs QEMU. Small base-system programs do this in a chain of execs in one process, so only the system calls
+//! of a sandbox run between fork and exec. Descriptors are passed by number; every other descriptor of the agent is
+//! closed on exec.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -15,6 +15,7 @@ use command_fds::{CommandFdExt, FdMapping};
 
 use crate::accel::Accel;
 use crate::process::Process;
+use crate::sandbox::Ruleset;
 
 /// Enters the cgroups named before `--`, then execs the command after it. No core dumps: they contain guest memory. The
 /// agent's protection from the OOM killer is not inherited. Each virtio queue needs several descriptors.
@@ -51,7 +52,19 @@ impl Launch<'_> {
 
     /// The same for a process that may lock this many bytes of memory; `None`: as many as the agent.
     pub fn spawn_locking(self, bytes: Option<u64>) -> std::io::Result<Process> {
+        self.start(bytes, None)
+    }
+
+    /// The same for a tool in a sandbox. It cannot enter cgroups.
+    pub fn spawn_sandboxed(self, ruleset: Ruleset) -> std::io::Result<Process> {
+        self.start(None, Some(ruleset))
+    }
+
+    fn start(self, bytes: Option<u64>, ruleset: Option<Ruleset>) -> std::io::Result<Process> {
         let mut command = Command::new("/bin/sh");
+        if let Some(ruleset) = ruleset {
+            ruleset.apply_to_launch(&mut command);
+        }
         command.args(["-c", ENTER, "guest"]).args(&self.groups).arg("--");
         if let Some(bytes) = bytes {
             command.args(["prlimit", &format!("--memlock={bytes}"), "--"]);

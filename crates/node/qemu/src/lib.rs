@@ -4,7 +4,7 @@
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
 //! - sequences of commands: `block` with `drive` (pure), `backing` and `file_io`, `migration` with `tls`, `cpu`, `console`, `resume`
 //! - for quiesces: `activity` (counters), `unmanaged` (a guest without an agent)
-//! - the node: `host`, `tools`, `files`, `tail` (bounded logs), `stats` (resource use)
+//! - the node: `host`, `tools` and their `sandbox`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
 
@@ -30,6 +30,7 @@ pub mod qmp;
 pub mod relocation;
 mod resume;
 mod running;
+mod sandbox;
 pub mod stats;
 mod tail;
 pub mod tls;
@@ -49,4 +50,5 @@ pub use probe::boot_sector;
 pub use process::{MarkedProcess, Process};
 pub use qmp::Event;
 pub use running::{Phase, Running};
+pub use sandbox::{Ruleset, Sandbox};
 pub use tail::{console_log, log_pipe, qemu_log};

@@ -26,9 +26,9 @@ use crate::process::{Exit, Process};
 use crate::qmp;
 use crate::qmp::{Event, Line, Shutdown};
 
-/// The maximum line length. With 250 volumes, the list of block nodes or their counters has about 1 MiB, and about
-/// 32 MiB if each has 16 layers.
-const LINE_BYTES_MAX: usize = 64 << 20;
+/// The maximum line length. The longest line is the flat list of block nodes, in which the file name of each layer
+/// describes those below it. With 250 volumes it has about 1 MiB, 20 MiB if each has 16 layers, and 80 MiB with 40.
+pub(crate) const LINE_BYTES_MAX: usize = 128 << 20;
 const COMMANDS_WAITING_MAX: usize = 16;
 const EVENTS_WAITING_MAX: usize = 64;
 const RECONNECT_AFTER: Duration = Duration::from_millis(300);

@@ -28,13 +28,7 @@ impl Tools {
     /// whose version was checked.
     #[must_use]
     pub fn resolved(&self) -> Tools {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let found = |program: &Path| {
-            let dirs = std::env::split_paths(&path).filter(|_| program.components().count() == 1);
-            let mut candidates = dirs.map(|dir| dir.join(program));
-            candidates.find(|candidate| candidate.is_file()).unwrap_or_else(|| program.to_path_buf())
-        };
-        Tools { qemu: found(&self.qemu), qemu_img: found(&self.qemu_img) }
+        Tools { qemu: resolve(&self.qemu), qemu_img: resolve(&self.qemu_img) }
     }
 
     /// The emulator's list of machine types, a line each.
@@ -54,6 +48,14 @@ impl Tools {
         parse_version(&text)
             .ok_or_else(|| refused!("{} does not report its version: {}", self.qemu.display(), text.trim()))
     }
+}
+
+/// The full path of a program, if `PATH` has it.
+pub(crate) fn resolve(program: &Path) -> PathBuf {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).filter(|_| program.components().count() == 1);
+    let mut candidates = dirs.map(|dir| dir.join(program));
+    candidates.find(|candidate| candidate.is_file()).unwrap_or_else(|| program.to_path_buf())
 }
 
 /// Runs a tool without input to its end. It is killed if the result is not awaited.

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
 
 use crate::commands::{Command, Cont, QmpCapabilities, QueryStatus};
@@ -64,10 +64,15 @@ fn execute(monitor: &mut BufReader<UnixStream>, id: u64, command: &impl Command)
     }
 }
 
-/// Reads from a socket, and waits for data even if the socket is non-blocking. Returns 0 at its end.
-pub fn read_blocking(socket: impl AsFd, into: &mut [u8]) -> io::Result<usize> {
+/// Reads from a socket, and waits for data even if the socket is non-blocking. Returns 0 at its end, and fails
+/// if it is silent for `timeout`.
+pub fn read_blocking(socket: impl AsFd, into: &mut [u8], timeout: Duration) -> io::Result<usize> {
+    let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
     loop {
-        let ready = poll(&mut [PollFd::new(&socket, PollFlags::IN)], None);
+        let ready = poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&timeout));
+        if ready == Ok(0) {
+            return Err(ErrorKind::TimedOut.into());
+        }
         match ready.and_then(|_| rustix::io::read(&socket, &mut *into)) {
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
             read => return Ok(read?),

@@ -37,7 +37,7 @@ pub fn record_in_log(world: &World, settings: &Arc<Settings>, journal: &Arc<Jour
 /// For a node with real guests: they get CPU flags from format 3 on. The log has the level before the configuration arrives.
 pub fn follow_in_driver(settings: &Arc<Settings>, journal: &Journal, driver: &QemuDriver) {
     let (settings, logged) = (Arc::clone(settings), journal.format());
-    driver.enable_cpu_flags_when(move || settings.format().max(*logged.borrow()) >= Format::new(3));
+    driver.enable_format_3_when(move || settings.format().max(*logged.borrow()) >= Format::new(3));
 }
 
 /// For each node of an agent process: enforces the level that the log has.

@@ -33,7 +33,8 @@ impl Rules for BackupAction {
         let once = Plan::new(&[Apply], &[]);
         match self {
             Self::Capture(..) => Plan { reads_volume: true, ..once },
-            Self::Stream(_) => Plan { resumes: true, ..once },
+            // The agent refuses a backup that makes no progress.
+            Self::Stream(_) => Plan { resumes: true, persists: true, ..once },
             Self::Retain(..) => once,
         }
     }

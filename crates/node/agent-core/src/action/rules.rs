@@ -53,7 +53,7 @@ pub(crate) struct Plan {
     pub(crate) removes: bool,
     /// Whether it is retried until it succeeds, and never refused permanently.
     pub(crate) insists: bool,
-    /// Whether a retry continues where it has failed, so that it is retried for longer.
+    /// Whether a retry continues where it has failed.
     pub(crate) resumes: bool,
     /// Whether only a refusal by the driver ends its retries.
     pub(crate) persists: bool,

@@ -1,11 +1,12 @@
 //! Checks the header of a guest's root, ephemeral or swap disk before `qemu-img` opens it.
 //!
-//! The guest's QEMU can write any header, and `qemu-img` opens the files that a header names as the agent's user.
+//! The guest's QEMU can write any header, and `qemu-img` opens the files that a header names. Its sandbox denies them; this
+//! check gives the reason, selects the one backing file that the sandbox allows, and also works without Landlock.
 //! Damage that names no file is left to `qemu-img`, which can still read a disk that is marked as corrupt.
 
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use qemu::{Result, refused};
 
@@ -19,33 +20,34 @@ const DATA_FILE: usize = 1 << 2;
 /// The type of the header extension with the format of the backing file.
 const BACKING_FORMAT: usize = 0xe279_2aca;
 
-/// Refuses a root disk, current or pre-resize, that refers to any file but the guest's cached image.
-pub(crate) fn check_root(dir: &GuestDir, disk: &Path) -> Result<()> {
+/// Refuses a root disk, current or pre-resize, that refers to any file but the guest's cached image. Returns its backing file.
+pub(crate) fn check_root(dir: &GuestDir, disk: &Path) -> Result<Option<PathBuf>> {
     check(disk, dir.record()?.map(|record| record.image).as_deref())
 }
 
 /// Refuses a disk that refers to any other file.
 pub(crate) fn check_standalone(disk: &Path) -> Result<()> {
-    check(disk, None)
+    check(disk, None).map(drop)
 }
 
 /// `image` is the hash of the image that may be the backing file.
-fn check(disk: &Path, image: Option<&str>) -> Result<()> {
+fn check(disk: &Path, image: Option<&str>) -> Result<Option<PathBuf>> {
     let mut header = Vec::new();
     let read = File::open(disk).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header));
     read.map_err(|error| refused!("cannot read the guest's disk: {error}"))?;
     let damaged = || refused!("the guest's disk is damaged: its header is invalid, or refers to an unexpected file");
     let name = backing_name(&header).ok_or_else(damaged)?;
     if name.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     // Every release writes one of these; the second is that of a converted image.
     let names = image.map(|hash| [format!("../../images/{hash}"), format!("../../images/{hash}-disk")]);
     let base = names.into_iter().flatten().find(|own| own.as_bytes() == name).ok_or_else(damaged)?;
+    let base = disk.with_file_name(base);
     match backing_format(&header) {
-        Some(b"raw") => Ok(()),
+        Some(b"raw") => Ok(Some(base)),
         // The content of a raw image may look like a header that names further files.
-        Some(b"qcow2") => check_standalone(&disk.with_file_name(base)),
+        Some(b"qcow2") => check_standalone(&base).map(|()| Some(base)),
         _ => Err(damaged()),
     }
 }

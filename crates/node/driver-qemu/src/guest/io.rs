@@ -15,14 +15,11 @@ mod tests;
 use std::fs::File;
 use std::os::fd::OwnedFd;
 
+pub(crate) use node_storage::NFS_IO;
 use qemu::DiskIo;
 
 use crate::guest::hardware::HardwareRecord;
 use support::{IoSupport, VHOST_NET};
-
-/// The access to a volume on NFS. The page cache would be stale after a migration, and only a thread pool confines a hung
-/// server to the requests that wait for it.
-pub(crate) const NFS_IO: DiskIo = DiskIo::Threads;
 
 /// The I/O paths of this node.
 #[derive(Default)]

@@ -196,15 +196,15 @@ impl Guests {
         if !disk.exists() {
             return Err(failed!("the guest has no disk on this node"));
         }
-        disk_header::check_root(&dir, &disk)?;
-        let extent = self.storage.img.extent(&disk).await?;
+        let img = self.storage.img.reading(disk_header::check_root(&dir, &disk)?);
+        let extent = img.extent(&disk).await?;
         let _space = self.storage.reserve_export(extent, 1)?;
         match self.find_running(guest).await? {
             Some(running) => {
                 self.storage.img.create_empty(into, extent.virtual_bytes).await?;
                 running.export("disk", into).await?;
             }
-            None => self.storage.img.flatten(&disk, into).await?,
+            None => img.flatten(&disk, into).await?,
         }
         Ok(())
     }

@@ -76,13 +76,13 @@ impl Guests {
     async fn grow_disk(&self, spec: &GuestSpec) -> Result<()> {
         let dir = self.layout.guest(spec.id);
         let bytes = overlay_bytes(&spec.image, spec.disk_gib)?;
-        disk_header::check_root(&dir, &dir.disk())?;
-        if self.storage.img.virtual_bytes(&dir.disk()).await? >= bytes {
+        let img = self.storage.img.reading(disk_header::check_root(&dir, &dir.disk())?);
+        if img.virtual_bytes(&dir.disk()).await? >= bytes {
             return Ok(());
         }
         let fresh = dir.join("earlier.new");
         self.storage.copy_idle_file(&dir.disk(), &fresh).await?;
         commit_file(&fresh, &dir.pre_resize_disk())?;
-        self.storage.img.grow_volume(&dir.disk(), bytes).await
+        img.grow_volume(&dir.disk(), bytes).await
     }
 }

@@ -1,8 +1,9 @@
-//! Finds the QEMU that has a local volume open, for the background merges of its layers.
+//! Finds the QEMU that has a volume open, for the background merges of its layers.
 
 use std::sync::{Arc, Weak};
 
 use driver::VolumeId;
+use node_storage::Holders;
 use qemu::{Drive, Result, Running, failed};
 
 use crate::guest::guests::Guests;
@@ -10,17 +11,20 @@ use crate::guest::hardware::HardwareRecord;
 
 /// Starts the merges. They end when `guests` is dropped.
 pub(crate) fn start_merges(guests: &Arc<Guests>) {
-    let weak = Arc::downgrade(guests);
-    guests.storage.start_merges(Box::new(move |volume| Box::pin(holder(weak.clone(), volume))));
+    let holders = |is_in_pool: bool| -> Holders {
+        let weak = Arc::downgrade(guests);
+        Box::new(move |volume| Box::pin(holder(weak.clone(), volume, is_in_pool)))
+    };
+    guests.storage.start_merges(holders(false), holders(true));
 }
 
-async fn holder(guests: Weak<Guests>, volume: VolumeId) -> Result<Option<Arc<Running>>> {
+async fn holder(guests: Weak<Guests>, volume: VolumeId, is_in_pool: bool) -> Result<Option<Arc<Running>>> {
     let guests = guests.upgrade().ok_or_else(|| failed!("the driver was closed"))?;
-    if let Some(exporter) = guests.storage.exports.exporter(volume).await? {
+    if !is_in_pool && let Some(exporter) = guests.storage.exports.exporter(volume).await? {
         return Ok(Some(exporter));
     }
-    // Its guest uses other data, and the local files are left over from a migration.
-    if guests.storage.layout.recorded_epoch(volume)?.is_some() {
+    // Its guest uses other data, and these files are left over from a migration.
+    if guests.storage.layout.recorded_epoch(volume)?.is_some() != is_in_pool {
         return Ok(None);
     }
     for (guest, running) in guests.all_tracked() {

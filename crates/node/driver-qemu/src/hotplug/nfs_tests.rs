@@ -8,7 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use driver::pool::PoolReport;
 use driver::{CaptureId, DriverError, GuestId, GuestSpec, ImageRef, ImageSource, ObservedState, Run, Volume, VolumeId};
-use qemu::Cgroups;
+use qemu::commands::HumanMonitorCommand;
+use qemu::{Cgroups, Drive};
+use serde_json::{Value, json};
 use world::World;
 
 use super::relocation::AttachedVolume;
@@ -65,8 +67,21 @@ fn new_volume(world: &World) -> Volume {
     Volume { pool: Some(POOL.into()), fresh: true, ..tests_support::volume(VolumeId::random(world)) }
 }
 
+fn dir(volume: &Volume) -> String {
+    format!("{SHARE}/volumes/{}", volume.id)
+}
+
+/// The files of a volume, from the bottom up.
+fn layers(volume: &Volume) -> Vec<String> {
+    let record: Value = serde_json::from_slice(&std::fs::read(format!("{}/chain.json", dir(volume))).unwrap()).unwrap();
+    let names = record["lower"].as_array().unwrap().iter().chain([&record["top"]]);
+    names.map(|name| format!("{}/layers/{}", dir(volume), name.as_str().unwrap())).collect()
+}
+
+/// The quoted name by which `qemu-io` opens a volume.
 fn disk(volume: &Volume) -> String {
-    format!("{SHARE}/volumes/{}/disk.qcow2", volume.id)
+    let node = |backing: Value, path: String| json!({"driver": "qcow2", "backing": backing, "file": {"driver": "file", "filename": path, "locking": "off"}});
+    format!("'json:{}'", layers(volume).into_iter().fold(Value::Null, node))
 }
 
 fn booting_from(world: &World, volume: &Volume, attachment_epoch: u64) -> GuestSpec {
@@ -108,6 +123,51 @@ async fn volume_has_one_writer_among_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn guest_continues_on_merged_layers() {
+    if rerun_in_namespaces("hotplug::nfs_tests::guest_continues_on_merged_layers", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let (one, two, volume) = (node(&world, "one").await, node(&world, "two").await, new_volume(&world));
+    let (spec, backend) = (booting_from(&world, &volume, 5), one.storage.backend(&volume));
+    super::holders::start_merges(&one);
+    one.prepare(&spec, &NoImages).await.unwrap();
+    one.run(&spec, Run(1)).await.unwrap();
+    let running = one.writer(Some(spec.id)).await.unwrap().unwrap();
+    let write = async |command: &str| {
+        let (head, _) = running.stored(Drive(volume.id)).await.unwrap();
+        running.execute(HumanMonitorCommand { command_line: format!("qemu-io {head} \"{command}\"") }).await.unwrap();
+    };
+
+    let destination = two.storage.backend(&volume).open(volume.id, None).unwrap();
+    let [first, second] = [(); 2].map(|()| CaptureId::random(&world));
+    fails_with(backend.capture(one.writer(Some(spec.id)), volume.id, first).await, "is migrating");
+    drop(destination);
+    for (command, capture) in [("write -P 1 0 1M", first), ("write -P 2 64k 1M", second)] {
+        write(command).await;
+        backend.capture(one.writer(Some(spec.id)), volume.id, capture).await.unwrap();
+    }
+    backend.retain_captures(volume.id, &[second]).await.unwrap();
+    // The merged links are removed only after QEMU has reopened its layers.
+    let merged = async {
+        while layers(&volume).len() > 2 || std::fs::read_dir(format!("{}/layers", dir(&volume))).unwrap().count() > 2 {
+            world.sleep(Duration::from_millis(50)).await;
+        }
+    };
+    world.timeout(Duration::from_secs(200), merged).await.unwrap();
+
+    // A partial write copies the rest of its cluster from the lower layer.
+    write("write -P 3 0 4k").await;
+    write("flush").await;
+    one.stop(spec.id, None).await.unwrap();
+    one.run(&spec, Run(2)).await.unwrap();
+    one.stop(spec.id, None).await.unwrap();
+    let reads = "-c 'read -q -P 3 0 4k' -c 'read -q -P 1 4k 60k' -c 'read -q -P 2 64k 1M'";
+    shell(&format!("qemu-io {reads} {}", disk(&volume)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attached_volume_migrates_with_all_layers() {
     if rerun_in_namespaces("hotplug::nfs_tests::attached_volume_migrates_with_all_layers", "--mount", PREPARE) {
         return;
@@ -137,11 +197,17 @@ async fn attached_volume_migrates_with_all_layers() {
     migrate(&local, &shared).await;
     assert!(!node.storage.layout.has_volume(local.id) && node.storage.recorded(local.id).unwrap().is_on_nfs());
     migrate(&shared, &local).await;
-    assert!(!Path::new(&disk(&shared)).exists());
+    assert!(!Path::new(&dir(&shared)).exists());
     assert_eq!(node.find().await.unwrap()[0].observed, ObservedState::Running(Run(1)));
     node.stop(spec.id, None).await.unwrap();
     migrate(&local, &shared).await;
     shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' {}", disk(&shared)));
+
+    // The record of an earlier attachment does not block the undo of a migration.
+    attached(&shared).relocate(&local, &NoImages).await.unwrap();
+    let later = Volume { attachment_epoch: 9, ..shared.clone() };
+    AttachedVolume::new(&node, spec.id, &later).remove_copy(&local.location()).await.unwrap();
+    assert!(!node.storage.layout.has_volume(local.id));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,10 +222,10 @@ async fn outdated_copy_is_removed_unless_it_is_the_only_one() {
     let local = Volume { pool: None, ..shared.clone() };
     node.storage.backend(&shared).ensure(&shared, &NoImages).await.unwrap();
     node_storage::remove_outdated_copy(&node.storage, &local.location(), &shared).await.unwrap();
-    assert!(Path::new(&disk(&shared)).exists());
+    assert!(Path::new(&dir(&shared)).exists());
     node.storage.backend(&local).ensure(&local, &NoImages).await.unwrap();
     node_storage::remove_outdated_copy(&node.storage, &local.location(), &shared).await.unwrap();
-    assert!(!Path::new(&disk(&shared)).exists() && node.storage.layout.has_volume(local.id));
+    assert!(!Path::new(&dir(&shared)).exists() && node.storage.layout.has_volume(local.id));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -194,6 +260,36 @@ async fn captures_and_reverts_retain_the_content() {
     assert!(backend.acquire(&Volume { attachment_epoch: 6, ..reverted }).await.unwrap());
     backend.remove(volume.id).await.unwrap();
     assert_eq!(node.storage.pools.nfs_volumes(POOL).await.unwrap(), [snapshot.id]);
+}
+
+/// A raw image of 1 MiB with the byte 9.
+struct Image;
+
+#[async_trait]
+impl ImageSource for Image {
+    async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
+        std::fs::write(into, vec![9; 1 << 20]).map_err(|error| DriverError::Failed(error.to_string()))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_share_the_pools_copy_of_an_image() {
+    if rerun_in_namespaces("hotplug::nfs_tests::nodes_share_the_pools_copy_of_an_image", "--mount", PREPARE) {
+        return;
+    }
+    mount_share("filer 1-a");
+    let world = world();
+    let (one, two) = (node(&world, "one").await, node(&world, "two").await);
+    let sha256 = hex::encode(ring::digest::digest(&ring::digest::SHA256, &vec![9; 1 << 20]));
+    let (format, bytes) = (driver::ImageFormat::Raw, 1 << 20);
+    let image = ImageRef { sha256, format, size_bytes: bytes, virtual_size_bytes: bytes, packed: false };
+    let [first, second] = [(); 2].map(|()| Volume { image: Some(image.clone()), ..new_volume(&world) });
+    one.storage.backend(&first).ensure(&first, &Image).await.unwrap();
+    two.storage.backend(&second).ensure(&second, &NoImages).await.unwrap();
+    shell(&format!("test {} -ef {}", layers(&first)[0], layers(&second)[0]));
+
+    one.storage.backend(&first).remove(first.id).await.unwrap();
+    shell(&format!("rm {SHARE}/images/*; qemu-io -c 'read -q -P 9 0 1M' -c 'read -q -P 0 1M 1M' {}", disk(&second)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

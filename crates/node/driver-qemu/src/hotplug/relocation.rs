@@ -99,7 +99,9 @@ impl<'a> AttachedVolume<'a> {
 
     /// Ends an unfinished migration, and deletes the copy in `unused`.
     pub(crate) async fn remove_copy(&self, unused: &VolumeLocation) -> Result<()> {
+        // A migration from an export leaves its record, which says nothing about a later attachment.
         let record = Record::read(&self.dir, self.volume.id)?;
+        let record = record.filter(|record| record.attachment_epoch >= self.volume.attachment_epoch);
         if record.as_ref().is_some_and(|it| it.pool == unused.pool && it.stage != Stage::Copying) {
             return Err(failed!("the guest has switched to this copy of the volume {}", unused.volume));
         }

@@ -73,11 +73,7 @@ impl Guests {
 
     /// Ensures that a volume exists, and that only the guest about to attach it can write to it.
     async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
-        let backend = self.storage.backend(volume);
-        backend.reclaim(volume).await?;
-        backend.ensure(volume, images).await?;
-        backend.check(volume).await?;
-        match self.storage.at(&volume.location()).acquire(volume).await? {
+        match self.storage.backend(volume).prepare_attach(volume, images).await? {
             true => Ok(()),
             false => Err(refused!("the volume {} has since been attached to another server", volume.id)),
         }

@@ -48,17 +48,18 @@ pub(super) async fn send_lower_layers(
     guests.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
     for (volume, chain) in chains {
         let chain = chain.checked().await?;
-        copy(guests, (spec, to), &chain.source(), &["-f", "qcow2", "--target-is-zero"], &volume.to_string()).await?;
+        copy(guests, (spec, to), (&chain.source(), None), &["-f", "qcow2", "--target-is-zero"], &volume.to_string())
+            .await?;
         guests.outgoing.update(spec.id, |progress| progress.disk_sent += chain.used_bytes())?;
     }
     Ok(())
 }
 
-/// Copies a disk to one of the destination's NBD exports, unless the migration is aborted meanwhile.
+/// Copies a disk, which may have a backing file, to one of the destination's NBD exports, unless the migration is aborted meanwhile.
 pub(super) async fn copy(
     guests: &Guests,
     (spec, to): (&GuestSpec, &OutgoingMigration),
-    file: &Path,
+    (file, backing): (&Path, Option<&Path>),
     options: &[&str],
     export: &str,
 ) -> Result<()> {
@@ -73,7 +74,8 @@ pub(super) async fn copy(
         "driver=nbd,server.type=inet,server.host={host},server.port={port},server.keep-alive=on,export={export},tls-creds={CREDENTIALS}"
     );
     let paths = [file, Path::new(&target)];
-    let mut copy = std::pin::pin!(guests.storage.img.image_tool("cannot send the guest's disks", &words, &paths));
+    let img = guests.storage.img.reading(backing.map(Path::to_owned));
+    let mut copy = std::pin::pin!(img.image_tool("cannot send the guest's disks", &words, &paths));
     loop {
         match guests.world.timeout(POLL_INTERVAL, copy.as_mut()).await {
             Ok(copied) => return copied.map(drop),

@@ -167,9 +167,10 @@ impl Guests {
             if to.sends_pre_resize_disk && dir.pre_resize_disk().exists() { dir.pre_resize_disk() } else { dir.disk() };
         files.extend(spec.has_disk().then(|| (DISK.to_owned(), disk, "qcow2")));
         files.extend(local_disks::files_to_send(&dir, spec, to).into_iter().map(|(name, file)| (name, file, "qcow2")));
+        let mut base = None;
         for (name, file, _) in &files {
             match name.as_str() {
-                DISK => disk_header::check_root(&dir, file)?,
+                DISK => base = disk_header::check_root(&dir, file)?,
                 _ => disk_header::check_standalone(file)?,
             }
         }
@@ -190,11 +191,11 @@ impl Guests {
                 NVRAM => {}
                 _ => words.push("--target-is-zero"),
             }
-            files::copy(self, (spec, to), file, &words, name).await?;
+            files::copy(self, (spec, to), (file, base.as_deref()), &words, name).await?;
             self.outgoing.update(spec.id, |progress| progress.disk_sent += size(file))?;
         }
         for (name, chain) in &volumes {
-            files::copy(self, (spec, to), &chain.source(), &["-f", "qcow2", "--target-is-zero"], name).await?;
+            files::copy(self, (spec, to), (&chain.source(), None), &["-f", "qcow2", "--target-is-zero"], name).await?;
             self.outgoing.update(spec.id, |progress| progress.disk_sent += chain.used_bytes())?;
         }
         Ok(())

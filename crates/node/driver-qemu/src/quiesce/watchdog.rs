@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use qemu::commands::GuestFsfreezeThaw;
 use qemu::{qmp, unmanaged};
@@ -18,6 +18,8 @@ use crate::agent_channel::ANSWER_BYTES_MAX;
 
 /// Longer than a freeze, and than a quiesce, of a working agent.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long it waits for the response to its thaw. The next agent repeats a thaw that is not recorded.
+const THAW_TIMEOUT: Duration = Duration::from_secs(600);
 /// The id of its thaw. Those of the agent's requests are smaller.
 const THAW_ID: u64 = 4_294_967_295;
 
@@ -77,19 +79,34 @@ pub(super) fn watch(dir: &Path, id: StoredId, mut agent: UnixStream, channel: Ow
     let is_paused = || Record::read(dir).paused_by == Some(id);
     let resumed = if is_paused() { unmanaged::resume(dir, Record::read(dir).pid, is_paused) } else { Ok(()) };
     if thaw.is_ok() {
-        wait_for_thaw(&channel)?;
+        wait_for_thaw(&channel, THAW_TIMEOUT)?;
     }
     resumed
 }
 
 /// Keeps the channel open until the guest agent has answered: otherwise it could block on an earlier response.
-fn wait_for_thaw(channel: &OwnedFd) -> io::Result<()> {
+#[expect(clippy::disallowed_methods, reason = "the watchdog is a process of its own, without a `World`")]
+fn wait_for_thaw(channel: &OwnedFd, timeout: Duration) -> io::Result<()> {
+    let started = Instant::now();
     let (id, mut received, mut chunk) = (THAW_ID.to_string(), Vec::new(), [0; 1024]);
     while (received.len() as u64) < ANSWER_BYTES_MAX && !received.windows(id.len()).any(|it| it == id.as_bytes()) {
-        match unmanaged::read_blocking(channel, &mut chunk)? {
+        match unmanaged::read_blocking(channel, &mut chunk, timeout.saturating_sub(started.elapsed()))? {
             0 => break,
             bytes => received.extend_from_slice(&chunk[..bytes]),
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unanswered_thaw_times_out() {
+        let (channel, mut guest_agent) = UnixStream::pair().unwrap();
+        guest_agent.write_all(b"{\"return\": 1, \"id\": 7}\n").unwrap();
+        let error = wait_for_thaw(&channel.into(), Duration::from_millis(10)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
 }

@@ -12,13 +12,17 @@ use crate::layers::Chain;
 use crate::qemu_img::commit_file;
 use crate::storage::NodeStorage;
 
+/// The file name of the layer of `image`. Two images may have the same bytes, and different formats.
+pub(super) fn name(storage: &NodeStorage, image: &ImageRef) -> Result<String> {
+    crate::images::check_hash(image)?;
+    let base = storage.layout.base(image);
+    Ok(format!("{}-{}-layer", base.file_name().unwrap_or_default().display(), format_name(image.format)))
+}
+
 /// The layer of `image`, created if the cache lacks it.
 pub(super) async fn ensure(storage: &NodeStorage, image: &ImageRef, images: &dyn ImageSource) -> Result<Chain> {
-    crate::images::check_hash(image)?;
-    // Two images may have the same bytes, and different formats.
-    let base = storage.layout.base(image);
-    let name = format!("{}-{}-layer", base.file_name().unwrap_or_default().display(), format_name(image.format));
-    let (path, _lock) = (base.with_file_name(&name), storage.images.lock(&name).await);
+    let name = name(storage, image)?;
+    let (path, _lock) = (storage.layout.images().join(&name), storage.images.lock(&name).await);
     if !is_unchanged(&path) {
         let part = path.with_extension("part");
         let created = async {

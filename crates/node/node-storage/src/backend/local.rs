@@ -116,7 +116,7 @@ impl Backend for Local<'_> {
             && let Some(chain) = self.stable_content(holder.as_deref(), volume).await?
         {
             let _space = self.storage.reserve_export(extent, 1)?;
-            return self.convert(&chain, options, into).await;
+            return self.storage.convert_chain(&chain, options, into).await;
         }
         let _space = self.storage.reserve_export(extent, 1 + u64::from(conversion(format).is_some()))?;
         self.storage
@@ -147,7 +147,7 @@ impl Backend for Local<'_> {
 }
 
 /// The result of an attempt to use layers; `None` if it was refused, so that a full copy is needed.
-fn unless_refused<T>(volume: VolumeId, attempt: Result<T>) -> Result<Option<T>> {
+pub(super) fn unless_refused<T>(volume: VolumeId, attempt: Result<T>) -> Result<Option<T>> {
     match attempt {
         Err(DriverError::Refused(reason)) => {
             tracing::warn!(%volume, reason, "a volume's layers cannot be shared: it is copied in full");
@@ -208,18 +208,13 @@ impl Local<'_> {
         if let Some(chain) = self.stable_content(holder, volume).await? {
             return match chain.single_file() {
                 Some(file) => self.storage.copy_idle_file(file, into).await,
-                None => self.convert(&chain, &["-O", "qcow2"], into).await,
+                None => self.storage.convert_chain(&chain, &["-O", "qcow2"], into).await,
             };
         }
         let holder = holder.ok_or_else(|| lost(volume))?;
         let (node, bytes) = holder.stored(Drive(volume)).await?;
         self.storage.img.create_empty(into, bytes).await?;
         holder.export(&node, into).await
-    }
-
-    async fn convert(&self, chain: &Chain, options: &[&str], into: &Path) -> Result<()> {
-        let words = [&["convert", "-q", "-f", "qcow2"], options].concat();
-        self.storage.img.image_tool("cannot copy the volume", &words, &[&chain.source(), into]).await.map(drop)
     }
 
     /// The file in which the data of a volume is created.

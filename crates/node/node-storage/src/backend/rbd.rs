@@ -22,13 +22,15 @@ use std::sync::OnceLock;
 
 use async_trait::async_trait;
 use driver::{CaptureId, DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
-use futures_util::future::try_join;
+use futures_util::future::{join, try_join};
 use qemu::commands::BlockResize;
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
 
 use crate::backend::{Backend, Writer};
 use crate::capture::OpenCapture;
 use crate::ceph::Ceph;
+use crate::ceph::clones::CloneBase;
+use crate::ceph::fencing::Ownership;
 use crate::ceph::image::{ImageInfo, image_of, replaced, unfinished};
 use crate::content::conversion;
 use crate::qemu_img::bytes_of;
@@ -50,25 +52,7 @@ pub(super) struct Rbd<'a> {
 #[async_trait]
 impl Backend for Rbd<'_> {
     async fn ensure(&self, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
-        let (ceph, image) = self.image(volume.id)?;
-        let is_blank = volume.copy_of.is_none()
-            && volume.image.is_none()
-            && volume.encryption.is_none_or(|encryption| !encryption.encrypts_source);
-        let bytes = if volume.fresh && is_blank && ceph.create(&image, volume.gib).await? {
-            bytes_of(volume.gib)?
-        } else if let Some(info) = ceph.info(&image).await? {
-            info.bytes
-        } else if volume.fresh && !is_blank {
-            self.schedule_cleanup()?;
-            match volume.copy_of {
-                Some(snapshot) => copy::from_snapshot(self, snapshot, volume).await?,
-                None => fill::from_image(self, volume, images).await?,
-            }
-            bytes_of(volume.gib)?
-        } else {
-            return Err(self.missing(volume.id));
-        };
-        self.ensured.get_or_init(|| (volume.id, bytes));
+        self.ensure_image(volume, images).await?;
         self.storage.layout.write_remote_volume(volume)
     }
 
@@ -127,6 +111,10 @@ impl Backend for Rbd<'_> {
         capture::open(self, volume, id, since).await
     }
 
+    async fn confirm_capture(&self, volume: VolumeId, id: CaptureId) -> Result<()> {
+        capture::confirm(self, volume, id).await
+    }
+
     async fn retain_captures(&self, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {
         capture::retain(self, volume, keep).await
     }
@@ -137,7 +125,7 @@ impl Backend for Rbd<'_> {
         let _space = self.storage.reserve("the volume", bytes)?;
         self.export_snapshot(writer, volume, ImageFormat::Qcow2, into).await?;
         let (ceph, image) = self.image(volume)?;
-        self.storage.img.compare(into, &ceph.address(&image)).await
+        ceph.authorize(&self.storage.img).await?.compare(into, &ceph.address(&image)).await
     }
 
     async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
@@ -152,6 +140,23 @@ impl Backend for Rbd<'_> {
     async fn acquire(&self, volume: &Volume) -> Result<bool> {
         let (ceph, image) = self.image(volume.id)?;
         ceph.acquire(&image, volume.attachment_epoch).await
+    }
+
+    /// Each query starts a process, so they overlap. The image is extended last: that would wait for an unfenced writer.
+    async fn prepare_attach(&self, volume: &Volume, images: &dyn ImageSource) -> Result<bool> {
+        let (ceph, image) = self.image(volume.id)?;
+        let ownership = if !volume.fresh {
+            let (exists, ownership) = join(self.ensure_image(volume, images), ceph.ownership(&image)).await;
+            exists.and(ownership)?
+        } else if self.ensure_image(volume, images).await? {
+            Ownership::default()
+        } else {
+            ceph.ownership(&image).await?
+        };
+        if !ceph.acquire_from(&image, volume.attachment_epoch, ownership).await? {
+            return Ok(false);
+        }
+        self.check(volume).await.map(|()| true)
     }
 
     async fn register(&self, guest_dir: &Path, volume: VolumeId) -> Result<()> {
@@ -206,6 +211,31 @@ impl<'a> Rbd<'a> {
         refused!("the volume {volume} is not in the pool {}", self.pool)
     }
 
+    /// Creates the image of a fresh volume, and refuses a missing one. Returns whether it has created an empty image.
+    async fn ensure_image(&self, volume: &Volume, images: &dyn ImageSource) -> Result<bool> {
+        let (ceph, image) = self.image(volume.id)?;
+        let is_blank = volume.copy_of.is_none()
+            && volume.image.is_none()
+            && volume.encryption.is_none_or(|encryption| !encryption.encrypts_source);
+        let is_new_and_empty = volume.fresh && is_blank && ceph.create(&image, volume.gib).await?;
+        let bytes = if is_new_and_empty {
+            bytes_of(volume.gib)?
+        } else if let Some(info) = ceph.info(&image).await? {
+            info.bytes
+        } else if volume.fresh && !is_blank {
+            self.schedule_cleanup()?;
+            match volume.copy_of {
+                Some(snapshot) => Box::pin(copy::from_snapshot(self, snapshot, volume)).await?,
+                None => Box::pin(fill::from_image(self, volume, images)).await?,
+            }
+            bytes_of(volume.gib)?
+        } else {
+            return Err(self.missing(volume.id));
+        };
+        self.ensured.get_or_init(|| (volume.id, bytes));
+        Ok(is_new_and_empty)
+    }
+
     /// Describes the image of a volume, which must exist.
     async fn info(&self, volume: VolumeId) -> Result<ImageInfo> {
         let (ceph, image) = self.image(volume)?;
@@ -224,8 +254,8 @@ impl<'a> Rbd<'a> {
         Ok(())
     }
 
-    /// Creates an RBD snapshot with all writes that QEMU has acknowledged. Returns the clone depth of the volume.
-    async fn snapshot(&self, writer: Writer<'_>, volume: VolumeId, info: &ImageInfo, name: &str) -> Result<usize> {
+    /// Creates an RBD snapshot with all writes that QEMU has acknowledged.
+    async fn snapshot(&self, writer: Writer<'_>, volume: VolumeId, info: &ImageInfo, name: &str) -> Result<CloneBase> {
         // Otherwise the holder of the lock takes the snapshot, and flushes its cache first.
         if !info.has_feature("exclusive-lock")
             && let Some(running) = writer.await?
@@ -251,11 +281,12 @@ impl<'a> Rbd<'a> {
         into: &Path,
     ) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
+        let img = ceph.authorize(&self.storage.img).await?;
         let name = format!("export-{:08x}", u32::from_le_bytes(self.storage.world.random()));
         self.snapshot(writer, volume, &self.info(volume).await?, &name).await?;
         let words = [&["convert", "-q", "-f", "raw"], conversion(format).unwrap_or(&["-O", "qcow2"])].concat();
         let source = ceph.address(&format!("{image}@{name}"));
-        let written = self.storage.img.image_tool("cannot export the volume", &words, &[&source, into]).await;
+        let written = img.image_tool("cannot export the volume", &words, &[&source, into]).await;
         ceph.remove_snapshot(&image, &name).await?;
         written.map(drop)
     }

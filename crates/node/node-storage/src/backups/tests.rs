@@ -28,6 +28,7 @@ struct Packs {
     manifest: Mutex<Option<PackHash>>,
     /// Notified by an upload, which then hangs.
     hang: Option<Notify>,
+    is_cancelled: bool,
 }
 
 #[async_trait]
@@ -48,7 +49,7 @@ impl PackStore for Packs {
     }
 
     async fn list(&self, _: ImageId) -> Result<StoredPacks> {
-        Ok(StoredPacks::Partial(Vec::new()))
+        if self.is_cancelled { Err(refused!("not the writer")) } else { Ok(StoredPacks::Partial(Vec::new())) }
     }
 
     async fn read(&self, pack: PackHash, range: Range<u64>, _: bool) -> Result<Bytes> {
@@ -121,7 +122,7 @@ async fn sparse_volume_is_restored_from_its_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_a_volume_stops_its_hanging_backup() {
+async fn hanging_and_queued_backups_can_be_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let ((storage, job), packs) = (captured(dir.path()).await, Packs { hang: Some(Notify::new()), ..Packs::default() });
     let stop = async {
@@ -131,4 +132,8 @@ async fn deleting_a_volume_stops_its_hanging_backup() {
     let (result, ()) = tokio::join!(storage.back_up(&job, &packs), stop);
     assert_eq!(result, Err(refused!("the volume was deleted or migrated during the backup")));
     assert!(packs.manifest.lock().is_none());
+
+    let _others = storage.backups.slots.try_acquire_many(super::CONCURRENT_MAX as u32).unwrap();
+    let cancelled = Packs { is_cancelled: true, ..Packs::default() };
+    assert_eq!(storage.back_up(&job, &cancelled).await, Err(refused!("not the writer")));
 }

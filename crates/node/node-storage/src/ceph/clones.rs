@@ -30,16 +30,27 @@ pub(crate) struct Snapshot {
     pub(crate) bytes: u64,
 }
 
+/// The properties of a snapshot that its clones need.
+#[derive(Clone, Copy)]
+pub(crate) struct CloneBase {
+    /// The depth of its image.
+    pub(crate) depth: usize,
+    /// A lower bound of its size: 0 if it already existed, since its image may have grown.
+    pub(crate) bytes_min: u64,
+}
+
 impl Ceph {
-    /// Creates a snapshot of the image that `info` describes, unless it exists. Returns the depth of the image.
-    pub(crate) async fn create_snapshot(&self, image: &str, info: &ImageInfo, name: &str) -> Result<usize> {
+    /// Creates a snapshot of the image that `info` describes, unless it exists.
+    pub(crate) async fn create_snapshot(&self, image: &str, info: &ImageInfo, name: &str) -> Result<CloneBase> {
         let depth = self.limit_depth(image, info).await?;
-        self.create_root_snapshot(image, name).await.map(|()| depth)
+        let is_new = self.create_root_snapshot(image, name).await?;
+        Ok(CloneBase { depth, bytes_min: if is_new { info.bytes } else { 0 } })
     }
 
-    /// The same for an image that is not a clone.
-    pub(crate) async fn create_root_snapshot(&self, image: &str, name: &str) -> Result<()> {
-        self.ensure(CANNOT_COPY, EXISTS, &["snap", "create", "--no-progress", &format!("{image}@{name}")]).await
+    /// The same for an image that is not a clone. Returns false if the snapshot exists.
+    pub(crate) async fn create_root_snapshot(&self, image: &str, name: &str) -> Result<bool> {
+        let snapshot = format!("{image}@{name}");
+        Ok(self.unless(CANNOT_COPY, EXISTS, &["snap", "create", "--no-progress", &snapshot]).await?.is_some())
     }
 
     pub(crate) async fn remove_snapshot(&self, image: &str, name: &str) -> Result<()> {

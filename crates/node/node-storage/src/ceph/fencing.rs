@@ -4,11 +4,11 @@
 //! blocklists every other client of the image, and opens the image last. An existing attachment opens the image first
 //! and checks the epoch afterwards. So of two concurrent attachments, at least one sees the other.
 //!
-//! `rbd image-meta` watches the image while it runs. So it never runs while the watchers are listed.
+//! `rbd image-meta` watches the image while it runs. So a list of watchers that overlaps it counts only if it is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{try_join, try_join_all, try_join3};
 use qemu::{Result, refused};
 use serde::Deserialize;
 
@@ -29,10 +29,18 @@ struct AttachmentEpoch {
 }
 
 /// The entries of an image's metadata that concern fencing.
+#[derive(Default)]
 struct Metadata {
     epoch: AttachmentEpoch,
     /// The addresses of registered clients, separated by spaces, by metadata key.
     registered: BTreeMap<String, String>,
+}
+
+/// The epoch and the known writers of an image before an attachment. The default describes a new, empty image.
+#[derive(Default)]
+pub(crate) struct Ownership {
+    metadata: Metadata,
+    lock_holders: BTreeSet<String>,
 }
 
 /// A watcher or lock holder of an image.
@@ -76,7 +84,17 @@ impl Ceph {
     /// Acquires the image for this attachment epoch, whose guest has not opened it yet, and fences all other writers.
     /// Returns false if a later attachment owns it.
     pub(crate) async fn acquire(&self, image: &str, number: u64) -> Result<bool> {
-        let (before, mut fenced) = try_join(self.metadata(image, image), self.lock_holders(image)).await?;
+        self.acquire_from(image, number, self.ownership(image).await?).await
+    }
+
+    pub(crate) async fn ownership(&self, image: &str) -> Result<Ownership> {
+        let (metadata, lock_holders) = try_join(self.metadata(image, image), self.lock_holders(image)).await?;
+        Ok(Ownership { metadata, lock_holders })
+    }
+
+    /// Like [`Ceph::acquire`], for a caller that has just read the image's ownership, or has just created the image.
+    pub(crate) async fn acquire_from(&self, image: &str, number: u64, ownership: Ownership) -> Result<bool> {
+        let Ownership { metadata: before, lock_holders: mut fenced } = ownership;
         if before.epoch.number > number || (before.epoch.number == number && before.epoch.is_fenced) {
             return Ok(before.epoch.number == number);
         }
@@ -85,11 +103,14 @@ impl Ceph {
         self.blocklist(image, &fenced).await?;
         self.store_epoch(image, &format!("{number}{FENCING}")).await?;
         // Then every client that may have opened the image before it could see the new epoch.
-        let (after, mut clients) = try_join(self.metadata(image, image), self.lock_holders(image)).await?;
+        let (watchers, mut clients, after) =
+            try_join3(self.watchers(image), self.lock_holders(image), self.metadata(image, image)).await?;
         if after.epoch.number > number {
             return Ok(false);
         }
-        clients.extend(self.watchers(image).await?);
+        if !watchers.is_empty() {
+            clients.extend(self.watchers(image).await?);
+        }
         clients.extend(after.addresses());
         // The write has broken a dead holder's lock, and thereby shortened its blocklist entry to Ceph's default. With
         // another `rbd_blocklist_expire_seconds`, Ceph 16 fails to break the lock.
@@ -99,6 +120,11 @@ impl Ceph {
         }
         self.store_epoch(image, &number.to_string()).await?;
         Ok(true)
+    }
+
+    /// Acquires a clone that does not have its final name yet. No guest can have opened it, so it has no client to fence.
+    pub(crate) async fn acquire_unfinished(&self, fresh: &str, number: u64) -> Result<()> {
+        if number == 0 { Ok(()) } else { self.store_epoch(fresh, &number.to_string()).await }
     }
 
     /// Prepares the unused image `fresh` to replace `image`, whose clients are fenced below this epoch.

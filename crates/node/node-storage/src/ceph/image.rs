@@ -6,9 +6,9 @@ use driver::VolumeId;
 use qemu::{RbdImage, Result};
 use serde::Deserialize;
 
-use super::{Ceph, EXISTS, NOT_FOUND, USER, read};
+use super::{Ceph, EXISTS, INVALID, NOT_FOUND, USER, read};
 use crate::capture::ToolDisk;
-use crate::qemu_img::bytes_of;
+use crate::qemu_img::{QemuImg, bytes_of};
 
 /// The prefix of a volume's image name, followed by its id.
 pub(super) const VOLUME: &str = "volume-";
@@ -97,6 +97,19 @@ impl Ceph {
         Ok(true)
     }
 
+    /// The same, without a query, for an unused image that is expected to be smaller.
+    pub(crate) async fn grow_smaller(&self, image: &str, gib: u64) -> Result<()> {
+        let size = format!("{gib}G");
+        // The tool refuses a size that is not larger.
+        match self
+            .unless("cannot extend the volume", INVALID, &["resize", "--no-progress", "--size", &size, image])
+            .await?
+        {
+            Some(_) => Ok(()),
+            None => self.grow(image, gib).await.map(drop),
+        }
+    }
+
     /// Renames a completed image to its final name.
     pub(crate) async fn finish(&self, image: &str) -> Result<()> {
         self.ensure("cannot create the volume", EXISTS, &["rename", &unfinished(image), image]).await
@@ -125,6 +138,12 @@ impl Ceph {
     /// The image of a volume, as QEMU opens it.
     pub(crate) fn rbd_image(&self, pool: &str, volume: VolumeId) -> RbdImage {
         RbdImage { conf: self.conf.clone(), user: USER, pool: pool.to_owned(), image: format!("{VOLUME}{volume}") }
+    }
+
+    /// `img` with the configuration and the key that it needs to open an [`address`](Ceph::address).
+    pub(crate) async fn authorize(&self, img: &QemuImg) -> Result<QemuImg> {
+        let key = self.key().await?;
+        Ok(QemuImg { ceph_key: Some(key), ..img.reading([PathBuf::from(&self.conf)]) })
     }
 
     /// The address of an image for QEMU's tools.

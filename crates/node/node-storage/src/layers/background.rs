@@ -66,31 +66,32 @@ impl Layers {
     }
 
     async fn tidy_continuously(&self, holders: &Holders) {
-        let mut changed = self.pins.changed.subscribe();
+        let (mut changed, mut pending, mut has_changed) = (self.pins.changed.subscribe(), Vec::new(), true);
         loop {
-            let mut is_pending = false;
-            for volume in ids_in::<VolumeId>(&self.dir).unwrap_or_default() {
-                if self.dir(volume).layers().exists() {
-                    let tidied = self.tidy(volume, holders).await;
-                    is_pending |= tidied.unwrap_or_else(|error| {
-                        tracing::debug!(%volume, %error, "the layers of a volume are maintained later");
-                        true
-                    });
-                    tokio::task::yield_now().await;
-                }
+            // A change of one volume may free the layers of any other.
+            let volumes = if has_changed { ids_in::<VolumeId>(&self.dir).unwrap_or_default() } else { pending };
+            pending = Vec::new();
+            for volume in volumes.into_iter().filter(|volume| self.dir(*volume).layers().exists()) {
+                let is_pending = self.tidy(volume, holders).await.unwrap_or_else(|error| {
+                    tracing::debug!(%volume, %error, "the layers of a volume are maintained later");
+                    true
+                });
+                pending.extend(is_pending.then_some(volume));
+                tokio::task::yield_now().await;
             }
-            self.wait(&mut changed, is_pending).await;
+            has_changed = self.wait(&mut changed, !pending.is_empty()).await;
         }
     }
 
-    async fn wait(&self, changed: &mut tokio::sync::watch::Receiver<()>, is_pending: bool) {
-        if is_pending {
-            let _either_is_a_reason = self.world.timeout(REVISIT_AFTER, changed.changed()).await;
+    /// Waits for a change, or for the time to revisit what is pending. Returns whether there was a change.
+    async fn wait(&self, changed: &mut tokio::sync::watch::Receiver<()>, is_pending: bool) -> bool {
+        let has_changed = if is_pending {
+            self.world.timeout(REVISIT_AFTER, changed.changed()).await.is_ok()
         } else {
-            let _the_sender_is_in_self = changed.changed().await;
-        }
+            changed.changed().await.is_ok()
+        };
         self.world.sleep(DELAY).await;
-        changed.mark_unchanged();
+        changed.borrow_and_update().has_changed() || has_changed
     }
 
     /// Maintains one volume. Returns whether it must be revisited without an event.
@@ -174,7 +175,7 @@ fn private(dir: &VolumeDir, record: &Record, name: Option<&String>) -> Result<Op
 }
 
 /// Excludes hot-plugging, resizing, suspending and migrating, or fails if the holder is busy with one of them.
-async fn exclusive(holder: &Running) -> Result<tokio::sync::MutexGuard<'_, ()>> {
+pub(super) async fn exclusive(holder: &Running) -> Result<tokio::sync::MutexGuard<'_, ()>> {
     let busy = || failed!("the volume's QEMU is busy");
     let plugging = holder.world.timeout(DELAY, holder.plugging.lock()).await.map_err(|_| busy())?;
     let state = holder.state().await.context("cannot query the volume's QEMU")?;

@@ -5,15 +5,34 @@ use qemu::files::off_thread;
 use qemu::{Context, Result, Running, refused};
 
 use super::chain::Layer;
-use super::freeze::exclude_plugging;
 use super::qcow2::Clusters;
 use super::{Chain, Layers};
 use crate::capture::{OpenCapture, ToolDisk};
 
+/// The layers of a capture, and those of the earlier one with which it is compared.
+pub(crate) struct PinnedCapture {
+    chain: Chain,
+    earlier: Option<Chain>,
+}
+
+impl PinnedCapture {
+    /// Reads their tables.
+    pub(crate) async fn open(self) -> Result<OpenCapture> {
+        let (chain, earlier) = (self.chain.checked().await?, self.earlier);
+        off_thread("read a capture's tables", move || {
+            let allocated = extents(&chain.layers, Clusters::Data, chain.bytes())?;
+            let changed = earlier.and_then(|earlier| changes(&earlier, &chain).ok());
+            let (bytes, disk) = (chain.bytes(), tool_disk(&chain)?);
+            Ok(OpenCapture { bytes, disk, allocated, changed, guard: Some(Box::new(chain)) })
+        })
+        .await
+    }
+}
+
 impl Layers {
     /// Retains the volume's present content as the capture `id`, unless that exists.
     pub async fn capture(&self, volume: VolumeId, holder: Option<&Running>, id: CaptureId) -> Result<()> {
-        let _plugging = exclude_plugging(holder).await;
+        let _plugging = self.plugging(holder).await;
         let _volume = self.lock(volume).await;
         if self.record(volume)?.captures.contains_key(&id.to_string()) {
             return Ok(());
@@ -24,21 +43,22 @@ impl Layers {
 
     /// Opens a capture, with its differences from the capture `since` if that exists.
     pub async fn open_capture(&self, volume: VolumeId, id: CaptureId, since: Option<CaptureId>) -> Result<OpenCapture> {
-        let (chain, earlier) = {
-            let (dir, _records) = (self.dir(volume), self.records.lock());
-            let record = self.record(volume)?;
-            let open = |id: CaptureId| record.captures.get(&id.to_string()).map(|names| self.pin(&dir, names));
-            let chain = open(id).ok_or_else(|| refused!("the capture {id} of the volume {volume} is not on this node"));
-            (chain??, since.and_then(open).and_then(Result::ok))
-        };
-        let chain = chain.checked().await?;
-        off_thread("read a capture's tables", move || {
-            let allocated = extents(&chain.layers, Clusters::Data, chain.bytes())?;
-            let changed = earlier.and_then(|earlier| changes(&earlier, &chain).ok());
-            let (bytes, disk) = (chain.bytes(), tool_disk(&chain)?);
-            Ok(OpenCapture { bytes, disk, allocated, changed, guard: Some(Box::new(chain)) })
-        })
-        .await
+        self.pin_capture(volume, id, since)?.open().await
+    }
+
+    /// The part of [`Layers::open_capture`] that needs the record.
+    pub(crate) fn pin_capture(
+        &self,
+        volume: VolumeId,
+        id: CaptureId,
+        since: Option<CaptureId>,
+    ) -> Result<PinnedCapture> {
+        let (dir, _records) = (self.dir(volume), self.records.lock());
+        let record = self.record(volume)?;
+        let open = |id: CaptureId| record.captures.get(&id.to_string()).map(|names| self.pin(&dir, names));
+        let location = if self.lease.is_some() { "in the pool" } else { "on this node" };
+        let chain = open(id).ok_or_else(|| refused!("the capture {id} of the volume {volume} is not {location}"))??;
+        Ok(PinnedCapture { chain, earlier: since.and_then(open).and_then(Result::ok) })
     }
 
     /// Deletes all captures but those in `keep`. Their space is freed in the background.

@@ -80,6 +80,8 @@ pub struct Chain {
     pins: Arc<Pins>,
     /// Whether its end may allow a merge that it has prevented.
     pub(super) wakes: bool,
+    /// Whether its files are on NFS, where closing them may block.
+    pub(super) is_shared: bool,
 }
 
 impl Chain {
@@ -90,7 +92,7 @@ impl Chain {
         for layer in &layers {
             *readers.entry(layer.inode).or_default() += 1;
         }
-        Ok(Chain { layers, pins: Arc::clone(pins), wakes: true })
+        Ok(Chain { layers, pins: Arc::clone(pins), wakes: true, is_shared: false })
     }
 
     /// The size of its disk.
@@ -133,8 +135,12 @@ impl Drop for Chain {
                 readers.insert(layer.inode, count - 1);
             }
         }
+        drop(readers);
         if self.wakes {
             self.pins.changed.send_replace(());
+        }
+        if self.is_shared {
+            crate::blocking::call(|| self.layers.clear());
         }
     }
 }

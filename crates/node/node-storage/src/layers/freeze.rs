@@ -12,7 +12,7 @@ use qemu::{Context, Drive, Result, Running, failed, refused};
 
 use super::chain::Layer;
 use super::record::{FLAT, Record, VolumeDir};
-use super::{Chain, Layers, open_top, open_writable, require_idle};
+use super::{Chain, Layers, open_top, open_writable, require_idle, shared};
 
 /// Fails unless a volume is idle.
 pub(super) type IdleTest = fn(&VolumeDir, &Record) -> Result<()>;
@@ -20,7 +20,7 @@ pub(super) type IdleTest = fn(&VolumeDir, &Record) -> Result<()>;
 impl Layers {
     /// The volume's present content as immutable layers. It is refused if the volume cannot get another layer.
     pub async fn freeze(&self, volume: VolumeId, holder: Option<&Running>) -> Result<Chain> {
-        let _plugging = exclude_plugging(holder).await;
+        let _plugging = self.plugging(holder).await;
         let _volume = self.lock(volume).await;
         self.freeze_top(volume, holder).await?;
         self.lower(volume)?.checked().await
@@ -34,6 +34,11 @@ impl Layers {
         Ok(Some(self.lower(volume)?).filter(|chain| !chain.layers.is_empty()))
     }
 
+    /// The caller of a method with a lease has this lock already.
+    pub(super) async fn plugging<'a>(&self, holder: Option<&'a Running>) -> Option<tokio::sync::MutexGuard<'a, ()>> {
+        exclude_plugging(holder.filter(|_| self.lease.is_none())).await
+    }
+
     fn lower(&self, volume: VolumeId) -> Result<Chain> {
         let _records = self.records.lock();
         self.pin(&self.dir(volume), self.record(volume)?.immutable())
@@ -42,9 +47,10 @@ impl Layers {
     /// Moves all content into the lower layers. The caller holds the volume's lock, as for the methods below.
     pub(super) async fn freeze_top(&self, volume: VolumeId, holder: Option<&Running>) -> Result<()> {
         match holder {
-            Some(holder) => self.freeze_in_use(volume, holder).await,
-            None => self.freeze_idle(volume, require_idle).await,
+            Some(holder) => self.freeze_in_use(volume, holder).await?,
+            None => self.freeze_idle(volume, require_idle).await?,
         }
+        shared::protect_lower(&self.dir(volume))
     }
 
     pub(super) async fn freeze_idle(&self, volume: VolumeId, is_idle: IdleTest) -> Result<()> {
@@ -74,6 +80,7 @@ impl Layers {
     }
 
     async fn freeze_in_use(&self, volume: VolumeId, holder: &Running) -> Result<()> {
+        self.require_only_holder(volume)?;
         self.complete_switch(volume, holder).await?;
         let (dir, record) = (self.dir(volume), self.record(volume)?);
         check_freezable(&record, &Layer::open(dir.layer(&record.top))?)?;
@@ -116,7 +123,8 @@ impl Layers {
                 let _records = self.records.lock();
                 open_top(&self.dir(volume), &record)?
             };
-            let switched = backing::switch_head(holder, Drive(volume), &current, (number, top)).await;
+            let switched =
+                backing::switch_head(holder, Drive(volume), &current, (number, top), self.disk_io(holder)).await;
             switched.context("cannot add a layer to the volume")?;
         }
         self.update(volume, |record| record.switch = None)
@@ -124,6 +132,7 @@ impl Layers {
 
     /// Makes the holder use exactly the recorded layers, all but the top through read-only descriptors.
     pub(super) async fn reopen(&self, volume: VolumeId, holder: &Running) -> Result<()> {
+        self.require_only_holder(volume)?;
         self.complete_switch(volume, holder).await?;
         let (top, lower) = {
             let (dir, _records) = (self.dir(volume), self.records.lock());
@@ -134,7 +143,8 @@ impl Layers {
             (open_writable(&dir.layer(&record.top))?, super::backing(&dir, &record)?)
         };
         let current = head(volume, holder).await?;
-        let replaced = backing::replace_backing(holder, Drive(volume), (&current, &top), &lower).await;
+        let replaced =
+            backing::replace_backing(holder, Drive(volume), (&current, &top), &lower, self.disk_io(holder)).await;
         replaced.context("cannot reopen the volume's layers")?;
         self.update(volume, |record| record.is_stale &= record.generation != lower.generation)
     }
@@ -154,7 +164,7 @@ async fn head(volume: VolumeId, holder: &Running) -> Result<Head> {
 fn check_freezable(record: &Record, top: &Layer) -> Result<()> {
     if record.lower.len() >= LOWER_LAYERS_MAX {
         return Err(refused!(
-            "the volume has {LOWER_LAYERS_MAX} layers that are not merged yet: free space on its node, or try again later"
+            "the volume has {LOWER_LAYERS_MAX} layers that are not merged yet: free space on its node or in its pool, or try again later"
         ));
     }
     if !top.inspect(|image| Ok(image.is_standard()))? {

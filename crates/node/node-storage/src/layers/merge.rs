@@ -20,7 +20,7 @@ use tokio::process::Command;
 use super::chain::{Inode, Layer, unlocked_node, unreadable};
 use super::plan::{self, LayerFacts, Method, Pair, Survey};
 use super::qcow2::Qcow2;
-use super::record::{Record, VolumeDir};
+use super::record::Record;
 use super::{Chain, Layers};
 use crate::images::FREE_BYTES_MIN;
 
@@ -31,7 +31,7 @@ const EMPTY_BYTES_MAX: u64 = 64 << 20;
 
 /// A layered volume, with the inodes of its lower layers by name.
 struct LayeredVolume {
-    dir: VolumeDir,
+    id: VolumeId,
     record: Record,
     inodes: BTreeMap<String, Inode>,
 }
@@ -56,7 +56,53 @@ struct Merge {
     chain: Chain,
 }
 
+/// A merge in one volume on a share.
+pub(crate) struct SharedMerge {
+    /// Its names identify the pair. Another node may remove the files, and their inode numbers may be reused.
+    volume: LayeredVolume,
+    merge: Merge,
+}
+
+impl SharedMerge {
+    pub(crate) fn pair(&self) -> Pair {
+        self.merge.pair
+    }
+}
+
+/// Such a merge, once it is written.
+pub(crate) struct MergeResult {
+    volume: LayeredVolume,
+    pair: Pair,
+    copy: Option<PathBuf>,
+}
+
 impl Layers {
+    /// The next merge of a volume with a lease, except for those in `failed`.
+    pub(crate) fn choose_copy(&self, volume: VolumeId, failed: &BTreeSet<Pair>) -> Result<Option<SharedMerge>> {
+        let mut volumes = Vec::from_iter(self.layered(volume));
+        let next = self.plan(&mut volumes, failed);
+        let merge = next.map(|next| self.pin_merge(&volumes, next)).transpose()?.flatten();
+        Ok(merge.zip(volumes.pop()).map(|(merge, volume)| SharedMerge { volume, merge }))
+    }
+
+    /// Writes its result to `copy`, if it needs a new layer. That needs no lease.
+    pub(crate) async fn write_copy(
+        &self,
+        SharedMerge { volume, merge }: SharedMerge,
+        copy: &Path,
+    ) -> Result<MergeResult> {
+        let (chain, copy) = (Arc::new(merge.chain.checked().await?), (merge.method != Method::Drop).then_some(copy));
+        if copy.is_some() {
+            self.write_merged(&chain, copy).await?;
+        }
+        Ok(MergeResult { volume, pair: merge.pair, copy: copy.map(Path::to_owned) })
+    }
+
+    /// Records the result, with a new lease.
+    pub(crate) fn adopt_copy(&self, merged: &MergeResult) -> Result<()> {
+        self.adopt_in(&merged.volume, merged.pair, merged.copy.as_deref())
+    }
+
     /// Performs the next merge that is not in `failed`, or adds it to them. Returns whether there was one.
     pub(super) async fn merge_next(self: &Arc<Self>, failed: &mut BTreeSet<Pair>) -> Result<bool> {
         let (layers, skipped) = (Arc::clone(self), failed.clone());
@@ -86,31 +132,44 @@ impl Layers {
 
     /// The layered volumes. A damaged one is left out, so its links count as unexplained.
     fn survey(&self) -> Result<Vec<LayeredVolume>> {
-        let survey = |volume: VolumeId| {
-            let dir = self.dir(volume);
-            let record = dir.stored().ok()??;
-            let inode = |name: &String| Some((name.clone(), dir.layer(name).metadata().ok()?.ino()));
-            let inodes = record.shared().into_iter().map(inode).collect::<Option<_>>()?;
-            Some(LayeredVolume { dir, record, inodes })
-        };
-        Ok(ids_in(&self.dir).context("cannot list the volumes")?.into_iter().filter_map(survey).collect())
+        let volumes = ids_in(&self.dir).context("cannot list the volumes")?;
+        Ok(volumes.into_iter().filter_map(|volume| self.layered(volume)).collect())
     }
 
+    fn layered(&self, id: VolumeId) -> Option<LayeredVolume> {
+        let dir = self.dir(id);
+        let record = dir.stored().ok()??;
+        let inode = |name: &String| Some((name.clone(), dir.layer(name).metadata().ok()?.ino()));
+        let inodes = record.shared().into_iter().map(inode).collect::<Option<_>>()?;
+        Some(LayeredVolume { id, record, inodes })
+    }
+
+    /// Reading all volumes would delay commands, so it only finds a candidate. The volumes that have it are read again
+    /// under the lock. A plan for some volumes is safe, because the links of all others count as unexplained.
     fn choose(&self, failed: &BTreeSet<Pair>) -> Result<Option<Merge>> {
+        let mut all = self.survey()?;
+        let Some(((_, upper), _)) = self.plan(&mut all, failed) else { return Ok(None) };
+        all.retain(|volume| volume.inodes.values().any(|inode| *inode == upper));
         let _records = self.records.lock();
-        let (mut volumes, mut survey) = (self.survey()?, Survey::default());
+        let mut volumes: Vec<_> = all.iter().filter_map(|volume| self.layered(volume.id)).collect();
+        self.plan(&mut volumes, failed).map_or(Ok(None), |next| self.pin_merge(&volumes, next))
+    }
+
+    /// The next merge among `volumes`, from which those with an unreadable layer are removed.
+    fn plan(&self, volumes: &mut Vec<LayeredVolume>, failed: &BTreeSet<Pair>) -> Option<(Pair, Method)> {
+        let mut survey = Survey { is_shared: self.lease.is_some(), ..Survey::default() };
         let mut unexplained: BTreeMap<Inode, u64> = BTreeMap::new();
         volumes.retain(|volume| {
             for (name, inode) in &volume.inodes {
                 if !survey.layers.contains_key(inode) {
-                    let Ok((facts, links)) = self.facts(volume.dir.layer(name)) else { return false };
+                    let Ok((facts, links)) = self.facts(self.dir(volume.id).layer(name)) else { return false };
                     survey.layers.insert(*inode, facts);
                     unexplained.insert(*inode, links);
                 }
             }
             true
         });
-        for volume in &volumes {
+        for volume in &*volumes {
             for inode in volume.inodes.values() {
                 let (Some(facts), Some(links)) = (survey.layers.get_mut(inode), unexplained.get_mut(inode)) else {
                     continue;
@@ -124,10 +183,13 @@ impl Layers {
             survey.volumes.extend(chains.next());
             survey.captures.extend(chains);
         }
-        let Some((pair, method)) = plan::next(&survey, failed) else { return Ok(None) };
+        plan::next(&survey, failed)
+    }
+
+    fn pin_merge(&self, volumes: &[LayeredVolume], (pair, method): (Pair, Method)) -> Result<Option<Merge>> {
         let found = volumes.iter().find_map(|volume| {
             let names = volume.chains().find_map(|names| Some(&names[..volume.position(names, pair)? + 2]))?;
-            Some(self.pin(&volume.dir, names))
+            Some(self.pin(&self.dir(volume.id), names))
         });
         let Some(mut chain) = found.transpose()? else { return Ok(None) };
         chain.wakes = false;
@@ -169,7 +231,7 @@ impl Layers {
         // A full disk would pause guests. A large merge leaves them a margin for its duration.
         let margin = FREE_BYTES_MIN.min(needed).saturating_add(needed / 8);
         if free_bytes(&self.dir).context("cannot read the free disk space")? < needed + margin {
-            return Err(refused!("no space left on the node's disk: the merge needs {} MiB", (needed + margin) >> 20));
+            return Err(refused!("no space left: the merge needs {} MiB", (needed + margin) >> 20));
         }
         if let Some(copy) = copy {
             let options = ["--reflink=auto", "--sparse=auto", "--no-preserve=mode", "--"];
@@ -182,7 +244,8 @@ impl Layers {
         let base = json!({"driver": "qcow2", "file": file, "backing": backing, "discard": "unmap"});
         let source = format!("json:{}", unlocked_node(&upper.path, base));
         // `-d` leaves the upper layer unchanged. The default cache mode would not order the writes of tables and data.
-        run(background(&self.img.qemu_img).args(["commit", "-q", "-d", "-t", "writeback", "-f", "qcow2", &source]))
+        let words = ["commit", "-q", "-d", "-t", "writeback", "-f", "qcow2", &source];
+        run(&mut self.img.confine(background(&self.img.qemu_img), "cannot merge the layers", &words, &[]).await?)
             .await?;
         let file = File::open(target).map_err(|error| unreadable(target, &error))?;
         off_thread("sync a merged layer", move || file.sync_all().context("cannot sync the merged layer")).await
@@ -190,36 +253,34 @@ impl Layers {
 
     /// Replaces the pair in every record with its lower layer, or with `copy`.
     fn adopt(&self, pair: Pair, copy: Option<&Path>) -> Result<()> {
-        let volumes = {
-            let _records = self.records.lock();
-            self.survey()?
-        };
-        for volume in
-            volumes.iter().filter(|volume| volume.chains().any(|names| volume.position(names, pair).is_some()))
-        {
-            // A name refers to one inode for as long as it exists, so only the record must be read again.
-            let _records = self.records.lock();
-            let Some(before) = volume.dir.stored()? else { continue };
-            let (mut record, name) = (before.clone(), self.new_name());
-            for names in [&mut record.lower].into_iter().chain(record.captures.values_mut()) {
-                let Some(position) = volume.position(names, pair) else { continue };
-                names.remove(position + 1);
-                if copy.is_some() {
-                    names[position].clone_from(&name);
-                }
+        // A volume that is missed retains both layers, and has the same content.
+        let mut volumes = self.survey()?;
+        volumes.retain(|volume| volume.chains().any(|names| volume.position(names, pair).is_some()));
+        volumes.iter().try_for_each(|volume| self.adopt_in(volume, pair, copy))
+    }
+
+    /// A name refers to one inode for as long as it exists, so only the record must be read again.
+    fn adopt_in(&self, volume: &LayeredVolume, pair: Pair, copy: Option<&Path>) -> Result<()> {
+        let (dir, _records) = (self.dir(volume.id), self.records.lock());
+        let Some(before) = dir.stored()? else { return Ok(()) };
+        let (mut record, name) = (before.clone(), self.new_name());
+        for names in [&mut record.lower].into_iter().chain(record.captures.values_mut()) {
+            let Some(position) = volume.position(names, pair) else { continue };
+            names.remove(position + 1);
+            if copy.is_some() {
+                names[position].clone_from(&name);
             }
-            if record == before {
-                continue;
-            }
-            if record.lower != before.lower {
-                (record.generation, record.is_stale) = (record.generation + 1, true);
-            }
-            if let Some(copy) = copy {
-                std::fs::hard_link(copy, volume.dir.layer(&name)).context("cannot link the merged layer")?;
-            }
-            self.store(&volume.dir, &record)?;
         }
-        Ok(())
+        if record == before {
+            return Ok(());
+        }
+        if record.lower != before.lower {
+            (record.generation, record.is_stale) = (record.generation + 1, true);
+        }
+        if let Some(copy) = copy {
+            std::fs::hard_link(copy, dir.layer(&name)).context("cannot link the merged layer")?;
+        }
+        self.store(&dir, &record)
     }
 }
 

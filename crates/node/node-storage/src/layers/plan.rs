@@ -29,6 +29,8 @@ pub(super) struct Survey {
     /// The chains of volumes and of captures, from the bottom up.
     pub(super) volumes: Vec<Vec<Inode>>,
     pub(super) captures: Vec<Vec<Inode>>,
+    /// Whether other nodes may read the layers, so that none is written to.
+    pub(super) is_shared: bool,
 }
 
 /// How the merged layer is made.
@@ -74,7 +76,7 @@ pub(super) fn next(survey: &Survey, failed: &BTreeSet<Pair>) -> Option<(Pair, Me
     // Growing a file moves its L1 table, which another process may be reading.
     let fits_in_place = |pair: Pair| {
         let (lower, upper) = facts(pair);
-        is_always_hidden(pair) && !lower.is_busy && lower.bytes == upper.bytes
+        !survey.is_shared && is_always_hidden(pair) && !lower.is_busy && lower.bytes == upper.bytes
     };
     let cost = |pair: &Pair| facts(*pair).0.used_bytes + facts(*pair).1.used_bytes;
     let freeing = |pair: Pair| {
@@ -114,6 +116,7 @@ mod tests {
             layers: (0..50).map(|layer| (layer, facts)).collect(),
             volumes: owned(volumes),
             captures: owned(captures),
+            is_shared: false,
         }
     }
 
@@ -133,6 +136,13 @@ mod tests {
         assert_eq!(with(survey(&[&[1, 2]], &[]), 1, |it| it.is_busy = true), None, "a reader");
         assert_eq!(with(survey(&[&[1, 2]], &[]), 2, |it| it.bytes *= 2), Some(((1, 2), Method::Copy)));
         assert_eq!(with(survey(&[&[1, 2], &[1]], &[]), 2, |it| it.is_empty = true), Some(((1, 2), Method::Drop)));
+    }
+
+    #[test]
+    fn layer_on_a_share_is_never_overwritten() {
+        let shared = |chain: &[Inode]| Survey { is_shared: true, ..survey(&[chain], &[]) };
+        assert_eq!(with(shared(&[1, 2]), 1, |_| {}), Some(((1, 2), Method::Copy)));
+        assert_eq!(with(shared(&[1, 2]), 1, |it| it.used_bytes = 40 * GIB), None);
     }
 
     #[test]

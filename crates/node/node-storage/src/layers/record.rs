@@ -10,13 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use qemu::{Context, Result, files};
 use serde::{Deserialize, Serialize};
 
+use super::lease::Lease;
+
 /// The file of a flat volume, which is also the name of its top in a [`Record`] that is not stored.
 pub(super) const FLAT: &str = "disk.qcow2";
-const RECORD: &str = "chain.json";
+pub(crate) const RECORD: &str = "chain.json";
 const LAYERS: &str = "layers";
 
 /// The layers of a volume, by their names. Lists go from the bottom up.
@@ -73,20 +76,23 @@ impl Record {
 }
 
 /// The directory of a volume.
-#[derive(Clone, Debug)]
-pub(super) struct VolumeDir(pub(super) PathBuf);
+pub(super) struct VolumeDir {
+    pub(super) path: PathBuf,
+    /// Its lease, if other nodes share it.
+    pub(super) lease: Option<Arc<Lease>>,
+}
 
 impl VolumeDir {
     pub(super) fn layers(&self) -> PathBuf {
-        self.0.join(LAYERS)
+        self.path.join(LAYERS)
     }
 
     pub(super) fn record_file(&self) -> PathBuf {
-        self.0.join(RECORD)
+        self.path.join(RECORD)
     }
 
     pub(super) fn layer(&self, name: &str) -> PathBuf {
-        if name == FLAT { self.0.join(FLAT) } else { self.layers().join(name) }
+        if name == FLAT { self.path.join(FLAT) } else { self.layers().join(name) }
     }
 
     /// The record of a layered volume.
@@ -103,7 +109,11 @@ impl VolumeDir {
     /// Stores the record, after the links that it refers to.
     pub(super) fn store(&self, record: &Record) -> Result<()> {
         let stored = File::open(self.layers()).and_then(|layers| layers.sync_all());
-        stored.and_then(|()| files::write(&self.record_file(), record)).context("cannot record the volume's layers")
+        let write = |()| match &self.lease {
+            Some(lease) => lease.write(&self.record_file(), &serde_json::to_vec(record)?),
+            None => files::write(&self.record_file(), record),
+        };
+        stored.and_then(write).context("cannot record the volume's layers")
     }
 
     /// The files of layers, including those that the record does not refer to.
@@ -123,7 +133,7 @@ pub(crate) fn has_data(dir: &Path) -> bool {
 
 /// The space that the disks in these directories of volumes or guests take. A shared layer counts once.
 pub fn disk_bytes(dirs: impl IntoIterator<Item = PathBuf>) -> u64 {
-    let files = dirs.into_iter().flat_map(|dir| VolumeDir(dir).files());
+    let files = dirs.into_iter().flat_map(|path| VolumeDir { path, lease: None }.files());
     let found = files.filter_map(|(_, path)| path.metadata().ok());
     let by_inode: BTreeMap<_, _> = found.map(|file| ((file.dev(), file.ino()), file.blocks() * 512)).collect();
     by_inode.values().sum()

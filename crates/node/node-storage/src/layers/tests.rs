@@ -48,7 +48,7 @@ fn location(volume: VolumeId) -> VolumeLocation {
     VolumeLocation { volume, pool: None }
 }
 
-fn qemu_io(options: &[&str], source: &Path, commands: &[&str]) {
+pub(super) fn qemu_io(options: &[&str], source: &Path, commands: &[&str]) {
     let commands = commands.iter().flat_map(|command| ["-c", command]);
     let done = Command::new("qemu-io").args(["-f", "qcow2"]).args(options).args(commands).arg(source).output().unwrap();
     let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
@@ -339,6 +339,23 @@ async fn volumes_share_an_image_and_outlive_its_cache() {
     file.set_len(file.metadata().unwrap().len() - MIB / 2).unwrap();
     let checked = node.local().check(&volumes[1]).await;
     assert!(matches!(&checked, Err(DriverError::Refused(text)) if text.contains("truncated")), "{checked:?}");
+}
+
+#[tokio::test]
+async fn image_layer_is_not_evicted_before_it_is_linked() {
+    let node = Node::new(true);
+    let (storage, name) = (&node.storage, format!("{}-raw-layer", "ab".repeat(32)));
+    let layer = storage.layout.images().join(&name);
+    storage.img.create_empty(&layer, MIB).await.unwrap();
+    let survives = || storage.ensure_free_space(u64::MAX) == Ok(false) && layer.exists();
+
+    let lock = storage.images.lock(&name).await;
+    assert!(survives(), "it is being looked up");
+    let base = storage.layers.base(&layer).await.unwrap();
+    drop(lock);
+    assert!(survives(), "it is being linked");
+    drop(base);
+    assert!(!survives());
 }
 
 #[tokio::test]

@@ -3,10 +3,10 @@
 //! All access goes through one descriptor of the directory, never through its path. So nothing is read or written beneath a
 //! mount that disappears during an operation, and a missing mount never looks like a missing volume.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{ErrorKind, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use driver::VolumeId;
@@ -14,8 +14,11 @@ use driver::pool::{PoolSpace, is_marker};
 use qemu::{Context, Result, refused};
 use rustix::fs::{Mode, OFlags};
 
+use crate::layers::{TOP_MODE, has_data};
+
 const MARKER: &str = "mainstay-pool";
 const VOLUMES: &str = "volumes";
+const IMAGES: &str = "images";
 /// Mount options that can lose writes, hide another node's changes, or hide its locks.
 const UNSAFE_OPTIONS: [&str; 8] =
     ["ro", "soft", "softerr", "nocto", "nolock", "local_lock=all", "local_lock=flock", "local_lock=posix"];
@@ -85,11 +88,15 @@ impl Share {
         path_of(&self.dir).join(VOLUMES)
     }
 
+    pub(super) fn images_dir(&self) -> PathBuf {
+        path_of(&self.dir).join(IMAGES)
+    }
+
     /// The volumes that have data.
     pub(crate) fn volumes(&self) -> Result<Vec<VolumeId>> {
         let dir = self.volumes_dir();
         let mut found: Vec<VolumeId> = qemu::files::ids_in(&dir).context("cannot list the pool")?;
-        found.retain(|id| dir.join(id.to_string()).join(super::volume_dir::DISK).exists());
+        found.retain(|id| has_data(&dir.join(id.to_string())));
         Ok(found)
     }
 }
@@ -101,6 +108,11 @@ pub(super) fn open_dir(path: &Path) -> std::io::Result<File> {
 /// Creates a directory that only the agents' user can enter, unless it exists.
 pub(super) fn create_dir(path: &Path) -> std::io::Result<()> {
     unless_exists(DirBuilder::new().mode(0o700).create(path))
+}
+
+/// Creates an empty file that a process of any user can write to through its descriptor.
+pub(super) fn create_file(path: &Path) -> std::io::Result<()> {
+    File::create(path)?.set_permissions(Permissions::from_mode(TOP_MODE))
 }
 
 pub(super) fn unless_exists(created: std::io::Result<()>) -> std::io::Result<()> {

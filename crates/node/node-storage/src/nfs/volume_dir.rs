@@ -1,24 +1,20 @@
-//! The directory of one volume on a share: its files, its attachment epoch, and QEMU's locks on its data.
+//! The directory of one volume on a share: its unfinished files and its attachment epoch.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use driver::VolumeId;
-use nix::fcntl::{FcntlArg, fcntl};
-use nix::libc;
 use qemu::{Context, Result, refused};
 
-use super::share::{Share, create_dir, open_dir, unless_exists};
+use super::share::{Share, create_dir, create_file, open_dir};
+use crate::layers::{LockFile, RECORD};
 
-pub(super) const DISK: &str = "disk.qcow2";
-/// Linux sends some requests, such as `fallocate`, as the calling user, not as the one that has opened the file. With
-/// `root_squash`, a file cannot be given to a guest's user. The directories admit only the agent.
-const FILE_MODE: u32 = 0o666;
 const EPOCH: &str = "epoch";
-/// The bytes that QEMU and its tools lock while they may write to a file, and while they forbid others to.
-const LOCK_BYTES: [i64; 2] = [101, 201];
+const MERGING: &str = "merging";
+const UNFINISHED: &str = "disk.";
+const CANNOT_CREATE: &str = "cannot create the volume in the pool";
 
 /// The latest attachment of a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +27,7 @@ pub(crate) struct StoredEpoch {
 /// The directory of a volume. It may not exist.
 pub(crate) struct VolumeDir {
     pub(crate) share: Share,
+    pub(crate) volume: VolumeId,
     path: PathBuf,
 }
 
@@ -39,11 +36,11 @@ impl VolumeDir {
         let path = share.volumes_dir().join(volume.to_string());
         // This discards cached names, which another node may have changed.
         ignore_missing(open_dir(&path).map(drop)).context("cannot open the volume in the pool")?;
-        Ok(VolumeDir { share, path })
+        Ok(VolumeDir { share, volume, path })
     }
 
-    pub(crate) fn disk(&self) -> PathBuf {
-        self.join(DISK)
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     pub(crate) fn join(&self, name: &str) -> PathBuf {
@@ -51,40 +48,30 @@ impl VolumeDir {
     }
 
     pub(crate) fn has_data(&self) -> Result<bool> {
-        self.disk().try_exists().context("cannot inspect the volume in the pool")
+        self.join(RECORD).try_exists().context("cannot inspect the volume in the pool")
     }
 
-    /// Removes the leftovers of earlier attempts to write `target`.
-    pub(crate) fn remove_attempts(&self, target: &Path) -> Result<()> {
-        let stem = target.file_stem().unwrap_or_default().to_string_lossy();
-        self.remove_files(|name| name.starts_with(&*stem) && Path::new(name).extension() == Some("new".as_ref()))
+    pub(crate) fn create(&self) -> Result<()> {
+        create_dir(&self.path).context(CANNOT_CREATE)
     }
 
-    /// Creates an empty file for an attempt to write `target`, and returns its path. `attempt` is unique, because the tool
-    /// of a killed agent may still be writing.
-    pub(crate) fn begin(&self, target: &Path, attempt: u64) -> Result<PathBuf> {
-        create_dir(&self.path).context("cannot create the volume in the pool")?;
-        let stem = target.file_stem().unwrap_or_default().to_string_lossy();
-        let fresh = self.join(&format!("{stem}.{attempt:016x}.new"));
-        let created = File::create(&fresh).and_then(|file| file.set_permissions(Permissions::from_mode(FILE_MODE)));
-        created.context("cannot create the volume in the pool")?;
+    /// Removes the leftovers of attempts to write a full copy.
+    pub(crate) fn remove_unfinished(&self) -> Result<()> {
+        self.remove_files(|name| name.starts_with(UNFINISHED))
+    }
+
+    /// Creates an empty file for a full copy, and returns its path. `attempt` is unique, because the tool of a killed agent
+    /// may still be writing.
+    pub(crate) fn begin(&self, attempt: u64) -> Result<PathBuf> {
+        let fresh = self.join(&format!("{UNFINISHED}{attempt:016x}.new"));
+        create_file(&fresh).context(CANNOT_CREATE)?;
         Ok(fresh)
     }
 
-    /// Makes `fresh` durable under the name `target`. An existing file stays, unless `replaces`.
-    pub(crate) fn commit(&self, fresh: &Path, target: &Path, replaces: bool) -> Result<()> {
-        let commit = || {
-            File::open(fresh)?.sync_all()?;
-            if replaces {
-                std::fs::rename(fresh, target)?;
-            } else {
-                unless_exists(std::fs::hard_link(fresh, target))?;
-                std::fs::remove_file(fresh)?;
-            }
-            open_dir(&self.path)?.sync_all()?;
-            open_dir(&self.share.volumes_dir())?.sync_all()
-        };
-        commit().context("cannot store the volume in the pool")
+    /// The lock for merges; `None`: another node has it.
+    pub(super) fn try_lock_merges(&self) -> Result<Option<LockFile>> {
+        let locked = LockFile::open(&self.join(MERGING)).and_then(|lock| Ok(lock.try_lock()?.then_some(lock)));
+        locked.context("cannot lock the volume in the pool")
     }
 
     pub(crate) fn remove_files(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
@@ -100,35 +87,11 @@ impl VolumeDir {
         ignore_missing(remove()).context("cannot remove a file from the pool")
     }
 
-    /// The data is removed before its epoch, so it never accepts an earlier attachment.
+    /// Removes the files of a volume that has no record. So its data never accepts an earlier attachment.
     pub(crate) fn remove(&self) -> Result<()> {
-        let cannot = "cannot remove the volume from the pool";
-        ignore_missing(std::fs::remove_file(self.disk())).context(cannot)?;
-        // The NFS client renames a removed file that a paused QEMU still has open, and removes it when it is closed.
-        self.remove_files(|name| !name.starts_with(".nfs"))?;
-        match std::fs::remove_dir_all(&self.path) {
-            Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::DirectoryNotEmpty) => {}
-            removed => ignore_missing(removed).context(cannot)?,
-        }
-        open_dir(&self.share.volumes_dir()).and_then(|dir| dir.sync_all()).context(cannot)
-    }
-
-    /// Whether a process on any node writes to the data, or reads it and allows no writer.
-    pub(crate) fn is_in_use(&self) -> Result<bool> {
-        let is_locked = || -> std::io::Result<bool> {
-            let file = File::options().read(true).write(true).open(self.disk())?;
-            for start in LOCK_BYTES {
-                let l_type = i16::try_from(libc::F_WRLCK).map_err(std::io::Error::other)?;
-                let mut lock = libc::flock { l_type, l_whence: 0, l_start: start, l_len: 1, l_pid: 0 };
-                // QEMU's locks belong to open file descriptions, whose process id of -1 rustix rejects.
-                fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock))?;
-                if i32::from(lock.l_type) != libc::F_UNLCK {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
-        };
-        is_locked().context("cannot query the locks of the volume in the pool")
+        let removed = ignore_missing(remove_tree(&self.path));
+        let synced = removed.and_then(|()| open_dir(&self.share.volumes_dir())?.sync_all());
+        synced.context("cannot remove the volume from the pool")
     }
 
     pub(crate) fn epoch(&self) -> Result<StoredEpoch> {
@@ -151,6 +114,23 @@ impl VolumeDir {
         // A child process that is being started may still have the descriptor.
         file.unlock().context(cannot)?;
         Ok(stored.max(epoch))
+    }
+}
+
+/// The NFS client renames a removed file that a paused QEMU still has open, and removes it when it is closed. Its
+/// directories stay.
+fn remove_tree(dir: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            ignore_missing(remove_tree(&entry.path()))?;
+        } else if !entry.file_name().to_string_lossy().starts_with(".nfs") {
+            ignore_missing(std::fs::remove_file(entry.path()))?;
+        }
+    }
+    match std::fs::remove_dir(dir) {
+        Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::DirectoryNotEmpty) => Ok(()),
+        removed => removed,
     }
 }
 

@@ -20,7 +20,7 @@ const CEPH_MIB: u64 = 96;
 const VOLUME_THREADS: u64 = 2;
 /// Requests in flight, the bounce buffers of LUKS, and the buffer of a mirror.
 const VOLUME_MIB: u64 = 32;
-/// The L2 caches of the other layers of a local volume.
+/// The L2 caches of the other layers of a volume.
 const LAYERS_MIB: u64 = LOWER_LAYERS_MAX as u64 * (LAYER_CACHE_BYTES >> 20);
 /// Packets in flight in one queue pair.
 const QUEUE_MIB: u64 = 4;
@@ -39,8 +39,7 @@ pub(crate) fn of(spec: &GuestSpec, volume: Option<&Volume>, accel: Accel) -> Lim
     let added = volume.filter(|volume| spec.volumes.iter().all(|had| had.id != volume.id));
     for volume in spec.volumes.iter().chain(added) {
         limits = limits.plus(VOLUME_THREADS, VOLUME_MIB);
-        limits = match volume.pool.is_some() {
-            true if volume.is_on_nfs() => limits.plus(0, cache_mib(volume.gib.saturating_mul(1 << 30))),
+        limits = match volume.pool.is_some() && !volume.is_on_nfs() {
             true => limits.plus(CEPH_THREADS, CEPH_MIB),
             // The top layer and the largest lower one have full caches.
             false => limits.plus(0, 2 * cache_mib(volume.gib.saturating_mul(1 << 30)) + LAYERS_MIB),

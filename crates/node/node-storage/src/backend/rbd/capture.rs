@@ -3,7 +3,7 @@
 //! A revert or a restore replaces the image, and the new one has no snapshots. So an earlier capture that still exists
 //! is always a state of the same data.
 
-use driver::{CaptureId, VolumeId};
+use driver::{CaptureId, DriverError, VolumeId};
 use qemu::{Result, refused};
 
 use super::Rbd;
@@ -14,6 +14,10 @@ const PREFIX: &str = "capture-";
 
 fn name(id: CaptureId) -> String {
     format!("{PREFIX}{id}")
+}
+
+fn missing(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId) -> DriverError {
+    refused!("the capture {id} of the volume {volume} is not in the pool {}", rbd.pool)
 }
 
 pub(super) async fn create(rbd: &Rbd<'_>, writer: Writer<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {
@@ -30,7 +34,7 @@ pub(super) async fn open(
     let snapshots = ceph.snapshots(&image).await?;
     let find = |id: CaptureId| snapshots.iter().find(|snapshot| snapshot.name == name(id));
     let Some(snapshot) = find(id) else {
-        return Err(refused!("the capture {id} of the volume {volume} is not in the pool {}", rbd.pool));
+        return Err(missing(rbd, volume, id));
     };
     let changed = match since.and_then(find) {
         Some(since) => ceph.changed(&image, since, snapshot).await?,
@@ -38,6 +42,13 @@ pub(super) async fn open(
     };
     let (allocated, disk) = (ceph.allocated(&image, snapshot).await?, ceph.tool_disk(&image, Some(&snapshot.name)));
     Ok(OpenCapture { bytes: snapshot.bytes, disk, allocated, changed, guard: None })
+}
+
+/// Ceph may return zeros for a snapshot that another node deletes while it is read.
+pub(super) async fn confirm(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {
+    let (ceph, image) = rbd.image(volume)?;
+    let exists = ceph.snapshots(&image).await?.iter().any(|snapshot| snapshot.name == name(id));
+    if exists { Ok(()) } else { Err(missing(rbd, volume, id)) }
 }
 
 pub(super) async fn retain(rbd: &Rbd<'_>, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {

@@ -10,14 +10,15 @@ use qemu::{Result, failed};
 use super::Rbd;
 use crate::backend::Writer;
 use crate::ceph::cleanup::new_pin;
-use crate::ceph::clones::{BASE, DEPTH_MAX};
+use crate::ceph::clones::{BASE, CloneBase, DEPTH_MAX};
 use crate::ceph::image::{ImageInfo, replaced, unfinished};
+use crate::qemu_img::bytes_of;
 
 /// An RBD snapshot that is being copied.
 struct Source<'a> {
     image: &'a str,
     snapshot: &'a str,
-    depth: usize,
+    base: CloneBase,
 }
 
 /// Creates `to` from one of the cloud's snapshots, which is an image that never changes.
@@ -27,8 +28,8 @@ pub(super) async fn from_snapshot(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) ->
         return from_volume(rbd, Box::pin(ready(Ok(None))), rbd, from, to).await;
     }
     let ((ceph, image), (_, source)) = (rbd.image(to.id)?, rbd.image(from)?);
-    let depth = ceph.create_snapshot(&source, &info, BASE).await?;
-    clone(rbd, &Source { image: &source, snapshot: BASE, depth }, to).await?;
+    let base = ceph.create_snapshot(&source, &info, BASE).await?;
+    clone(rbd, &Source { image: &source, snapshot: BASE, base }, to).await?;
     ceph.finish(&image).await
 }
 
@@ -49,10 +50,10 @@ pub(super) async fn from_volume(
     }
     let info = info.ok_or_else(|| origin.missing(from))?;
     rbd.schedule_cleanup()?;
-    let depth = origin.snapshot(writer, from, &info, &snapshot).await?;
+    let base = origin.snapshot(writer, from, &info, &snapshot).await?;
     let copied = async {
         if can_clone(rbd, origin, &info) {
-            return clone(rbd, &Source { image: &source, snapshot: &snapshot, depth }, to).await;
+            return clone(rbd, &Source { image: &source, snapshot: &snapshot, base }, to).await;
         }
         ceph.copy_snapshot(&source, &snapshot, &fresh).await?;
         ceph.grow(&fresh, to.gib).await.map(drop)
@@ -74,13 +75,15 @@ fn can_clone(rbd: &Rbd<'_>, origin: &Rbd<'_>, source: &ImageInfo) -> bool {
 async fn clone(rbd: &Rbd<'_>, source: &Source<'_>, to: &Volume) -> Result<()> {
     let (ceph, image) = rbd.image(to.id)?;
     let fresh = unfinished(&image);
-    let pin = (source.depth + 1 >= DEPTH_MAX).then(|| new_pin(&rbd.storage.world, &rbd.pool, to.id));
+    let pin = (source.base.depth + 1 >= DEPTH_MAX).then(|| new_pin(&rbd.storage.world, &rbd.pool, to.id));
     for into in pin.iter().chain([&fresh]) {
         if !ceph.clone_snapshot(source.image, source.snapshot, into).await? {
             return Err(failed!("cannot copy the volume: the snapshot of {} was removed", source.image));
         }
     }
-    ceph.grow(&fresh, to.gib).await?;
+    if source.base.bytes_min < bytes_of(to.gib)? {
+        ceph.grow(&fresh, to.gib).await?;
+    }
     if let Some(pin) = pin {
         rbd.storage.pool_tasks.schedule_flatten(ceph, &rbd.pool, to.id, pin);
     }

@@ -36,6 +36,13 @@ pub(super) async fn from_image(rbd: &Rbd<'_>, volume: &Volume, images: &dyn Imag
         }
         Some(source) if rbd.uses_clones() && volume.encryption.is_none() => {
             clone_image(rbd, volume, source, images, &fresh).await?;
+            if source.virtual_size_bytes < bytes_of(volume.gib)? {
+                ceph.grow_smaller(&fresh, volume.gib).await?;
+            } else {
+                ceph.grow(&fresh, volume.gib).await?;
+            }
+            ceph.acquire_unfinished(&fresh, volume.attachment_epoch).await?;
+            return ceph.finish(&image).await;
         }
         Some(_) | None => {
             ceph.remove(&fresh).await?;
@@ -59,7 +66,7 @@ pub(super) async fn from_local_volume(rbd: &Rbd<'_>, from: VolumeId, to: &Volume
     let chain = rbd.storage.layers.read(from).await?;
     let file = chain.source();
     upload(rbd, &file, &fresh).await?;
-    rbd.storage.img.compare(&file, &ceph.address(&fresh)).await?;
+    ceph.authorize(&rbd.storage.img).await?.compare(&file, &ceph.address(&fresh)).await?;
     ceph.grow(&fresh, to.gib).await?;
     ceph.finish(&image).await
 }
@@ -74,10 +81,10 @@ pub(super) async fn from_nfs_volume(rbd: &Rbd<'_>, pool: &str, from: VolumeId, t
         (unfinished(&image), Nfs { storage: rbd.storage, pool: pool.to_owned(), attachment_epoch: 0 });
     ceph.remove(&fresh).await?;
     let copied = blocking::wait(async {
-        let dir = source.existing(from).await?;
-        rbd.storage.img.check_file(&dir.disk(), from).await?;
-        upload(rbd, &dir.disk(), &fresh).await?;
-        rbd.storage.img.compare(&dir.disk(), &ceph.address(&fresh)).await
+        let frozen = source.freeze(Box::pin(std::future::ready(Ok(None))), from).await?;
+        let file = frozen.chain.source();
+        upload(rbd, &file, &fresh).await?;
+        ceph.authorize(&rbd.storage.img).await?.compare(&file, &ceph.address(&fresh)).await
     });
     copied.await?;
     ceph.grow(&fresh, to.gib).await?;
@@ -163,6 +170,8 @@ async fn write(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource, into: &
 
 /// Writes a qcow2 file to the new image `into`.
 async fn upload(rbd: &Rbd<'_>, file: &Path, into: &str) -> Result<()> {
-    let (words, address) = (["convert", "-q", "-f", "qcow2", "-O", "raw"], rbd.storage.ceph()?.address(into));
-    rbd.storage.img.image_tool("cannot write the volume to its pool", &words, &[file, &address]).await.map(drop)
+    let ceph = rbd.storage.ceph()?;
+    let (words, address) = (["convert", "-q", "-f", "qcow2", "-O", "raw"], ceph.address(into));
+    let img = ceph.authorize(&rbd.storage.img).await?;
+    img.image_tool("cannot write the volume to its pool", &words, &[file, &address]).await.map(drop)
 }

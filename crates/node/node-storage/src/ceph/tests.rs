@@ -1,0 +1,179 @@
+//! The commands of the frequent operations, against a script in place of Ceph's tools. The suite `pools` has a real cluster.
+
+use async_trait::async_trait;
+use driver::hardware::Bus;
+use driver::{ImageFormat, ImageRef, ImageSource, Volume, VolumeId};
+use qemu::Cgroups;
+
+use super::*;
+use crate::layout::Layout;
+use crate::storage::NodeStorage;
+
+/// Logs each command. The images in the file `images` exist, and each listing of watchers consumes a line of `watchers`.
+const SCRIPT: &str = r#"
+cd "${0%/*}"
+if [ "$1" = rbd ]; then shift 11; else shift 7; fi
+case "$1" in
+  image-meta) if [ "$2" = set ]; then echo "$1 $2 $5"; else echo "$1 $2"; fi ;;
+  lock | snap) echo "$1 $2" ;;
+  osd) echo "$2 $4" ;;
+  *) echo "$1" ;;
+esac >> log
+case "$1 $2" in
+  "image-meta set") echo "{\"$4\":\"$5\"}" > metadata ;;
+  "image-meta list") cat metadata ;;
+  "lock ls") echo '[]' ;;
+  status*) echo "{\"watchers\":[$(head -n 1 watchers)]}"; sed -i 1d watchers ;;
+  info*) grep -qx "$4" images || exit 2; echo '{"size":1073741824,"features":["layering","exclusive-lock"]}' ;;
+  ls*) echo "[\"mainstay-image-$(printf %064d 0)-raw.1\"]" ;;
+esac
+"#;
+
+struct NoImages;
+
+#[async_trait]
+impl ImageSource for NoImages {
+    async fn fetch(&self, _: &ImageRef, _: &Path) -> Result<()> {
+        Err(refused!("the image is cached in the pool"))
+    }
+}
+
+struct Node {
+    storage: NodeStorage,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn open() -> Node {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::create(&dir.path().join("node")).unwrap();
+        let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
+        let in_use = Box::new(|| Ok(<_>::default()));
+        let mut storage =
+            NodeStorage::open(&world, &layout, &Tools::default(), &Cgroups::detect(None), false, in_use).unwrap();
+        let script = Some(dir.path().join("script"));
+        storage.ceph = Some(Ceph { conf: "conf".into(), release: String::new(), script, key: Arc::default() });
+        storage.layers.enable_when(|| true);
+        let node = Node { storage, dir };
+        for (name, content) in [("script", SCRIPT), ("metadata", ""), ("watchers", ""), ("images", "")] {
+            node.write(name, content);
+        }
+        node
+    }
+
+    fn write(&self, name: &str, content: &str) {
+        std::fs::write(self.dir.path().join(name), content).unwrap();
+    }
+
+    fn fresh(&self) -> Volume {
+        Volume {
+            id: VolumeId::random(&self.storage.world),
+            gib: 1,
+            image: None,
+            fresh: true,
+            is_root: false,
+            limits: <_>::default(),
+            pool: Some("pool".to_owned()),
+            attachment_epoch: 7,
+            copy_of: None,
+            exporter: None,
+            encryption: None,
+            is_read_only: false,
+            bus: Bus::Virtio,
+            is_cdrom: false,
+            boot_index: None,
+            is_server_disk: false,
+        }
+    }
+
+    fn existing(&self) -> Volume {
+        let volume = Volume { fresh: false, ..self.fresh() };
+        self.write("images", &image::image_of("pool", volume.id));
+        volume
+    }
+
+    async fn attach(&self, volume: &Volume) -> bool {
+        self.storage.backend(volume).prepare_attach(volume, &NoImages).await.unwrap()
+    }
+
+    /// Asserts the commands since the last call. Those of one stage are in alphabetical order, and may run in any.
+    #[track_caller]
+    fn assert_ran(&self, stages: &[&[&str]]) {
+        let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
+        let mut lines = log.lines();
+        for stage in stages {
+            let mut ran: Vec<&str> = lines.by_ref().take(stage.len()).collect();
+            ran.sort_unstable();
+            assert_eq!(ran, *stage, "{log}");
+        }
+        assert_eq!(lines.next(), None, "{log}");
+        self.write("log", "");
+    }
+}
+
+const FIRST_ROUND: &[&str] = &["image-meta list", "info", "lock ls"];
+const SECOND_ROUND: &[&str] = &["image-meta list", "lock ls", "status"];
+const PENDING: &[&str] = &["image-meta set 7 taking"]; // Named for compatibility.
+const COMPLETE: &[&str] = &["image-meta set 7"];
+
+#[tokio::test]
+async fn new_empty_volume_skips_only_the_first_round() {
+    let node = Node::open();
+    assert!(node.attach(&node.fresh()).await);
+    node.assert_ran(&[&["create"], PENDING, SECOND_ROUND, COMPLETE]);
+}
+
+#[tokio::test]
+async fn only_a_watcher_that_remains_is_fenced() {
+    let node = Node::open();
+    let volume = node.existing();
+    node.write("watchers", "{\"address\":\"tool\"},{\"address\":\"guest\"}\n{\"address\":\"guest\"}\n");
+    assert!(node.attach(&volume).await);
+    node.assert_ran(&[FIRST_ROUND, PENDING, SECOND_ROUND, &["status"], &["blocklist guest"], COMPLETE]);
+}
+
+#[tokio::test]
+async fn stale_attachment_changes_nothing() {
+    let node = Node::open();
+    let volume = node.existing();
+    assert!(node.attach(&volume).await);
+    node.assert_ran(&[FIRST_ROUND, PENDING, SECOND_ROUND, COMPLETE]);
+    assert!(!node.attach(&Volume { attachment_epoch: 6, gib: 2, ..volume }).await);
+    node.assert_ran(&[FIRST_ROUND]);
+}
+
+#[tokio::test]
+async fn clone_of_an_image_is_acquired_before_it_is_visible() {
+    let node = Node::open();
+    let image = ImageRef {
+        sha256: "0".repeat(64),
+        format: ImageFormat::Raw,
+        size_bytes: 512,
+        virtual_size_bytes: 512,
+        packed: false,
+    };
+    assert!(node.attach(&Volume { image: Some(image), ..node.fresh() }).await);
+    let ownership = &["image-meta list", "lock ls"];
+    node.assert_ran(&[&["info"], &["ls"], &["clone"], &["resize"], COMPLETE, &["rename"], ownership]);
+}
+
+#[tokio::test]
+async fn snapshot_does_not_inspect_its_clone() {
+    let node = Node::open();
+    let (from, to) = (node.existing(), node.fresh());
+    let no_guest = Box::pin(std::future::ready(Ok(None)));
+    node.storage.backend(&to).copy(no_guest, &from.location(), &to).await.unwrap();
+    node.assert_ran(&[&["info", "info"], &["snap create"], &["clone"], &["rename", "snap rm"]]);
+}
+
+#[test]
+fn missing_image_differs_from_missing_cluster() {
+    let error = |text: &str| ToolError { code: Some(NOT_FOUND), text: text.to_owned() };
+    assert!(error("rbd: error opening image x: (2) No such file or directory").is(NOT_FOUND));
+    let pool = error("rbd: error opening pool 'p': (2) No such file or directory\n");
+    assert!(
+        !pool.is(NOT_FOUND)
+            && matches!(pool.into_driver_error("cannot"), DriverError::Refused(text) if text.contains("'p'"))
+    );
+    assert!(!error("rbd: couldn't connect to the cluster!\nrbd: listing images failed: (2)").is(NOT_FOUND));
+}
