@@ -18,10 +18,10 @@ pub fn use_program(program: &Path) {
     assert_eq!(PROGRAM.get_or_init(|| program.to_path_buf()), program, "cells of another program have been started");
 }
 
-/// The program. `MAINSTAY_BIN` names another one.
+/// The program. `MAINSTAY_BIN` names another one, also by a path from the workspace root.
 pub(crate) fn path() -> &'static Path {
     PROGRAM.get_or_init(|| match std::env::var_os("MAINSTAY_BIN") {
-        Some(named) => named.into(),
+        Some(named) => Some(workspace_root().join(&named)).filter(|it| it.is_file()).unwrap_or_else(|| named.into()),
         None => built(),
     })
 }
@@ -29,6 +29,10 @@ pub(crate) fn path() -> &'static Path {
 /// A command that runs the program.
 pub fn command() -> Command {
     Command::new(path())
+}
+
+fn workspace_root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in the workspace root")
 }
 
 fn built() -> PathBuf {
@@ -55,9 +59,8 @@ fn is_fresh(program: &Path) -> bool {
 
 fn build(profile: &Path) {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in the workspace root");
     let mut command = Command::new(cargo);
-    command.current_dir(root).args(["build", "--quiet", "--package", "mainstay", "--bin", "mainstay"]);
+    command.current_dir(workspace_root()).args(["build", "--quiet", "--package", "mainstay", "--bin", "mainstay"]);
     command.arg("--target-dir").arg(profile.parent().expect("the profile is in the target directory"));
     if profile.ends_with("release") {
         command.arg("--release");

@@ -25,6 +25,7 @@ mod hosts;
 mod isolated_host;
 mod machine;
 mod node_check;
+pub mod numbered_records;
 mod process;
 mod process_set;
 mod raw;

@@ -106,6 +106,7 @@ fn debian_boots_with_metadata_service_and_bios() {
         let check = r#"printf "pâté: it's new\0" | sudo /usr/sbin/unix_chkpwd debian nonull"#;
         guests.login.run_as(USER, &address, check)
     });
+    guests.admin.reaches(&id, "ACTIVE");
 
     // The image requires a freeze, so the backup fails without one. With a second disk, the guest is also paused.
     let storage = cell_tests::Storage(guests.admin.clone());
@@ -113,9 +114,11 @@ fn debian_boots_with_metadata_service_and_bios() {
     storage.attach(&id, &volume);
     let backup = json!({ "createBackup": { "name": "frozen", "backup_type": "test", "rotation": 1 } });
     let backup = guests.admin.begin_image(&id, &backup);
-    guests.admin.await_image(&backup).expect("the guest agent freezes the file systems");
+    let actions = || guests.admin.get(&format!("/compute/v2.1/servers/{id}/os-instance-actions")).body;
+    assert!(guests.admin.await_image(&backup).is_some(), "the backup has failed: {}", actions());
     guests.admin.delete(&format!("/image/v2/images/{backup}")).is(204);
-    ssh_output(&guests, &address, "touch thawed && sync");
+    let log = ssh_output(&guests, &address, "touch thawed && sync && sudo journalctl -b | grep qemu-ga");
+    assert!(log.contains("guest-fsfreeze called"), "{log}");
     storage.detach(&id, &volume);
     storage.delete("volume", &volume);
 

@@ -4,6 +4,7 @@
 //! Emulated guests take about ten seconds to boot, so there is one cell and few boots. Longer tests are in the target
 //! `machines`.
 
+mod iso_install;
 mod local_disks;
 mod outlive;
 mod released;

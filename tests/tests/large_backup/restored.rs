@@ -11,7 +11,7 @@ const PIECE_MIB: u64 = 8;
 /// A quarter of the data is random. Each piece starts one byte later in the pattern, so all chunks differ.
 const SCRIPT: &str = r#"
 for _ in $(seq 144); do head -c 16384 /dev/urandom; head -c 49152 /dev/zero | tr '\0' x; done > /tmp/pattern
-sum() { dd if=/dev/vdc bs=8M count=$pieces iflag=direct | md5sum | cut -d ' ' -f 1; }
+sum() { echo $(dd if=/dev/vdc bs=8M count=$pieces iflag=direct 2> /tmp/dd | md5sum | head -c 32) $(head -n 1 /tmp/dd); }
 fill() {
   for at in $(seq 0 $((pieces - 1))); do
     dd if=/tmp/pattern of=/dev/vdc bs=8M count=1 skip=$at seek=$at iflag=skip_bytes,fullblock oflag=direct conv=notrunc || return
@@ -36,7 +36,8 @@ fn restore_of_10_gib_has_an_equal_checksum() {
     site.attach(&server, &volume);
     assert_eq!(site.report(&server, "status"), "0", "the guest has written everything");
     let written = site.report(&server, "written");
-    assert_eq!(written.len(), 32, "{written} is a checksum");
+    let (checksum, records) = written.split_once(' ').unwrap_or_default();
+    assert!(checksum.len() == 32 && records == format!("{pieces}+0 records in"), "all data is read: {written}");
 
     let (backup, stored) = site.back_up(&volume);
     println!("the backup of {mib} MiB stores {} MiB", stored >> 20);
@@ -50,5 +51,5 @@ fn restore_of_10_gib_has_an_equal_checksum() {
     site.settles("volume", restored, &["creating", "restoring-backup"], "available");
     site.attach(&server, restored);
     assert_eq!(site.report(&server, "restored"), written);
-    println!("{mib} MiB were restored, with the checksum {written}");
+    println!("{mib} MiB were restored, with the checksum {checksum}");
 }
