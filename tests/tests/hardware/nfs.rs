@@ -93,6 +93,18 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     }
     storage.delete("backup", &incremental);
     storage.delete("backup", &full);
+
+    let image = guests.admin.show(&id).is(200).text("/server/image/id");
+    let from_image = [(); 2].map(|()| storage.create(&json!({ "size": 1, "imageRef": image })));
+    for volume in &from_image {
+        storage.becomes("volume", volume, "available");
+        storage.attach(&id, volume);
+        storage.detach(&id, volume);
+    }
+    assert_eq!(shell("stat -c %h /srv/share/images/*"), "3", "both volumes link the pool's copy of the image");
+    for volume in &from_image {
+        storage.delete("volume", volume);
+    }
     assert_eq!(shell("ls -A /srv/share/volumes"), "");
     guests.end_empty();
 }

@@ -123,8 +123,10 @@ impl Layers {
         let joins_holder = shared::joins_holder(&dir, &record)?;
         let top = open_top(&dir, &record)?;
         if !record.is_settled() && !joins_holder {
+            // A record in a full pool cannot be written. If it is only stale, its maintenance settles it later.
+            let is_required = self.lease.is_none() || record.switch.is_some();
             record.settle();
-            self.store(&dir, &record)?;
+            self.store(&dir, &record).or_else(|error| if is_required { Err(error) } else { Ok(()) })?;
         }
         Ok(if record.lower.is_empty() {
             VolumeData::File(top)

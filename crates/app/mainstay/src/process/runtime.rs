@@ -4,6 +4,7 @@
 //! therefore has a second, foreground runtime for the public API and for the view, which every read waits for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use world::{BoxFuture, Disk, Host, Mono, Wall, World};
@@ -13,10 +14,13 @@ use world::{BoxFuture, Disk, Host, Mono, Wall, World};
 /// Under overload no worker is idle, so a new request is noticed only at such a check. With tokio's default of 61, a short
 /// read waits for dozens of unrelated tasks before admission control sees it.
 const EVENT_INTERVAL: u32 = 4;
+/// Idle threads never exit. A worker becomes idle after it has blocked on NFS, and the tools that it has started with
+/// `--pdeathsig` are killed when that thread exits, not only when the process does.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1 << 32);
 
 /// Starts one worker for each CPU.
 pub fn start() -> std::io::Result<Runtime> {
-    Builder::new_multi_thread().event_interval(EVENT_INTERVAL).enable_all().build()
+    Builder::new_multi_thread().event_interval(EVENT_INTERVAL).thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()
 }
 
 /// Starts the foreground runtime. Its tasks use the timers of the main one, so it must be dropped first.

@@ -136,8 +136,8 @@ async fn guest_continues_on_merged_layers() {
     one.run(&spec, Run(1)).await.unwrap();
     let running = one.writer(Some(spec.id)).await.unwrap().unwrap();
     let write = async |command: &str| {
-        let (head, _) = running.stored(Drive(volume.id)).await.unwrap();
-        running.execute(HumanMonitorCommand { command_line: format!("qemu-io {head} \"{command}\"") }).await.unwrap();
+        let command_line = format!("qemu-io -d {}/virtio-backend \"{command}\"", Drive(volume.id).device());
+        assert_eq!(running.execute(HumanMonitorCommand { command_line }).await.unwrap(), "");
     };
 
     let destination = two.storage.backend(&volume).open(volume.id, None).unwrap();
@@ -262,16 +262,6 @@ async fn captures_and_reverts_retain_the_content() {
     assert_eq!(node.storage.pools.nfs_volumes(POOL).await.unwrap(), [snapshot.id]);
 }
 
-/// A raw image of 1 MiB with the byte 9.
-struct Image;
-
-#[async_trait]
-impl ImageSource for Image {
-    async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
-        std::fs::write(into, vec![9; 1 << 20]).map_err(|error| DriverError::Failed(error.to_string()))
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_share_the_pools_copy_of_an_image() {
     if rerun_in_namespaces("hotplug::nfs_tests::nodes_share_the_pools_copy_of_an_image", "--mount", PREPARE) {
@@ -280,11 +270,14 @@ async fn nodes_share_the_pools_copy_of_an_image() {
     mount_share("filer 1-a");
     let world = world();
     let (one, two) = (node(&world, "one").await, node(&world, "two").await);
-    let sha256 = hex::encode(ring::digest::digest(&ring::digest::SHA256, &vec![9; 1 << 20]));
-    let (format, bytes) = (driver::ImageFormat::Raw, 1 << 20);
+    let (sha256, format, bytes) = ("9".repeat(64), driver::ImageFormat::Raw, 1 << 20);
+    // A conversion needs a user that this namespace lacks. The suite `hardware` has one.
+    let cached = format!("{SHARE}/images/{sha256}-raw-layer");
+    shell(&format!("mkdir {SHARE}/images; qemu-img create -q -f qcow2 {cached} 1M"));
+    shell(&format!("qemu-io -c 'write -q -P 9 0 1M' {cached}"));
     let image = ImageRef { sha256, format, size_bytes: bytes, virtual_size_bytes: bytes, packed: false };
     let [first, second] = [(); 2].map(|()| Volume { image: Some(image.clone()), ..new_volume(&world) });
-    one.storage.backend(&first).ensure(&first, &Image).await.unwrap();
+    one.storage.backend(&first).ensure(&first, &NoImages).await.unwrap();
     two.storage.backend(&second).ensure(&second, &NoImages).await.unwrap();
     shell(&format!("test {} -ef {}", layers(&first)[0], layers(&second)[0]));
 

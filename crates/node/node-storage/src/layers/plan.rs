@@ -90,7 +90,9 @@ pub(super) fn next(survey: &Survey, failed: &BTreeSet<Pair>) -> Option<(Pair, Me
         if fits_in_place(pair) {
             return Some((cost(&pair), pair, Method::InPlace));
         }
-        (upper.used_bytes >= lower.used_bytes / 2).then(|| (cost(&pair), pair, Method::Copy))
+        // Other volumes on a share would retain the upper layer beside its copy.
+        let is_retained = survey.is_shared && upper.has_other_links;
+        (upper.used_bytes >= lower.used_bytes / 2 && !is_retained).then(|| (cost(&pair), pair, Method::Copy))
     };
     let all: BTreeSet<Pair> = chains().flat_map(|chain| pairs(chain)).filter(|pair| !failed.contains(pair)).collect();
     if let Some((_, pair, method)) = all.into_iter().filter_map(freeing).min_by_key(|(cost, ..)| *cost) {
@@ -143,6 +145,7 @@ mod tests {
         let shared = |chain: &[Inode]| Survey { is_shared: true, ..survey(&[chain], &[]) };
         assert_eq!(with(shared(&[1, 2]), 1, |_| {}), Some(((1, 2), Method::Copy)));
         assert_eq!(with(shared(&[1, 2]), 1, |it| it.used_bytes = 40 * GIB), None);
+        assert_eq!(with(shared(&[1, 2]), 2, |it| it.has_other_links = true), None);
     }
 
     #[test]

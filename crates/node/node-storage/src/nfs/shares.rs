@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::VolumeId;
+use driver::{DriverError, VolumeId};
 use qemu::tools::Tools;
 use qemu::{Context, Result, files};
 use world::World;
@@ -67,7 +67,12 @@ impl Shares {
     }
 
     fn leased(&self, dir: &VolumeDir, lock: LockFile) -> Result<Layers> {
-        let opener = Opener { attachment_epoch: dir.epoch()?.number, node: self.node_number()? };
+        let attachment_epoch = match dir.epoch() {
+            // A volume with a damaged epoch cannot be attached, but it can be copied and removed.
+            Err(DriverError::Refused(_)) => 0,
+            stored @ (Ok(_) | Err(DriverError::Failed(_))) => stored?.number,
+        };
+        let opener = Opener { attachment_epoch, node: self.node_number()? };
         let lease = Lease::begin(dir.path(), lock, self.random(), opener).context(CANNOT_LOCK)?;
         Ok(self.layers(dir).with_lease(lease))
     }
