@@ -227,7 +227,25 @@ async fn release(cell: &Cell) -> Option<String> {
 }
 
 pub(crate) fn pending(cell: &Cell) -> Vec<String> {
-    let page = cell.store.durable().range(&KeyRange::prefix(coordinator::record::PREFIX.as_bytes()), usize::MAX);
+    PENDING.iter().flat_map(|kind| kind(cell)).collect()
+}
+
+/// Whether [`pending`] has an entry. Sweeps poll this, so it stops at the first kind that has one.
+pub(crate) fn has_pending(cell: &Cell) -> bool {
+    let has_operation = !cell.store.durable().range(&operation_records(), 1).entries.is_empty();
+    has_operation || PENDING.iter().any(|kind| !kind(cell).is_empty())
+}
+
+/// The kinds of unfinished work, the cheapest check first.
+const PENDING: [fn(&Cell) -> Vec<String>; 6] =
+    [pending_operations, pending_nodes, Cell::absent, pending_replicas, pending_imports, pending_port_locations];
+
+fn operation_records() -> KeyRange {
+    KeyRange::prefix(coordinator::record::PREFIX.as_bytes())
+}
+
+fn pending_operations(cell: &Cell) -> Vec<String> {
+    let page = cell.store.durable().range(&operation_records(), usize::MAX);
     let mut pending = Vec::new();
     for (key, entry) in &page.entries {
         match coordinator::Operation::decode_entry(entry) {
@@ -243,7 +261,11 @@ pub(crate) fn pending(cell: &Cell) -> Vec<String> {
             Ok(_) | Err(_) => pending.push(key.to_string()),
         }
     }
-    let running = cell.running_nodes();
+    pending
+}
+
+fn pending_nodes(cell: &Cell) -> Vec<String> {
+    let (running, mut pending) = (cell.running_nodes(), Vec::new());
     for name in cell.nodes() {
         match running.get(&name) {
             None => pending.push(format!("{name} does not run")),
@@ -251,10 +273,6 @@ pub(crate) fn pending(cell: &Cell) -> Vec<String> {
             Some(_) => {}
         }
     }
-    pending.extend(cell.absent());
-    pending.extend(pending_replicas(cell));
-    pending.extend(pending_imports(cell));
-    pending.extend(pending_port_locations(cell));
     pending
 }
 

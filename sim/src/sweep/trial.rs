@@ -327,12 +327,11 @@ pub(super) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
     let mut polls = 0;
     loop {
         crate::content::write(cell);
-        let left = [churn::pending(cell), churn::reservations(cell)].concat();
-        if left.is_empty() {
+        if !churn::has_pending(cell) && churn::reservations(cell).is_empty() {
             return Ok(());
         }
         if cell.outside.now().since(start) > ENDS_WITHIN {
-            return Err(left);
+            return Err([churn::pending(cell), churn::reservations(cell)].concat());
         }
         polls += 1;
         cell.outside.sleep(if polls < FAST_POLLS { POLL_FAST } else { POLL_SLOW }).await;
