@@ -104,6 +104,22 @@ fn usual_block_device_mappings_build_servers() {
 }
 
 #[test]
+fn image_of_a_server_that_was_installed_from_a_cdrom_boots() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let image = admin.server("")["server"]["imageRef"].clone();
+    let blank = json!({ "source_type": "blank", "destination_type": "volume", "volume_size": 1, "boot_index": 0 });
+    let cdrom = json!({
+        "source_type": "image", "destination_type": "volume", "uuid": image, "volume_size": 1, "boot_index": 1,
+        "device_type": "cdrom",
+    });
+    let installed = build(&admin, &json!({ "block_device_mapping_v2": [blank, cdrom] }));
+    let copy = admin.begin_image(&installed, &json!({ "createImage": { "name": "installed" } }));
+    admin.await_image(&copy).expect("it is complete");
+    assert_eq!(devices(&admin, &build(&admin, &json!({ "imageRef": copy }))), ["/dev/sr0", "/dev/vda"]);
+}
+
+#[test]
 fn iso_image_with_a_blank_root_volume_is_a_cdrom() {
     let cell = Cell::start(1);
     let admin = cell.admin();
@@ -176,4 +192,49 @@ fn root_disk_in_a_pool_is_hidden_through_every_action() {
         admin.vanishes(server);
     }
     cell.settles_empty(SOON);
+}
+
+/// Creates the volume type `secret`, whose volumes are encrypted.
+fn create_encrypted_type(admin: &Client) {
+    admin.post("/volume/v3/types", &json!({ "volume_type": { "name": "secret" } })).is(200);
+    admin.post("/volume/v3/types/secret/encryption", &json!({ "encryption": { "provider": "luks" } })).is(200);
+}
+
+#[test]
+fn volume_from_an_encrypted_backup_can_be_cloned() {
+    let cell = Cell::start(1);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    create_encrypted_type(&admin);
+    let (server, volume) = (build(&admin, &json!({})), storage.create(&json!({ "size": 1, "volume_type": "secret" })));
+    storage.attach(&server, &volume);
+    let restored = storage.restore(&storage.back_up(&volume), None);
+    storage.attach(&server, &restored);
+    let clone = storage.create(&json!({ "size": 1, "source_volid": restored }));
+    assert_eq!(storage.becomes("volume", &clone, "available")["encrypted"], true);
+}
+
+#[test]
+fn mapping_of_a_snapshot_honours_its_volume_type() {
+    let cell = Cell::start(1);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    create_encrypted_type(&admin);
+    admin.post("/volume/v3/types", &json!({ "volume_type": { "name": "gold" } })).is(200);
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&build(&admin, &json!({})), &volume);
+    let snapshot = storage.snapshot(&volume);
+    let create_with = |volume_type: &str| {
+        let mut body = admin.server("copy");
+        body["server"]["networks"] = json!("none");
+        body["server"]["block_device_mapping_v2"] = json!([
+            { "source_type": "snapshot", "destination_type": "volume", "uuid": snapshot, "volume_type": volume_type },
+        ]);
+        let (version, body) = ([("OpenStack-API-Version", "compute 2.67")], body.to_string());
+        admin.send("POST", "/compute/v2.1/servers", &version, Some(body.as_bytes())).expect("an answer")
+    };
+    let refusal = create_with("secret").is(400).text("/badRequest/message");
+    assert!(refusal.contains("is not encrypted"), "{refusal}");
+    let server = create_with("gold").is(202).text("/server/id");
+    admin.reaches(&server, "ACTIVE");
+    let (_, copy) = attachments(&admin, &server).remove(0);
+    assert_eq!(storage.becomes("volume", &copy, "in-use")["volume_type"], "gold");
 }

@@ -91,7 +91,7 @@ pub(super) fn on_scsi() -> Vec<VolumeRequest> {
 
 /// A disk that starts from the only snapshot.
 pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>, AcceptError> {
-    let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB) };
+    let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB), volume_type: None };
     Ok(vec![VolumeRequest {
         source,
         is_root: false,

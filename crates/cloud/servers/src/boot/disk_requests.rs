@@ -162,8 +162,8 @@ pub(super) fn assign_volumes(
                 };
                 (add_restored_volume(reader, txn, caller, (&backup, revision), (new, server.created))?, true)
             }
-            VolumeSource::Snapshot { id, gib } => {
-                let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib), txn)?;
+            VolumeSource::Snapshot { id, gib, volume_type } => {
+                let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib, volume_type.as_deref()), txn)?;
                 if snapshot.project != server.project {
                     return Err(AcceptError::Invalid(format!(
                         "Block Device Mapping is Invalid: the snapshot {id} belongs to another project than the server."
@@ -238,14 +238,14 @@ fn clone_snapshot(
     cx: &Cx,
     reader: &Reader<'_>,
     caller: &Caller,
-    (id, gib): (&str, Option<u64>),
+    (id, gib, volume_type): (&str, Option<u64>, Option<&str>),
     txn: &mut Txn,
 ) -> Result<(VolumeRecord, VolumeRecord), AcceptError> {
     let found = volumes::changeable(reader, caller, (ResourceKind::Snapshots, id))
         .map_err(AcceptError::from)
         .map_err(|error| if matches!(error, AcceptError::NotFound { .. }) { missing_snapshot(id) } else { error });
     let (snapshot, revision) = found?;
-    let copy = volumes::clone_snapshot(cx, reader, caller, (&snapshot, revision), gib, txn)?;
+    let copy = volumes::clone_snapshot(cx, reader, caller, (&snapshot, revision), (gib, volume_type), txn)?;
     Ok((snapshot, copy))
 }
 

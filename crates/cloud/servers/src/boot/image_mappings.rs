@@ -135,7 +135,8 @@ fn volume(mapping: &Value, root_device: Option<&str>) -> Result<Option<VolumeReq
     let volume_type = text("volume_type");
     let source = match source_type.as_str() {
         "backup" => VolumeSource::Backup { id: id()?, gib, volume_type },
-        "snapshot" => VolumeSource::Snapshot { id: id()?, gib },
+        // The snapshot has the type of its volume, which the caller may no longer be allowed to name.
+        "snapshot" => VolumeSource::Snapshot { id: id()?, gib, volume_type: None },
         "volume" => VolumeSource::Existing(id()?),
         "image" => VolumeSource::New { image: Some(id()?), gib: size()?, volume_type },
         "blank" => VolumeSource::New { image: None, gib: size()?, volume_type },
@@ -177,7 +178,7 @@ mod tests {
             { "device_name": "/dev/vdd", "no_device": true },
         ]));
         let [root, data] = &volumes.unwrap()[..] else { panic!("two mappings describe volumes") };
-        assert_eq!(root.source, VolumeSource::Snapshot { id: "s".into(), gib: Some(2) });
+        assert_eq!(root.source, VolumeSource::Snapshot { id: "s".into(), gib: Some(2), volume_type: None });
         assert_eq!(data.source, VolumeSource::Backup { id: "b".into(), gib: None, volume_type: Some("fast".into()) });
         assert_eq!((root.is_root, root.delete_on_termination), (true, true));
         assert_eq!((data.is_root, data.delete_on_termination, data.tag.as_deref()), (false, false, Some("db")));

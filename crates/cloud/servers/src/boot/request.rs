@@ -84,6 +84,8 @@ pub enum VolumeSource {
         id: String,
         /// Size in GiB; defaults to the snapshot's.
         gib: Option<u64>,
+        /// The id or name of the volume type; defaults to the snapshot's.
+        volume_type: Option<String>,
     },
 }
 

@@ -103,21 +103,8 @@ impl Volumes {
                 );
                 return Err(VolumeError::Invalid(text));
             }
-            let Storage { volume_type, pool } = match (&new.volume_type, resource_kind) {
-                (None, ResourceKind::Volumes | ResourceKind::Snapshots) => {
-                    Storage { volume_type: from.volume_type, pool: from.pool.clone() }
-                }
-                (named, _) => {
-                    let current = from.pool.as_deref().filter(|_| from.node.is_some());
-                    storage(reader, txn, caller, named.as_deref(), current)?
-                }
-            };
-            if from.node.is_some() {
-                require_same_encryption(reader, &from, volume_type)?;
-            }
-            if from.node.is_some() && pool != from.pool {
-                return Err(VolumeError::Invalid(backend_mismatch(&from, pool.as_deref())));
-            }
+            let named = new.volume_type.as_deref();
+            let Storage { volume_type, pool } = storage_of_copy(reader, txn, caller, &from, named)?;
             crate::change::check_policy(reader, &BTreeMap::new(), &new.metadata)?;
             let backup = from.as_backup().filter(|_| new.metadata.is_empty());
             let metadata = backup.map_or(&new.metadata, |backup| &backup.volume_metadata);
@@ -181,6 +168,29 @@ impl Volumes {
     }
 }
 
+/// The type and the backend of a copy of `from`: those of the `named` type, or else those of a volume or snapshot.
+fn storage_of_copy(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    caller: &Caller,
+    from: &VolumeRecord,
+    named: Option<&str>,
+) -> Result<Storage, VolumeError> {
+    if named.is_none() && from.as_backup().is_none() {
+        return Ok(Storage { volume_type: from.volume_type, pool: from.pool.clone() });
+    }
+    let has_data = from.node.is_some();
+    let chosen = storage(reader, txn, caller, named, from.pool.as_deref().filter(|_| has_data))?;
+    // A volume that was restored from an encrypted backup is encrypted, whatever its type.
+    if has_data && chosen.volume_type != from.volume_type {
+        require_same_encryption(reader, from, chosen.volume_type)?;
+    }
+    if has_data && chosen.pool != from.pool {
+        return Err(VolumeError::Invalid(backend_mismatch(from, chosen.pool.as_deref())));
+    }
+    Ok(chosen)
+}
+
 /// Adds to `txn` the record of `copy`, its claim, and the operation that copies its data.
 fn add_copy(
     (cx, owners): (&Cx, &dispatch::Owners),
@@ -226,8 +236,11 @@ pub fn add_quiesced_snapshot(
     (id, user, name): (VolumeId, &auth::UserId, String),
 ) -> Result<(), VolumeError> {
     let resource = Resource::Snapshot(Snapshot { volume: from.id });
+    // A volume that was installed from a CD-ROM is not marked as bootable, and a snapshot cannot be marked later.
+    let is_root = reader.get::<Attachment>(&from.id)?.is_some_and(|(attachment, _)| attachment.is_root);
     let snapshot = VolumeRecord {
         name,
+        bootable: from.bootable || is_root,
         description: None,
         metadata: BTreeMap::new(),
         ..new_copy_record(cx, user, id, from, resource)
@@ -241,11 +254,12 @@ pub fn clone_snapshot(
     reader: &Reader<'_>,
     caller: &Caller,
     (snapshot, revision): (&VolumeRecord, Revision),
-    gib: Option<u64>,
+    (gib, named_type): (Option<u64>, Option<&str>),
     txn: &mut Txn,
 ) -> Result<VolumeRecord, VolumeError> {
     require_complete(reader, snapshot)?;
-    crate::pool::require_space(reader, snapshot.pool.as_deref())?;
+    let Storage { volume_type, pool } = storage_of_copy(reader, txn, caller, snapshot, named_type)?;
+    crate::pool::require_space(reader, pool.as_deref())?;
     let gib = gib.unwrap_or(snapshot.gib);
     if gib < snapshot.gib {
         let text = format!("Volume size {gib} GiB is smaller than the snapshot's {} GiB.", snapshot.gib);
@@ -267,6 +281,8 @@ pub fn clone_snapshot(
         description: None,
         metadata: BTreeMap::new(),
         gib,
+        volume_type,
+        pool,
         node: None,
         ..new_copy_record(cx, &caller.user_id, VolumeId::random(cx.world()), snapshot, Resource::Volume(volume))
     };

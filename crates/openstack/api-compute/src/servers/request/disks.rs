@@ -148,7 +148,7 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
             }
             ("snapshot", Some(id)) if !is_local => {
                 let gib = disk.volume_size.is_some().then(|| size(&disk)).transpose()?;
-                VolumeSource::Snapshot { id, gib }
+                VolumeSource::Snapshot { id, gib, volume_type: disk.volume_type.clone() }
             }
             ("image" | "volume" | "snapshot", None) => {
                 return Err(invalid_mapping("an image, volume or snapshot source requires a uuid."));
