@@ -320,6 +320,12 @@ impl FakeMachine {
         self.inner.lock().guests.copies_of(guest).any(|(_, seen)| run_of(seen).is_some())
     }
 
+    /// Whether `guest` runs on a node that has rebooted.
+    pub(crate) fn runs_after_reboot(&self, guest: GuestId) -> bool {
+        let copies = self.nodes_of(guest);
+        copies.iter().any(|(node, seen)| run_of(*seen).is_some() && self.inner.lock().boots.contains_key(node))
+    }
+
     pub(crate) fn set(&self, node: &str, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
         self.inner.lock().set(node, guest, to)?;
         match to {

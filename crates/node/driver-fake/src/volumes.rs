@@ -252,6 +252,12 @@ impl FakeMachine {
             let mut state = volumes.get(&location, volume.id);
             let was_exported = volume.is_local() && !state.key.is_empty();
             if volume.attachment_epoch > state.attachment_epoch || was_exported {
+                // QEMU's file lock covers a fenced host that returns. Other hosts have none here, so that simulations
+                // test the cell's own rule.
+                let has_lock = |previous: &GuestId| *previous != guest && self.runs_after_reboot(*previous);
+                if volume.is_on_nfs() && state.guests.iter().any(has_lock) {
+                    return Err(DriverError::Refused(format!("the volume {} is locked in the pool", volume.id)));
+                }
                 // Fence the previous writer. NFS fences none that still runs.
                 state.attachment_epoch = volume.attachment_epoch;
                 state.guests.retain(|previous| volume.is_on_nfs() && self.runs(*previous));
