@@ -10,6 +10,7 @@ mod acme;
 mod client;
 mod count;
 mod doctests;
+mod executables;
 mod lints;
 mod passed;
 mod suites;
@@ -62,9 +63,7 @@ fn gate(stages: &mut Stages, quick: bool) -> anyhow::Result<count::Count> {
     }
     stages.run("build and lints", build)?;
     let which: &[&str] = if quick { &["--lib", "--bins"] } else { &["--tests"] };
-    stages.run("tests", || {
-        count::libtest(built().args(["test", "--workspace", "--locked", "--no-fail-fast"]).args(which))
-    })
+    stages.run("tests", || executables::run(built().args(["test", "--workspace", "--locked"]).args(which)))
 }
 
 /// Builds every program and every test, long suites too, and lints them in the same pass.

@@ -1,9 +1,9 @@
 //! Counts passed and failed tests by parsing the runner's output as it streams.
 
 use std::fmt;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead, BufReader};
 use std::ops::AddAssign;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use anyhow::{Context, bail};
 
@@ -29,20 +29,30 @@ impl fmt::Display for Count {
 
 /// Runs tests with the standard runner, which prints one summary per binary.
 pub(super) fn libtest(command: &mut Command) -> anyhow::Result<Count> {
+    let (count, status) = streamed(command)?;
+    if !status.success() {
+        println!("{count}");
+        bail!("{} of {} tests failed, or the runner did ({status})", count.failed, count.passed + count.failed);
+    }
+    Ok(count)
+}
+
+/// Runs tests, and prints their output as it arrives.
+pub(super) fn streamed(command: &mut Command) -> anyhow::Result<(Count, ExitStatus)> {
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot start the test runner")?;
-    let pipe = child.stdout.take().context("the test runner has no output")?;
+    let count = print(BufReader::new(child.stdout.take().context("the test runner has no output")?))?;
+    Ok((count, child.wait()?))
+}
+
+/// Prints the runner's output, and adds up its summaries.
+pub(super) fn print(output: impl BufRead) -> anyhow::Result<Count> {
     let mut count = Count::default();
-    for line in BufReader::new(pipe).lines() {
+    for line in output.lines() {
         let line = line?;
         println!("{line}");
         if let Some((_, summary)) = line.split_once("test result:") {
             count += read(summary);
         }
-    }
-    let status = child.wait()?;
-    if !status.success() {
-        println!("{count}");
-        bail!("{} of {} tests failed, or the runner did ({status})", count.failed, count.passed + count.failed);
     }
     Ok(count)
 }
