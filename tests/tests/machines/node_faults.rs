@@ -22,6 +22,7 @@ fn node_fault_is_named_and_leaks_nothing() {
     disk.resize(disk.used_mebibytes() + 100);
     fails(&mut guests, "no image fits", &["no space left on the node's disk"]);
     guests.cell.disk().resize(DISK_MIB);
+    wait_for_disk_capacity(&guests);
 
     let blob = only_file_in(&guests.cell.path("images/blobs"));
     let beside = guests.cell.dir().join("blob");
@@ -64,6 +65,7 @@ fn node_fault_is_named_and_leaks_nothing() {
     std::fs::remove_file(guests.machine.node().join("filler")).expect("the test's own file");
     guests.cell.disk().resize(DISK_MIB);
     wait_for_self_check(&guests, None);
+    wait_for_disk_capacity(&guests);
     let (_, status, fault) = guests.try_create("has free space again");
     assert_eq!(status, "ACTIVE", "{fault}");
     guests.end_empty();
@@ -81,6 +83,15 @@ fn wait_for_self_check(guests: &Guests, word: Option<&str>) {
         } else {
             Err(format!("{node} {fit}"))
         }
+    });
+}
+
+/// A node that has measured its disk while it was full reports the freed space after its next self-check.
+fn wait_for_disk_capacity(guests: &Guests) {
+    until("the node has disk capacity", Duration::from_secs(120), || {
+        let amounts = guests.cell.try_operator(&["node", "list"])?[0]["amounts"].clone();
+        let disk = amounts.as_array().into_iter().flatten().find(|amount| amount["class"] == "DISK_GB");
+        if disk.is_some_and(|disk| disk["capacity"].as_u64() > Some(0)) { Ok(()) } else { Err(amounts.to_string()) }
     });
 }
 

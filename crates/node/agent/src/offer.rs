@@ -37,6 +37,8 @@ struct State {
     was_composed: bool,
     /// The highest number that a coordinator has acknowledged.
     acknowledged: u64,
+    /// The disk capacity in the last offer.
+    disk_gib: Option<u64>,
 }
 
 impl Offer {
@@ -73,6 +75,15 @@ impl Offer {
         state.acknowledged == state.number
     }
 
+    /// Marks the offer as changed if the disk capacity has grown by more than a tenth, as it does when other files are
+    /// deleted. Smaller changes are frequent, and each offer costs a commit.
+    pub(crate) fn note_disk_capacity(&self, disk_gib: u64) {
+        let offered = self.state.lock().disk_gib;
+        if offered.is_some_and(|offered| disk_gib > offered.saturating_add(offered / 10)) {
+            self.raise();
+        }
+    }
+
     /// Marks the offer as changed, such as after a change in the driver's capacity.
     pub(crate) fn raise(&self) {
         self.state.lock().number += 1;
@@ -88,6 +99,7 @@ impl Offer {
             (state.overrides.clone(), state.health.to_facts(), state.number)
         };
         let mut capacity = now();
+        self.state.lock().disk_gib = Some(capacity.disk_gib);
         capacity.facts.extend(health);
         capacity.traits.extend(overrides.adds);
         capacity.traits.retain(|name| !overrides.withholds.contains(name));
@@ -141,5 +153,12 @@ mod tests {
         assert_eq!(offer.current(driver).0, 1, "nothing has changed");
         offer.raise();
         assert_eq!(offer.current(driver).0, 2);
+
+        let with_disk = |disk_gib| offer.current(|| Capacity { disk_gib, ..driver() }).0;
+        for (offered, measured, is_raised) in [(100, 50, false), (100, 110, false), (100, 111, true), (0, 1, true)] {
+            let before = with_disk(offered);
+            offer.note_disk_capacity(measured);
+            assert_eq!(with_disk(offered) > before, is_raised, "from {offered} to {measured} GiB");
+        }
     }
 }

@@ -58,6 +58,7 @@ impl SelfCheck {
             let result = hypervisor.check_start().await;
             self.update(offer, |results| results.checked(&result));
             if result.is_ok() {
+                offer.note_disk_capacity(hypervisor.capacity().disk_gib);
                 backoff.reset();
                 let _either_ends_the_wait = world.timeout(interval, self.next_failed_start(world)).await;
             } else {
