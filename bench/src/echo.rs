@@ -87,6 +87,13 @@ impl AgentService for Echo {
         Err(Status::unimplemented("only commands are measured"))
     }
 
+    async fn get_balancer_stats(
+        &self,
+        _: Request<wire::GetBalancerStatsRequest>,
+    ) -> Result<Response<wire::GetBalancerStatsResponse>, Status> {
+        Err(Status::unimplemented("only commands are measured"))
+    }
+
     async fn apply_networks(
         &self,
         _request: Request<wire::ApplyNetworksRequest>,

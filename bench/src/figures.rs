@@ -4,6 +4,7 @@ mod allocations;
 mod alone;
 mod answers;
 mod audit;
+mod balancers;
 mod binary;
 mod creates;
 mod cycles;
@@ -90,6 +91,8 @@ pub enum Figure {
     Packets,
     /// A network with a thousand ports on a hundred nodes: propagation time and cost of one more port.
     Ports,
+    /// Load balancers: the first response, changes under load, failover, memory, and throughput compared with bare HAProxy.
+    Balancers,
     /// Volumes: creates, writes, attachments, snapshots, images, backups and 10 TB, compared with the bare tools. About an
     /// hour and 15 GiB of memory with the default sizes. Only by name.
     Volumes,
@@ -171,6 +174,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Liveness => liveness::measure(settings).await,
         Figure::Packets => packets::measure().await,
         Figure::Ports => ports::measure(settings).await,
+        Figure::Balancers => balancers::measure(settings).await,
         Figure::Volumes => volumes::measure(settings).await,
         Figure::Guests => guests::measure(settings).await,
         Figure::Audit => audit::measure(settings).await,

@@ -153,6 +153,8 @@ fn slow(machine: &FakeMachine) {
             (DriverCall::Pause, latency(1, 10)),
             (DriverCall::Absent, latency(5, 80)),
             (DriverCall::Export, latency(5, 150)),
+            (DriverCall::Balancer, latency(5, 80)),
+            (DriverCall::NoBalancer, latency(1, 20)),
         ]);
     });
 }

@@ -4,6 +4,7 @@
 //! Then all faults are healed and the requests stop: within bounded simulated time all operations must have ended, and
 //! the [`invariants`] must hold. After that the cell is left idle, and must not write.
 
+pub(crate) mod balancing;
 pub(crate) mod client;
 mod faults;
 mod fencer;
@@ -142,6 +143,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("operator", operator::run(Arc::clone(&storm)));
     world.spawn("mover", migrator::run(Arc::clone(&storm)));
     world.spawn("storage", storage::run(Arc::clone(&storm)));
+    world.spawn("balancers", balancing::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
@@ -237,8 +239,15 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 6] =
-    [pending_operations, pending_nodes, Cell::absent, pending_replicas, pending_imports, pending_port_locations];
+const PENDING: [fn(&Cell) -> Vec<String>; 7] = [
+    pending_operations,
+    pending_nodes,
+    Cell::absent,
+    pending_replicas,
+    pending_imports,
+    pending_port_locations,
+    invariants::balancing::pending,
+];
 
 fn operation_records() -> KeyRange {
     KeyRange::prefix(coordinator::record::PREFIX.as_bytes())

@@ -3,6 +3,7 @@
 mod acknowledged;
 mod affinity;
 mod balance;
+pub(crate) mod balancing;
 mod content;
 mod copies;
 mod devices;
@@ -92,6 +93,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         leftovers::check,
         acknowledged::check,
         balance::check,
+        balancing::check,
         content::check,
         copies::check,
         devices::check,

@@ -103,6 +103,16 @@ fn storage_scripts_reach_their_results() {
     }
 }
 
+/// The suite `sweep` injects faults into them.
+#[test]
+fn balancer_scripts_reach_their_results() {
+    let swept = Script::all().filter(|script| matches!(script, Script::Balancer(_)));
+    for script in swept.chain(crate::sweep::script::BalancerCase::FAULTS.map(Script::Balancer)) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
 #[test]
 fn erase_neither_trusts_nor_awaits_a_removed_node() {
     use crate::sweep::script::RemovedNodeCase::{Destination, NfsErase};

@@ -38,6 +38,7 @@ const INSTALLED: &str =
 const OFFERED: &[&str] = &[
     "etcd-client",
     "etcd-server",
+    "haproxy",
     "ipxe-qemu",
     "nats-server",
     "nftables",

@@ -16,6 +16,7 @@ use crate::{cloud_image, debian_vm, host_image, paths, qemu};
 /// Packages for running a cell with guests and booting its first server.
 const CELL: &[&str] = &[
     "ca-certificates",
+    "haproxy",
     "iproute2",
     "ipxe-qemu",
     "nftables",
@@ -95,6 +96,16 @@ pub(crate) fn for_volume_benchmarks() -> anyhow::Result<()> {
 /// Installs the packages for migrating servers and fencing hosts.
 pub(crate) fn for_migrations() -> anyhow::Result<()> {
     install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())
+}
+
+/// Installs the tools with which a test sets up and calls Kubernetes' API server.
+pub(crate) fn for_kubernetes() -> anyhow::Result<()> {
+    install(["curl", "openssl"].into())
+}
+
+/// Installs Heat's database server, without its service.
+pub(crate) fn for_heat() -> anyhow::Result<()> {
+    install(["curl", "mariadb-server-core"].into())
 }
 
 /// Installs an ACME server and an ACME client. Neither package starts a service.

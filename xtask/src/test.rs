@@ -11,6 +11,7 @@ mod client;
 mod count;
 mod doctests;
 mod executables;
+mod kubernetes;
 mod lints;
 mod passed;
 mod suites;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use balancer_workflows::Balancers;
 use coordinator::{Coordinator, Options};
 use images::exchange::RpcPeers;
 use images::{Change, ContainerFormat, DiskFormat, ImageError, ImageId, Images, Project, ServiceContext, Viewer};
@@ -49,6 +50,8 @@ pub struct Control {
     pub servers: Servers,
     /// Accepts migrations, drains and fences.
     pub migrations: migration::Migrations,
+    /// Accepts requests about load balancers.
+    pub balancers: Balancers,
     /// Accepts requests about volumes.
     pub volumes: volumes::Volumes,
     /// The image service.
@@ -60,9 +63,16 @@ pub struct Control {
 }
 
 /// Every workflow of the product.
-pub(crate) fn workflows(context: &workflow::Context) -> Vec<coordinator::Workflow> {
+pub(crate) fn workflows(
+    context: &workflow::Context,
+    balancing: &balancer_workflows::Context,
+) -> Vec<coordinator::Workflow> {
     let fencer: Arc<dyn migration::Fencer> = Arc::new(super::NoFencer);
-    workflow::all(context).into_iter().chain(migration::workflows(context, &fencer)).collect()
+    workflow::all(context)
+        .into_iter()
+        .chain(migration::workflows(context, &fencer))
+        .chain(balancer_workflows::workflows(balancing))
+        .collect()
 }
 
 /// All indexes of a process that holds every role.
@@ -195,6 +205,8 @@ impl ControlProcess {
                 guests: GuestRecords::new(world, &view),
             };
             routes = routes.add_service(nodes::service(&context));
+            routes = routes.add_service(balancer_workflows::report_service(ring, &view, &name, &owners));
+            routes = routes.add_service(balancer_workflows::stats_service(&sessions, peers));
             routes = routes.add_service(servers::firmware_state::service(world, &view, &vault()));
         }
         let networks = Networks::new(world, Arc::clone(&view));
@@ -222,9 +234,11 @@ impl ControlProcess {
             let recorder = recording::Recorder::start(world, None, replay::subject_name);
             cell.table.lock().recorders.push(Arc::clone(&recorder));
             let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
-            let coordinator = Coordinator::start(&view, ring, peers, directory, workflows(&context), options);
-            *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
+            let balancing = balancer_workflows::Context::new(&sessions, directory, &settings, &context.picks);
+            let coordinator =
+                Coordinator::start(&view, ring, peers, directory, workflows(&context, &balancing), options);
+            *self.coordinator.lock() = Some(coordinator);
             // The format level selects the form of network updates.
             let (followed, mut source) = (Arc::clone(&settings), config::Source::new(&view));
             world.spawn("configuration", async move {
@@ -238,6 +252,7 @@ impl ControlProcess {
             nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
             servers::spawn_expiry(world, &view, &own_name, &owners);
             backup_schedule::start(ring, &view, &own_name, &owners);
+            balancer_workflows::start(ring, &view, &balancing, &own_name, &owners);
             servers::reconcile::start(&view, ring, peers, &sessions);
             upgrade::follow(world, &view, directory);
             cell.register_sessions(*daemon, *process, sessions);
@@ -253,6 +268,7 @@ impl ControlProcess {
                     admission,
                     servers,
                     migrations: migration::Migrations::new(&view, &owners),
+                    balancers: Balancers::new(&view, networks.picks(), &owners).connected(peers, directory),
                     volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
                     images,
                     directory: Arc::clone(directory),

@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::store::unsure::Doubt;
 
 /// Operations of the driver that are made to fail.
-const OPERATIONS: [DriverCall; 10] = [
+const OPERATIONS: [DriverCall; 12] = [
     DriverCall::Find,
     DriverCall::Network,
     DriverCall::Prepare,
@@ -26,6 +26,8 @@ const OPERATIONS: [DriverCall; 10] = [
     DriverCall::Export,
     DriverCall::Capture,
     DriverCall::BackUp,
+    DriverCall::Balancer,
+    DriverCall::NoBalancer,
 ];
 /// The range of a killed process's downtime, in microseconds.
 const DOWNTIME_US: (u64, u64) = (1_000, 800_000);

@@ -1,9 +1,9 @@
-//! Each node has the members of the security groups that its ports' rules name: a wrong list admits or drops the wrong
-//! traffic.
+//! Each node has the members of the security groups and address groups that its ports' rules name: a wrong list admits
+//! or drops the wrong traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use networks::{Port, Remote, SecurityGroup};
+use networks::{AddressGroup, Port, Remote, SecurityGroup};
 
 use super::{Scene, all};
 
@@ -12,15 +12,22 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         return vec!["ports or security groups cannot be read".to_owned()];
     };
     let (mut members, mut named) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
+    let Ok(address_groups) = all::<AddressGroup>(scene.reader) else {
+        return vec!["address groups cannot be read".to_owned()];
+    };
+    members.extend(address_groups.into_iter().map(|group| (group.id.on_nodes(), group.addresses)));
     for port in &ports {
         for group in groups.iter().filter(|group| port.groups.contains(&group.id)) {
             let pairs = port.allowed_pairs.iter().map(|pair| pair.address.trunc());
             let ranges = members.entry(group.id).or_default();
             ranges.extend(pairs.chain(port.fixed_ips.iter().map(|fixed| fixed.address.into())));
             for rule in group.rules.iter().filter(|_| port.admin_state_up) {
-                if let (Some(node), Remote::Group(remote)) = (port.node(), rule.remote) {
-                    named.insert((node, port.network, remote));
-                }
+                let remote = match rule.remote {
+                    Remote::Group(remote) => remote,
+                    Remote::AddressGroup(remote) => remote.on_nodes(),
+                    Remote::Any | Remote::Prefix(_) => continue,
+                };
+                named.extend(port.node().map(|node| (node, port.network, remote)));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Sweep scripts: the requests that trigger each workflow, and races between workflows.
 
+mod balancing;
 mod cases;
 mod changes;
 mod contents;
@@ -22,6 +23,7 @@ mod wide;
 
 use std::sync::Arc;
 
+pub use balancing::BalancerCase;
 pub use cases::Script;
 pub use changes::Change;
 use contents::{has_own_image, import, snapshot};
@@ -81,6 +83,7 @@ impl Script {
             Script::Change(change) => change.prepare(cell, oracle).await,
             Script::Data(data) => data.prepare(cell, oracle).await,
             Script::ManyVolumes(many) => many.prepare(cell, oracle).await,
+            Script::Balancer(case) => case.prepare(cell).await,
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
@@ -109,6 +112,12 @@ impl Script {
                 create(cell, oracle, "it").await;
                 let _checked_at_the_end = trial::wait_idle(cell).await;
                 nics::plug(cell, oracle).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+            }
+            Script::DeletePort | Script::DeleteDuringDeletePort => {
+                create(cell, oracle, "it").await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                nics::plug_own_port(cell, oracle).await;
                 let _checked_at_the_end = trial::wait_idle(cell).await;
             }
             Script::Revert => {
@@ -247,6 +256,7 @@ impl Script {
             Script::Change(change) => change.missed(cell),
             Script::Data(data) => data.missed(cell),
             Script::ManyVolumes(many) => many.missed(cell),
+            Script::Balancer(case) => case.missed(cell),
             Script::Dedicated(case) => case.missed(cell),
             Script::Device(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
@@ -321,6 +331,10 @@ impl Script {
             }
             Script::Plug if nics::count(cell) != 2 => Some("the NIC is not attached".to_owned()),
             Script::Unplug if nics::count(cell) != 1 => Some("the NIC is still attached".to_owned()),
+            Script::DeletePort if nics::count(cell) != 1 => Some("the NIC is still attached".to_owned()),
+            Script::DeletePort | Script::DeleteDuringDeletePort if nics::has_own_port(cell) => {
+                Some("the port still exists".to_owned())
+            }
             Script::Copy
             | Script::UploadUnallocated
             | Script::Revert
@@ -334,6 +348,8 @@ impl Script {
             | Script::Unplug
             | Script::DeleteDuringPlug
             | Script::DeleteDuringUnplug
+            | Script::DeletePort
+            | Script::DeleteDuringDeletePort
             | Script::Import
             | Script::ImportStaged
             | Script::Snapshot
@@ -387,6 +403,7 @@ impl Script {
             Script::Change(change) => change.execute(cell, oracle).await,
             Script::Data(data) => data.execute(cell, oracle).await,
             Script::ManyVolumes(many) => many.execute(cell, oracle).await,
+            Script::Balancer(case) => case.execute(cell).await,
             Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
@@ -467,6 +484,11 @@ impl Script {
             }
             Script::Plug => nics::plug(cell, oracle).await,
             Script::Unplug => nics::unplug(cell, oracle).await,
+            Script::DeletePort => nics::delete_port(cell, oracle).await,
+            Script::DeleteDuringDeletePort => {
+                nics::delete_port(cell, oracle).await;
+                delete(cell, oracle).await;
+            }
             Script::DeleteDuringPlug => {
                 nics::plug(cell, oracle).await;
                 delete(cell, oracle).await;
@@ -510,13 +532,14 @@ fn has_password(cell: &Cell) -> bool {
 pub fn workflows() -> Vec<coordinator::Workflow> {
     let scheduler = rpc::Target { role: pki::Role::Scheduler, name: String::new(), endpoint: String::new() };
     let sessions = nodes::NodeSessions::new();
-    crate::cell::workflows(&servers::workflow::Context {
+    let context = servers::workflow::Context {
         sessions,
         scheduler,
         local_scheduler: None,
         picks: networks::Picks::default(),
         vault: secrets::Vault::new(|| Err("nothing is run here".to_owned())),
-    })
+    };
+    crate::cell::workflows(&context, &balancer_workflows::Context::default())
 }
 
 fn cx(control: &Control, request: &str) -> Cx {

@@ -314,6 +314,10 @@ async fn play(
     // Some state is only reconciled at the next start.
     cell.restart();
     trial.stuck.extend(wait_idle(&cell).await.err().unwrap_or_default());
+    if matches!(script, Script::Balancer(_)) {
+        // A load balancer in error is applied again when its node connects.
+        world.sleep(SETTLING).await;
+    }
     // The cell is idle once a replica's record is gone, but its file is removed after that commit is acknowledged.
     world.sleep(POLL_FAST).await;
     trial.violations.extend(churn::judge(&cell, &oracle, true).await);

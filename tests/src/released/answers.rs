@@ -48,6 +48,8 @@ const FIXED_ATTRIBUTES: &[(&str, &str)] = &[
     ("/compute/v2.1/os-hypervisors", "id"),
     // It was the group's id instead of its name.
     ("/compute/v2.1/servers", "group"),
+    // It was null in a type's encryption, which Tempest rejects.
+    ("/volume/v3/types", "created_at"),
 ];
 /// The unexpanded endpoint template that earlier releases showed instead of the cell's address.
 const ENDPOINT_TEMPLATE: &str = "$(public_endpoint)s";

@@ -1,5 +1,5 @@
-//! A private mount namespace for a host with real guests, so that it has its own names for network namespaces and
-//! WireGuard sockets.
+//! A private mount namespace for a host with real guests, so that it has its own names for network namespaces,
+//! WireGuard sockets and control groups.
 //!
 //! Agents on different hosts use the same names for their parts of one network. An idle process holds the host's view
 //! of `/run/netns`, so that it outlives the agent as guests do.
@@ -13,13 +13,29 @@ use std::time::Duration;
 /// The PID file of that process, in the host's directory.
 const HOLDER_PID_FILE: &str = "holder.pid";
 const CREATED_WITHIN: Duration = Duration::from_secs(20);
+/// `ip netns exec` hides the machine's control groups. The host gets a subtree, without the groups of an earlier run.
+const HOLDER: &str = r#"
+    mkdir -p /run/wireguard
+    mount -t tmpfs tmpfs /run/netns
+    mount -t tmpfs tmpfs /run/wireguard
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    groups="/sys/fs/cgroup/mainstay-tests/$1"
+    find "$groups" -depth -type d -exec rmdir {} + || true
+    mkdir -p "$groups"
+    mount --bind "$groups" /sys/fs/cgroup
+    echo $$ > "$0.new"
+    mv "$0.new" "$0"
+    exec sleep infinity
+"#;
 
 /// Creates the mount namespace of the host `namespace`, whose state directory is `dir`.
 pub(super) fn create(namespace: &str, dir: &Path) {
     let file = dir.join(HOLDER_PID_FILE);
-    let script = "mkdir -p /run/wireguard && mount -t tmpfs tmpfs /run/netns && mount -t tmpfs tmpfs /run/wireguard && echo $$ > \"$0.new\" && mv \"$0.new\" \"$0\" && exec sleep infinity";
     let mut command = Command::new("setsid");
-    command.args(["ip", "netns", "exec", namespace, "unshare", "--mount", "sh", "-c", script]).arg(&file);
+    command
+        .args(["ip", "netns", "exec", namespace, "unshare", "--mount", "sh", "-ec", HOLDER])
+        .arg(&file)
+        .arg(namespace);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn().expect("setsid is installed");
     // The process exits with the host; this thread reaps it.

@@ -24,6 +24,7 @@ const OPEN: &[&str] = &[
     "GET /image",
     "GET /image/v2",
     "GET /image/versions",
+    "GET /load-balancer",
     "GET /network",
     "GET /network/v2.0",
     "GET /placement",

@@ -73,6 +73,7 @@ fn counts_are_limited(cell: &Cell, admin: &Client, member: &Client, user: &str) 
     for (key, path, body, status) in [
         ("images", "/image/v2/images", &json!({}), 413),
         ("subnet_pools", "/network/v2.0/subnetpools", &pool, 409),
+        ("address_groups", "/network/v2.0/address-groups", &json!({ "address_group": {} }), 409),
         ("address_scopes", "/network/v2.0/address-scopes", &scope, 409),
         ("credentials", "/identity/v3/credentials", &credential, 403),
         ("trusts", "/identity/v3/OS-TRUST/trusts", &trust, 403),

@@ -32,7 +32,7 @@ fn member(admin: &Client) -> Client {
 }
 
 /// A network behind a router with a gateway. Returns it and the external network.
-fn routed_network(cell: &Cell, admin: &Client, ann: &Client) -> (String, String) {
+pub(crate) fn routed_network(cell: &Cell, admin: &Client, ann: &Client) -> (String, String) {
     cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"]);
     let external = json!({ "network": {
         "router:external": true, "provider:network_type": "flat", "provider:physical_network": "physnet1",

@@ -1,8 +1,10 @@
 //! The format level of new cells, and of a cell that the previous release has written. Two binaries side by side are the subject
 //! of `cargo xtask upgrade`.
 
+use std::time::Duration;
+
 use cell_tests::released::ReleasedHome;
-use cell_tests::{Cell, records};
+use cell_tests::{Cell, records, until};
 use serde_json::json;
 
 const MARK: &str = "cell/mark";
@@ -30,12 +32,24 @@ fn previous_format_stays_until_finish() {
     let status = cell.operator(&["upgrade", "status"]);
     assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), Some(1)));
     assert!(status["next_step"].to_string().contains("mainstay upgrade finish"), "{status}");
+    let admin = cell.admin();
+    let refused = admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(400);
+    assert!(refused.text("/NeutronError/message").contains("mainstay upgrade finish"), "{refused:?}");
+    let announced = || admin.get("/identity/v3/services?type=load-balancer").is(200).body["services"].clone();
+    assert_eq!(announced(), json!([]));
+    let network = admin.get("/network/v2.0/networks?name=private").is(200).text("/networks/0/id");
+    let balancer = json!({ "loadbalancer": { "vip_network_id": network } });
+    let refused = admin.post("/load-balancer/v2/lbaas/loadbalancers", &balancer).is(501);
+    assert!(refused.text("/faultstring").contains("mainstay upgrade finish"), "{refused:?}");
 
     // That home has a member that joined and never ran.
     assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
     let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
     let processes = status["processes"].as_array().unwrap().iter();
     assert_eq!(processes.filter(|process| process["enforced_format"] == 3).count(), 3, "{status}");
+    until("the catalog has load balancers", Duration::from_secs(60), || {
+        if announced()[0]["name"] == "octavia" { Ok(()) } else { Err(announced().to_string()) }
+    });
     cell.kill_all();
     assert_eq!(mark_version(&cell), Some(2));
     let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();

@@ -2,9 +2,12 @@
 //!
 //! Emulated guests take tens of seconds to boot, so there is one cell, and the scenarios run in sequence.
 
+mod balancer;
 mod failures;
+mod kubernetes;
 mod migration;
 mod tenant;
+mod traffic;
 
 use std::time::Duration;
 
@@ -12,6 +15,7 @@ use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
 use cell_tests::rig::{Daemon, Host, HostRole, Rig, Shape};
 use cell_tests::until;
 
+use balancer::Balancer;
 use tenant::Tenant;
 
 #[test]
@@ -50,12 +54,20 @@ fn servers_on_three_hosts_stay_reachable() {
     let explained = rig.operator(&control, &["explain", "web-1", "web-2", "--port", "22"]).unwrap();
     assert_eq!((&explained["reached"], &explained["hosts"]), (&true.into(), &serde_json::json!([])), "{explained}");
 
+    traffic::port_is_forwarded(&tenant, &public, db_1, "db-1");
+    traffic::bandwidth_is_limited(&tenant, web_1, web_2);
     migration::snat_connection_survives(&outside, &tenant, web_2, &[n1, n3, n2]);
     failures::agents_are_killed(&mut rig, &nodes, &tenant, &created);
     failures::control_is_down(&mut rig, &control, &tenant, &created);
     failures::floating_ip_is_reassociated(&tenant, &created);
     failures::overlay_port_is_blocked(&rig, &control, &nodes[1], &tenant, &created);
     failures::gateway_node_fails(&mut rig, &outside, &control, &nodes, &tenant, &created);
+
+    let balancer = Balancer::create(&tenant, &created, [&subnet, &other_subnet], &public);
+    balancer.agents_are_killed(&mut rig, &control, &nodes);
+    balancer.member_is_killed();
+    balancer.host_fails(&mut rig, &outside, &control, &nodes);
+    balancer.delete();
 }
 
 /// The problems in `status` that concern connectivity between nodes.

@@ -15,8 +15,8 @@ const REACHED_WITHIN: Duration = Duration::from_secs(60);
 const KEY: &str = "test";
 
 pub(crate) struct Tenant {
-    admin: Client,
-    login: Login,
+    pub(crate) admin: Client,
+    pub(crate) login: Login,
 }
 
 /// A server with its fixed IP and its floating IP.
@@ -36,18 +36,22 @@ impl Tenant {
         let key = json!({ "keypair": { "name": KEY, "public_key": login.public() } });
         admin.post("/compute/v2.1/os-keypairs", &key).is_created();
         let tenant = Tenant { admin, login };
-        let groups = format!("security-groups?name=default&project_id={}", tenant.admin.project);
-        let group = tenant.admin.get(&format!("/network/v2.0/{groups}")).is(200).text("/security_groups/0/id");
-        for (protocol, port) in [("tcp", Some(22)), ("icmp", None)] {
-            tenant.make(
-                "security_group_rule",
-                &json!({
-                    "security_group_id": group, "direction": "ingress", "ethertype": "IPv4", "protocol": protocol,
-                    "port_range_min": port, "port_range_max": port,
-                }),
-            );
-        }
+        tenant.allow("tcp", Some(22));
+        tenant.allow("icmp", None);
         tenant
+    }
+
+    /// Adds an ingress rule to the default security group.
+    pub(crate) fn allow(&self, protocol: &str, port: Option<u16>) {
+        let groups = format!("security-groups?name=default&project_id={}", self.admin.project);
+        let group = self.admin.get(&format!("/network/v2.0/{groups}")).is(200).text("/security_groups/0/id");
+        self.make(
+            "security_group_rule",
+            &json!({
+                "security_group_id": group, "direction": "ingress", "ethertype": "IPv4", "protocol": protocol,
+                "port_range_min": port, "port_range_max": port,
+            }),
+        );
     }
 
     /// Creates a resource of the network API and returns its id.
@@ -105,9 +109,15 @@ impl Tenant {
         self.admin.reaches(&id, "ACTIVE");
         let port = self.admin.get(&format!("/network/v2.0/ports?device_id={id}")).is(200);
         let (port, address) = (port.text("/ports/0/id"), port.text("/ports/0/fixed_ips/0/ip_address"));
-        let floating_id = self.make("floatingip", &json!({ "floating_network_id": public, "port_id": port }));
-        let shown = self.admin.get(&format!("/network/v2.0/floatingips/{floating_id}")).is(200);
-        Server { id, port, address, floating: shown.text("/floatingip/floating_ip_address"), floating_id }
+        let (floating_id, floating) = self.floating_ip(public, &port);
+        Server { id, port, address, floating, floating_id }
+    }
+
+    /// Creates a floating IP for a port, and returns its id and its address.
+    pub(crate) fn floating_ip(&self, public: &str, port: &str) -> (String, String) {
+        let id = self.make("floatingip", &json!({ "floating_network_id": public, "port_id": port }));
+        let shown = self.admin.get(&format!("/network/v2.0/floatingips/{id}")).is(200);
+        (id, shown.text("/floatingip/floating_ip_address"))
     }
 
     /// Live-migrates a server, and waits until it is on `host`.

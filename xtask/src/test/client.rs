@@ -7,7 +7,7 @@
 //! compared with OpenStack's own placement service ([`original`]).
 //!
 //! Other third-party tools have their own suites: [`terraform`], [`ansible`], [`prometheus`], [`horizon`],
-//! [`consoles`]. In [`flood`], Terraform and the client work on an overloaded cell.
+//! [`consoles`], [`schemas`], [`heat`]. In [`flood`], Terraform and the client work on an overloaded cell.
 
 pub(super) mod ansible;
 mod cell;
@@ -16,6 +16,7 @@ pub(super) mod consoles;
 mod families;
 pub(super) mod flood;
 mod guest;
+pub(super) mod heat;
 pub(super) mod horizon;
 mod network;
 mod openstack;
@@ -25,6 +26,7 @@ pub(super) mod pages;
 mod placement;
 pub(super) mod prometheus;
 mod scheduler;
+pub(super) mod schemas;
 pub(super) mod terraform;
 mod walk;
 

@@ -10,7 +10,7 @@ use anyhow::bail;
 use steps::Stages;
 
 use super::passed::PassedSuites;
-use super::{acme, built, client, count, doctests};
+use super::{acme, built, client, count, doctests, kubernetes};
 use crate::{cloud_image, debian_vm, go, host_image, package, packages, paths, qemu, run, servers, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
@@ -44,9 +44,15 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("gate", "the checks of `cargo xtask test`", gate),
     ("documentation", "rustdoc without a warning, and its examples", documentation),
     ("client", "the unmodified openstack client, and OpenStack's placement service beside ours", client::client),
+    (
+        "schemas",
+        "the compute and volume APIs against OpenStack's schemas, at every microversion",
+        client::schemas::suite,
+    ),
     ("terraform", "a configuration applied, changed, imported and destroyed by Terraform", client::terraform::suite),
     ("flood", "Terraform and the openstack client on a cell that another project floods", client::flood::suite),
     ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
+    ("heat", "a stack that Heat creates, updates and deletes", client::heat::suite),
     ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
     ("monitoring", "each alert in Debian's Prometheus, for its fault in a real cell", monitoring),
     ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),
@@ -60,7 +66,8 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("upgrade", "rolling upgrades from the previous release and rollbacks, under load", upgrade::suite),
     ("storms", "real processes killed, paused and starved under load", || tests(&["chaos"])),
     ("hosts", "a multi-host cell that loses each component", || tests(&["rig"])),
-    ("networks", "servers on three hosts with external access, under failures", || tests(&["networks"])),
+    ("networks", "servers on three hosts with external access, under failures", networks),
+    ("kubernetes", "the cloud controller and the CSI plugin of Kubernetes, with real guests", kubernetes::suite),
     ("migration", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
     ("large-migration", "a live migration that sends more than 70 GB", large_migration),
     ("large-backup", "a restore of 10 GiB, and a backup of more than 64 GiB", large_backup),
@@ -179,6 +186,12 @@ fn migrations() -> anyhow::Result<()> {
     tests(&["migration"])?;
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "migration"])).map(drop)
+}
+
+fn networks() -> anyhow::Result<()> {
+    super::build()?;
+    let only = ["test", "--workspace", "--locked", "--test", "networks", "--", "--skip", "kubernetes::"];
+    count::libtest(built().args(only)).map(drop)
 }
 
 fn large_migration() -> anyhow::Result<()> {

@@ -73,8 +73,13 @@ impl Cloud {
             coordinator: Target::any(Role::Coordinator),
             directory: names::Directory::new(),
         });
-        let networking =
-            api_network::Networking { networks, directory: names::Directory::new(), statuses: <_>::default() };
+        let networking = api_network::Networking {
+            networks,
+            directory: names::Directory::new(),
+            statuses: <_>::default(),
+            servers: compute.servers.clone(),
+            ring: Arc::clone(&compute.ring),
+        };
         let platform = Platform {
             replays: Replays::new(&world, &view),
             world,

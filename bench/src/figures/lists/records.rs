@@ -255,6 +255,7 @@ fn network(number: usize) -> Network {
         port_security: true,
         host_address: None,
         zone_hints: Vec::new(),
+        qos_policy: None,
         dns_domain: String::new(),
         external: false,
         is_default: false,
@@ -319,6 +320,7 @@ fn port(number: usize) -> Port {
         requested_node: String::new(),
         binding_profile: String::new(),
         is_direct: false,
+        qos_policy: None,
         holder,
     }
 }
@@ -343,6 +345,7 @@ fn security_group(number: usize) -> SecurityGroup {
         id: GroupId::from_uuid(id(number)),
         standard: standard(number),
         is_default: false,
+        is_stateless: false,
         rules: vec![rule],
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Text in the form of an id is never treated as a name. If several resources share a name, the error lists them.
 
+use balancers::{Balancer, BalancerId};
 use identity::record::Project;
 use images::Image;
 use servers::list::newest_first;
@@ -104,6 +105,23 @@ pub(crate) fn server_named(reader: &Reader<'_>, name: &str) -> Result<Option<Str
         found.push(NamedResource::from(server.map_err(damaged)?));
     }
     only(reader, "server", name, found)
+}
+
+/// The load balancer with this id, or else the only one with this name, if there is one.
+pub(crate) fn balancer(reader: &Reader<'_>, name_or_id: &str) -> Result<Option<Balancer>, Status> {
+    let id = match name_or_id.parse::<BalancerId>() {
+        Ok(id) => Some(id.to_string()),
+        Err(_) => {
+            let mut found = Vec::new();
+            for record in balancers::query::named(reader, name_or_id).take(LISTED_MAX + 1) {
+                let Balancer { id, common, project, .. } = record.map_err(damaged)?;
+                found.push(NamedResource { id: id.to_string(), name: common.name, project: project.to_string() });
+            }
+            only(reader, "load balancer", name_or_id, found)?
+        }
+    };
+    let Some(id) = id else { return Ok(None) };
+    Ok(reader.get::<Balancer>(&id).map_err(damaged)?.map(|(balancer, _)| balancer))
 }
 
 /// The id of the only match, `None` if there is no match, or an error if there are several.

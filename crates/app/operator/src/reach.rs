@@ -1,7 +1,10 @@
-//! Explains whether one server can reach another: queries the reachability model, and checks the actual state on their
-//! hosts.
+//! Explains whether one server or load balancer can reach another: queries the reachability model, and checks the
+//! actual state on their hosts.
 
+mod endpoint;
 mod hosts;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,13 +13,12 @@ use networks::reach::{self, End, Obstacle, Permit, Reach, Traffic, TrafficPath};
 use networks::{NetError, Port, Router, SecurityGroup};
 use proto::operator::v1 as wire;
 use proto::operator::v1::reach_service_server::{ReachService, ReachServiceServer};
-use servers::Server;
 use store::Reader;
 use tonic::{Request, Response, Status};
 
+use self::endpoint::{Endpoint, failed};
 use self::hosts::PortLocation;
 use crate::context::{Operator, unavailable};
-use crate::lookup::server;
 
 impl Operator {
     /// The gRPC service for reachability queries.
@@ -40,16 +42,15 @@ impl ReachService for Operator {
             (port, true) => Some(Traffic::Udp(port)),
         };
         let read = self.0.view.read(|reader| {
-            let (from, to) = (server(reader, &params.from)?, server(reader, &params.to)?);
+            let (from, to) = (Endpoint::find(reader, &params.from)?, Endpoint::find(reader, &params.to)?);
             // An unreadable node record is not treated as an obstacle.
             let apart = |here: &str, there: &str| {
                 nodes::underlay::apart(reader, &self.0.settings, (here, there)).ok().flatten()
             };
             let mut pairs = BTreeSet::new();
-            let tries = tries(reader, &from, &to, traffic, &apart, &mut pairs)
-                .map_err(|error| Status::failed_precondition(error.to_string()))?;
+            let tries = tries(reader, &from, &to, traffic, &apart, &mut pairs).map_err(failed)?;
             let traffic = traffic.unwrap_or(Traffic::ping(false)).to_string();
-            let (from, to) = (Some(end(&from)), Some(end(&to)));
+            let (from, to) = (Some(from.summary), Some(to.summary));
             Ok::<_, Status>((wire::ExplainReachResponse { from, to, traffic, tries, hosts: Vec::new() }, pairs))
         });
         let (mut answer, pairs) = read.await.map_err(unavailable)??;
@@ -58,56 +59,84 @@ impl ReachService for Operator {
     }
 }
 
-fn end(server: &Server) -> wire::ReachEnd {
-    wire::ReachEnd {
-        id: server.id.to_string(),
-        name: server.name.clone(),
-        node: server.node.clone().unwrap_or_default(),
-    }
-}
-
 /// The result for each address of `to`, from the NIC of `from` that gets furthest. Port pairs that should be able to
 /// communicate are added to `pairs`.
 fn tries(
     reader: &Reader<'_>,
-    from: &Server,
-    to: &Server,
+    from: &Endpoint,
+    to: &Endpoint,
     traffic: Option<Traffic>,
     apart: &impl Fn(&str, &str) -> Option<String>,
     pairs: &mut BTreeSet<(PortLocation, PortLocation)>,
 ) -> Result<Vec<wire::Reach>, NetError> {
-    let nics = |server: &Server| networks::ports_of(reader, server.id.guest());
-    let (senders, receivers) = (nics(from)?, nics(to)?);
     let mut tries = Vec::new();
-    for (port, _) in &receivers {
-        for target in port.shown_ips().iter().map(|fixed| fixed.address) {
-            let traffic = traffic.unwrap_or(Traffic::ping(target.is_ipv6()));
-            let mut best: Option<(IpAddr, &Port, Reach)> = None;
-            for (sender, _) in &senders {
-                let Some(source) = reach::source(reader, sender, target)? else { continue };
-                let found = reach::ask(reader, (sender, source), (port, target), traffic, apart)?;
-                if best.as_ref().is_none_or(|(.., known)| progress(&found) > progress(known)) {
-                    best = Some((source, sender, found));
-                }
+    for (port, target) in to.targets() {
+        let traffic = traffic.unwrap_or(Traffic::ping(target.is_ipv6()));
+        let mut best: Option<(IpAddr, &Port, Reach)> = None;
+        for sender in from.senders(reader, target)? {
+            let Some(source) = reach::source(reader, sender, target)? else { continue };
+            let found = reach::ask(reader, (sender, source), (port, target), traffic, apart)?;
+            if best.as_ref().is_none_or(|(.., known)| progress(&found) > progress(known)) {
+                best = Some((source, sender, found));
             }
-            if let Some((_, sender, Reach::Yes { .. })) = &best {
-                pairs.extend(PortLocation::of(sender).zip(PortLocation::of(port)));
-            }
-            tries.push(match best {
-                Some((source, sender, found)) => wire::Reach {
-                    source: source.to_string(),
-                    target: target.to_string(),
-                    reached: matches!(found, Reach::Yes { .. }),
-                    because: explain(reader, (sender, source), (port, target), &found)?,
-                    stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
-                },
-                None => wire::Reach {
-                    target: target.to_string(),
-                    because: vec![format!("{} has no address of this IP version", from.name)],
-                    stopped_by_tenants: true,
-                    ..wire::Reach::default()
-                },
+        }
+        let Some((source, sender, found)) = best else {
+            tries.push(wire::Reach {
+                target: target.to_string(),
+                because: vec![format!("{} has no address of this IP version", from.summary.name)],
+                stopped_by_tenants: true,
+                ..wire::Reach::default()
             });
+            continue;
+        };
+        let mut result = wire::Reach {
+            source: source.to_string(),
+            target: target.to_string(),
+            reached: matches!(found, Reach::Yes { .. }),
+            because: explain(reader, (sender, source), (port, target), &found)?,
+            stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
+        };
+        if result.reached
+            && let Some(tree) = &to.balancer
+            && let Some(verdict) = balancers::reach::verdict(reader, tree, source, traffic)?
+        {
+            (result.reached, result.stopped_by_tenants) = (verdict.is_served, !verdict.is_served);
+            result.because.push(verdict.reason);
+        }
+        if result.reached {
+            pairs.extend(PortLocation::of(sender).zip(PortLocation::of(port)));
+        }
+        tries.push(result);
+        tries.extend(forwarded(reader, from, (port, target), traffic)?);
+    }
+    Ok(tries)
+}
+
+/// The result for each floating IP that forwards `traffic` to the address `fixed` of the port `to`.
+fn forwarded(
+    reader: &Reader<'_>,
+    from: &Endpoint,
+    (to, fixed): (&Port, IpAddr),
+    traffic: Traffic,
+) -> Result<Vec<wire::Reach>, NetError> {
+    let mut tries = Vec::new();
+    for ip in networks::floating::forwarding::to_port(reader, to.id)? {
+        let (target, mut found) = (IpAddr::V4(ip.address), Vec::new());
+        for sender in from.senders(reader, target)? {
+            let Some(source) = reach::source(reader, sender, target)? else { continue };
+            let answer = reach::ask_forwarded(reader, (sender, source), &ip, traffic)?;
+            found.extend(
+                answer
+                    .filter(|(arrival, ..)| arrival.port == to.id && fixed == arrival.fixed)
+                    .map(|(_, seen, reach)| (sender, seen, reach)),
+            );
+        }
+        if let Some((sender, seen, reach)) = found.into_iter().max_by_key(|(.., reach)| progress(reach)) {
+            let reached = matches!(reach, Reach::Yes { .. });
+            let mut because = vec![format!("{target} forwards {traffic} to port {}", to.id)];
+            because.extend(explain(reader, (sender, seen), (to, target), &reach)?);
+            let (source, target) = (seen.to_string(), target.to_string());
+            tries.push(wire::Reach { source, target, reached, because, stopped_by_tenants: !reached });
         }
     }
     Ok(tries)
@@ -122,7 +151,8 @@ fn progress(reach: &Reach) -> u8 {
         Reach::No(Obstacle::OtherHost(..)) => 3,
         Reach::No(Obstacle::AdminDown(End::To)) => 4,
         Reach::No(Obstacle::NoRule(End::To)) => 5,
-        Reach::Yes { .. } => 6,
+        Reach::No(Obstacle::NoReplyRule(_)) => 6,
+        Reach::Yes { .. } => 7,
     }
 }
 
@@ -148,13 +178,19 @@ fn explain(
                     format!("the router {} routes the requests, {} the replies", router(*there)?, router(*back)?)
                 }
             };
-            vec![permit(reader, out, "out")?, path, permit(reader, into, "in")?]
+            vec![permit(reader, from, out, "out")?, path, permit(reader, to, into, "in")?]
         }
         Reach::No(obstacle) => vec![match obstacle {
-            Obstacle::NoServer(end) => format!("the server of port {} is on no host yet", port(end)),
+            Obstacle::NoServer(end) => format!("the server or load balancer of port {} is on no host yet", port(end)),
             Obstacle::AdminDown(end) => format!("port {} or its network is switched off (admin_state_up)", port(end)),
             Obstacle::NoRule(End::From) => format!("no rule of the groups of port {} lets it out to {target}", from.id),
             Obstacle::NoRule(End::To) => format!("no rule of the groups of port {} lets it in from {source}", to.id),
+            Obstacle::NoReplyRule(End::From) => {
+                format!("the groups of port {} are stateless, and no rule lets the replies in from {target}", from.id)
+            }
+            Obstacle::NoReplyRule(End::To) => {
+                format!("the groups of port {} are stateless, and no rule lets the replies out to {source}", to.id)
+            }
             Obstacle::NoRoute(End::From) => {
                 format!("no enabled router connects the subnet of {source} to {target}")
             }
@@ -166,8 +202,11 @@ fn explain(
     })
 }
 
-fn permit(reader: &Reader<'_>, permit: &Permit, direction: &str) -> Result<String, NetError> {
+fn permit(reader: &Reader<'_>, port: &Port, permit: &Permit, direction: &str) -> Result<String, NetError> {
     Ok(match permit {
+        Permit::Unsecured if port.balancer().is_some() => {
+            format!("{direction}: the port of a load balancer passes all traffic")
+        }
         Permit::Unsecured => format!("{direction}: the port has no port security"),
         Permit::Rule(group, rule) => {
             let group = named(reader.get::<SecurityGroup>(group)?.map(|(it, _)| it.standard.name), group);

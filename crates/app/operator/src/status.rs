@@ -7,6 +7,7 @@ mod absent;
 mod certificates;
 mod clocks;
 mod etcd;
+mod load_balancers;
 mod log;
 mod node_problems;
 mod pools;
@@ -153,6 +154,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let (images_lacking, lacking) = content::status(context, detail);
     problems.extend(lacking);
     problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, now)));
+    problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);
     let (clock_skews, skewed) = clocks::assess(&processes);

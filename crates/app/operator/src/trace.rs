@@ -17,19 +17,23 @@ use tonic::Status;
 use world::Wall;
 
 use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context};
-use crate::lookup::{is_id, server_named};
+use crate::lookup::{balancer, is_id, server_named};
 
 /// Of several deleted servers with one name, so many are searched for a failure.
 const DELETED_SERVERS_MAX: usize = 20;
 
-/// Everything that is known of a request, by its id, or of a server, by its id or name.
+/// Everything that is known of a request, by its id, or of a server or a load balancer, by its id or name.
 pub(crate) async fn gather(context: &Context, wanted: &str) -> Result<wire::GetTraceResponse, Status> {
     let now = context.ring.world().wall();
     let read = context.view.read_or_peek(|reader| {
         let is_named = !is_id(wanted.strip_prefix("req-").unwrap_or(wanted));
         let server = if is_named { server_named(reader, wanted)? } else { None };
-        let server = server.or_else(|| is_named.then(|| deleted_server_named(reader, wanted, now)).flatten());
-        let subject = server.unwrap_or_else(|| wanted.to_owned());
+        let existing = match server {
+            None if is_named => balancer(reader, wanted)?.map(|balancer| balancer.id.to_string()),
+            found => found,
+        };
+        let found = existing.or_else(|| is_named.then(|| deleted_server_named(reader, wanted, now)).flatten());
+        let subject = found.unwrap_or_else(|| wanted.to_owned());
         Ok::<_, Status>((actions_of(reader, &subject), subject))
     });
     let (actions, subject) = read.await.0?;

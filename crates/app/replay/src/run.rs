@@ -39,7 +39,8 @@ fn workflows() -> Vec<Workflow> {
         vault: Vault::new(|| Err(NOT_RECORDED.to_owned())),
     };
     let fencer: Arc<dyn Fencer> = Arc::new(NoFencer);
-    workflow::all(&context).into_iter().chain(migration::workflows(&context, &fencer)).collect()
+    let balancers = balancer_workflows::workflows(&balancer_workflows::Context::default());
+    workflow::all(&context).into_iter().chain(migration::workflows(&context, &fencer)).chain(balancers).collect()
 }
 
 /// Replays operations with this release's workflows.

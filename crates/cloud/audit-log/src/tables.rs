@@ -4,6 +4,7 @@
 //! that has a type and an id, and no name.
 
 use prost::Message;
+use proto::balancer::state::v1 as balancer;
 use proto::compute::state::v1 as compute;
 use proto::identity::state::v1 as identity;
 use proto::network::state::v1 as network;
@@ -115,6 +116,7 @@ static ROWS: &[(&str, Class)] = &[
     (SERVER, resource!(ServerNames, |it| Summary::of(it.name, it.project))),
     (VOLUME, resource!(volume::Volume, |it| volume_summary(it))),
     ("image/", resource!(proto::image::state::v1::Image, |it| Summary::of(it.name.unwrap_or_default(), it.owner))),
+    ("lb/balancer/", resource!(balancer::Balancer, |it| Summary::of(it.common.unwrap_or_default().name, it.project))),
     (
         "floatingip/",
         resource!(network::FloatingIp, |it| Summary { name: it.address, ..Summary::standard(it.standard) }),
@@ -124,10 +126,13 @@ static ROWS: &[(&str, Class)] = &[
     ("subnet/", resource!(network::Subnet, |it| Summary::standard(it.standard))),
     (PORT, resource!(network::Port, |it| Summary::standard(it.standard))),
     (SECURITY_GROUP, resource!(network::SecurityGroup, |it| Summary::standard(it.standard))),
+    ("address-group/", resource!(network::AddressGroup, |it| Summary::standard(it.standard))),
     ("subnetpool/", resource!(network::SubnetPool, |it| Summary::standard(it.standard))),
     ("addressscope/", resource!(network::AddressScope, |it| Summary::standard(it.standard))),
+    ("net-qos/", resource!(network::QosPolicy, |it| Summary::standard(it.standard))),
     ("net-rbac/", resource!(network::Policy, |it| Summary::of(String::new(), it.project).and(PROJECT, it.target))),
     ("net-quota/", resource!(network::Quota, |it| of_project(it.project))),
+    ("lb/quota/", resource!(balancer::Quota, |it| of_project(it.project))),
     ("quota/limits/", resource!(placement::QuotaLimits, |it| of_project(it.project))),
     (DOMAIN, resource!(identity::Domain, |it| Summary::named(it.name))),
     (PROJECT, resource!(identity::Project, |it| Summary::of(it.name, it.id))),
@@ -223,6 +228,8 @@ static ROWS: &[(&str, Class)] = &[
     ("srv/user-data/", Class::Internal),
     ("seats/", Class::Internal), // compatibility
     ("segment/", Class::Internal),
+    ("lb/members/", Class::Internal),
+    ("lb/stale/", Class::Internal),
     ("name/", Class::Internal),
     ("token-key-set/", Class::Internal),
     ("config/head/", Class::Internal),
@@ -231,6 +238,7 @@ static ROWS: &[(&str, Class)] = &[
     (store::Key::AUDIT_ENTRIES, Class::Bookkeeping),
     ("once/kept/", Class::Bookkeeping),
     ("vol/schedule/", Class::Bookkeeping),
+    ("lb/health/", Class::Bookkeeping),
     ("failed-logins/", Class::Bookkeeping),
     ("identity-epoch/", Class::Bookkeeping),
     ("blob/", Class::Bookkeeping),

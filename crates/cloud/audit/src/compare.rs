@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use balancer_workflows::StaleInstance;
+use balancers::Balancer;
 use coordinator::record::{busy_key, id_in, next_key};
 use networks::{Holder as PortHolder, Network, Port};
 use node_spec::{GuestId, Inventory, ObservedState, PortId, VolumeId};
@@ -143,6 +145,15 @@ impl Comparer<'_> {
             Some(Port { holder: PortHolder::Server { server, node, .. }, .. }) => {
                 let text = format!("it is here, and the port is bound to {}", node.as_deref().unwrap_or("no node"));
                 self.differs(*server, FindingKind::Leftover, about, text);
+            }
+            Some(Port { holder: PortHolder::Balancer { balancer, .. }, .. }) => {
+                // The node may have ports that it has not confirmed, or those of an instance that it is about to remove.
+                let placed = self.reader.get::<Balancer>(balancer)?.and_then(|(balancer, _)| balancer.node);
+                let stale = StaleInstance::of(self.reader, *balancer)?.into_iter().map(|(stale, _)| stale.node);
+                if !stale.chain(placed).any(|node| node == self.node) {
+                    let behind = vec![format!("the load balancer {balancer}")];
+                    self.finding(FindingKind::Leftover, about, "it is here, and its load balancer is not", behind);
+                }
             }
             Some(_) => self.finding(FindingKind::Leftover, about, "it is here, and the port is no server's", vec![]),
             None => self.finding(FindingKind::Leftover, about, "it is here, and there is no such port", vec![]),

@@ -7,7 +7,10 @@
 //!
 //! - [`account`]: accounts, entries, findings. [`snapshot`]: all records that hold resources, read once.
 //! - [`capacity`], [`quotas`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
+//! - [`groups`]: the references of security groups.
+//! - [`network_references`]: the QoS policies of ports and networks, and the targets of port forwardings.
 //! - [`reservations`]: the slots of reservations, and the state of those that are claimed in batches.
+//! - [`load_balancers`]: the ports, members and health records of load balancers.
 //! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
 //! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
@@ -17,6 +20,9 @@ pub mod account;
 mod capacity;
 mod compare;
 pub mod content;
+mod groups;
+mod load_balancers;
+mod network_references;
 mod ports;
 mod quotas;
 mod reservations;
@@ -57,6 +63,9 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
     reservations::check(&snapshot, &mut ledger);
     quotas::post_all(reader, &snapshot, &mut ledger);
     ports::post_all(&snapshot, &mut ledger);
+    groups::check(reader, &snapshot, &mut ledger);
+    network_references::check(reader, &snapshot, &mut ledger);
+    load_balancers::check(reader, &snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {
         count(&snapshot, key, entry, &mut ledger);
     }

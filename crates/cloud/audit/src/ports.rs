@@ -53,6 +53,7 @@ fn holder(snapshot: &RecordSnapshot, port: &Port) -> Holder {
     match &port.holder {
         PortHolder::Free { .. } => Holder::Consumer(format!("port {}", port.id)),
         PortHolder::Floating(ip) => Holder::Consumer(format!("floating IP {ip}")),
+        PortHolder::Balancer { balancer, .. } => Holder::Consumer(format!("load balancer {balancer}")),
         PortHolder::Router(router) | PortHolder::Gateway(router) => Holder::Consumer(format!("router {router}")),
         PortHolder::Server { server, .. } => match snapshot.claims.get(server.as_uuid()) {
             Some(claim) => capacity::holder(claim),

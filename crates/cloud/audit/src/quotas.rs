@@ -9,7 +9,7 @@
 
 use keypairs::KEY_PAIRS;
 use networks::quota::Resource;
-use networks::{Holder as PortHolder, Port};
+use networks::{BalancerPortRole, Holder as PortHolder, Port};
 use placement::{Holder as ClaimHolder, quota};
 use servers::GROUP_MEMBERS;
 use servers::Server;
@@ -83,6 +83,9 @@ fn port_holder(snapshot: &RecordSnapshot, port: &Port) -> Option<Holder> {
                 (ClaimHolder::Operation(_) | ClaimHolder::Consumer, holder) => Some(holder),
             }
         }
+        PortHolder::Balancer { role, .. } => {
+            (*role != BalancerPortRole::Members).then(|| Holder::Consumer(format!("port {}", port.id)))
+        }
         PortHolder::Server { created_for_server: false, .. } | PortHolder::Free { .. } | PortHolder::Router(_) => {
             Some(Holder::Consumer(format!("port {}", port.id)))
         }
@@ -95,8 +98,8 @@ fn port_holder(snapshot: &RecordSnapshot, port: &Port) -> Option<Holder> {
 pub(crate) fn empty(key: &Key) -> Option<Account> {
     let counted = quota::parse_used_key(key)
         .is_some_and(|(_, resource)| COUNTED.contains(&resource.as_str()) || volume::is_quota(&resource));
-    (counted || Resource::of_use_key(key).is_some() || idempotency::is_account(key))
-        .then(|| Account::empty(key.clone()))
+    let is_network_quota = Resource::of_use_key(key).is_some() || balancers::keys::counted_kind(key).is_some();
+    (counted || is_network_quota || idempotency::is_account(key)).then(|| Account::empty(key.clone()))
 }
 
 /// Checks that the sequence counter for aggregates is at least every id in use.

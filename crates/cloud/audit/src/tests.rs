@@ -1,5 +1,7 @@
 //! A small hand-built cell, with one inconsistency injected at a time.
 
+mod load_balancers;
+
 use std::collections::BTreeMap;
 
 use coordinator::{JournalEntry, Operation, OperationId};
@@ -96,6 +98,7 @@ fn port(id: u128, behind: PortHolder) -> Port {
         requested_node: String::new(),
         binding_profile: String::new(),
         is_direct: false,
+        qos_policy: None,
         holder: behind,
     }
 }
@@ -149,6 +152,7 @@ fn cell() -> Cell {
         port_security: true,
         host_address: None,
         zone_hints: Vec::new(),
+        qos_policy: None,
         dns_domain: String::new(),
         external: false,
         is_default: false,
@@ -469,4 +473,39 @@ fn orphaned_and_duplicate_parts_are_findings() {
     breaks(|cell| cell.put(&part(30, id(40))), FindingKind::NoHolder, "p/provider/", "does not exist");
     let twice = |cell: &mut Cell| [30, 31].into_iter().for_each(|number| cell.put(&part(number, NODE)));
     breaks(twice, FindingKind::NoHolder, "p/provider/", "another child of this name");
+}
+
+#[test]
+fn missing_address_group_and_mixed_port_are_found() {
+    use networks::{AddressGroupId, GroupId, Remote, RuleDirection, RuleId, SecurityGroup, SecurityRule};
+    let missing = AddressGroupId::from_uuid(Uuid::from_u128(0xb0));
+    let rule = SecurityRule {
+        id: RuleId::from_uuid(Uuid::from_u128(0xb1)),
+        direction: RuleDirection::Ingress,
+        ipv6: false,
+        protocol: None,
+        port_min: None,
+        port_max: None,
+        remote: Remote::AddressGroup(missing),
+        description: String::new(),
+        created: Wall::default(),
+        tags: [].into(),
+        revision: 0,
+        updated: Wall::default(),
+    };
+    let mut mixed = port(9, PortHolder::Free { device_id: String::new(), device_owner: String::new() });
+    let groups = [(0xb2, false), (0xb3, true)].map(|(id, is_stateless)| SecurityGroup {
+        id: GroupId::from_uuid(Uuid::from_u128(id)),
+        standard: mixed.standard.clone(),
+        is_default: false,
+        is_stateless,
+        rules: vec![rule.clone()],
+    });
+    mixed.groups = groups.iter().map(|group| group.id).collect();
+    breaks(|cell| cell.put(&groups[0]), FindingKind::NoHolder, "sg/", &missing.to_string());
+    let put_all = |cell: &mut Cell| {
+        groups.iter().for_each(|group| cell.put(group));
+        cell.put(&mixed);
+    };
+    breaks(put_all, FindingKind::NoHolder, &mixed.key().to_string(), "stateful and stateless");
 }

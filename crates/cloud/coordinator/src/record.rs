@@ -409,6 +409,26 @@ impl NewOperation {
         txn.create(operation.key(), operation.encode());
     }
 
+    /// Begins this operation with `txn` if its subject is free. Otherwise it begins when the running one has ended, and
+    /// replaces one that waits already.
+    pub fn enqueue(self, cx: &telemetry::Cx, reader: &Reader<'_>, txn: &mut Txn) {
+        let (busy, next) = (busy_key(&self.subject), next_key(&self.subject));
+        if reader.entry(&busy).is_none() {
+            return self.begin(cx, txn);
+        }
+        let operation = self.into_operation(cx);
+        txn.exists(busy);
+        if let Some(entry) = reader.entry(&next) {
+            txn.replace(next, entry.modified, id_bytes(operation.id));
+            if let Some((id, replaced)) = id_in(entry).and_then(|id| Some((id, reader.entry_of::<Operation>(&id)?))) {
+                txn.remove(Operation::key_of(&id), replaced.modified);
+            }
+        } else {
+            txn.create(next, id_bytes(operation.id));
+        }
+        txn.create(operation.key(), operation.encode());
+    }
+
     /// Undoes `running` for `reason` with `txn`, and lets this operation begin when that one has ended. Conflicts if `running`
     /// has ended meanwhile, or if another operation waits already.
     pub fn supersede(self, cx: &telemetry::Cx, running: &(Operation, Revision), reason: &str, txn: &mut Txn) {

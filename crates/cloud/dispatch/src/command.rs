@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::{StepCx, StepError};
-use node_spec::{GuestId, VolumeId};
+use node_spec::{BalancerId, GuestId, VolumeId};
 use nodes::NodeSessions;
 use placement::Node;
 use proto::agent::v1 as wire;
@@ -32,6 +32,14 @@ pub enum Subject {
     Guest(GuestId),
     /// A volume, snapshot or backup, independently of any guest.
     Volume(VolumeId),
+    /// A load balancer, with its ports.
+    Balancer(BalancerId),
+}
+
+impl From<BalancerId> for Subject {
+    fn from(id: BalancerId) -> Subject {
+        Subject::Balancer(id)
+    }
 }
 
 impl From<GuestId> for Subject {
@@ -62,8 +70,9 @@ impl Command {
         let id = match &subject {
             Subject::Guest(id) => id.as_uuid(),
             Subject::Volume(id) => id.as_uuid(),
+            Subject::Balancer(id) => id.as_uuid(),
         };
-        // For compatibility, the field `guest` carries the id of either subject.
+        // For compatibility, the field `guest` carries the id of any subject.
         let guest = Bytes::copy_from_slice(id.as_bytes());
         Command { subject, request: wire::PerformRequest { guest, action: Some(action), ..<_>::default() } }
     }

@@ -46,6 +46,13 @@ impl Owners {
         Ok(Owners::new(move || vec![running.owner.clone()]).signed_by(&cx.signer))
     }
 
+    /// The same signer, for operations that the coordinator `own` runs itself.
+    #[must_use]
+    pub fn only(&self, own: &str) -> Owners {
+        let own = own.to_owned();
+        Owners { live: Arc::new(move || vec![own.clone()]), signer: self.signer.clone() }
+    }
+
     /// The live coordinators.
     pub fn live(&self) -> Vec<String> {
         (self.live)()
@@ -147,6 +154,12 @@ impl AssignedOperation {
     /// Begins it with `txn`, which conflicts if another operation runs on the subject.
     pub fn begin(self, cx: &Cx, txn: &mut Txn) {
         self.operation.begin(cx, txn);
+        txn.require(self.same_period);
+    }
+
+    /// Begins it with `txn`, or queues it behind the operation that runs on its subject. It replaces one that waits there.
+    pub fn enqueue(self, cx: &Cx, reader: &Reader<'_>, txn: &mut Txn) {
+        self.operation.enqueue(cx, reader, txn);
         txn.require(self.same_period);
     }
 

@@ -28,8 +28,10 @@ const ROLES: [(&str, Option<&str>); 5] = [
     ("reader", None),
     ("service", None),
 ];
-/// Type, name and path of the services.
-const SERVICES: [(&str, &str, &str); 7] = [
+/// The type, name and path of a service.
+type BuiltIn = (&'static str, &'static str, &'static str);
+/// The services of every cell.
+const SERVICES: [BuiltIn; 7] = [
     ("identity", "keystone", "/identity/v3"),
     ("compute", "nova", "/compute/v2.1"),
     ("image", "glance", "/image"),
@@ -39,6 +41,7 @@ const SERVICES: [(&str, &str, &str); 7] = [
     ("block-storage", "cinder", "/volume/v3"),
     ("volumev3", "cinderv3", "/volume/v3"),
 ];
+const LOAD_BALANCER: BuiltIn = ("load-balancer", "octavia", "/load-balancer");
 const INTERFACES: [Interface; 3] = [Interface::Public, Interface::Internal, Interface::Admin];
 
 /// Parameters of the bootstrap.
@@ -68,18 +71,29 @@ impl Identity {
         .await?;
         keys::strip_seeds(&self.changes, &self.world).await?;
         self.prepare_to_sign().await?;
-        self.publish(params).await
+        self.publish(&params.region, &SERVICES).await
     }
 
-    /// Creates the catalog.
-    async fn publish(&self, params: &BootstrapParams) -> Result<(), Error> {
+    /// Adds the load balancer API to the catalog, unless the operator has registered another service of that type. The
+    /// previous release does not serve it, so call this only in a cell of format 3.
+    pub async fn publish_load_balancers(&self, region: &str) -> Result<(), Error> {
+        let (kind, ..) = LOAD_BALANCER;
+        let own = derived_id(&[kind]);
+        if self.all::<Service>().await?.iter().any(|service| service.kind == kind && service.id != own) {
+            return Ok(());
+        }
+        self.publish(region, &[LOAD_BALANCER]).await
+    }
+
+    /// Creates the catalog entries of `services`.
+    async fn publish(&self, region_id: &str, services: &[BuiltIn]) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let region = Region::with_id(&params.region);
+            let region = Region::with_id(region_id);
             if reader.entry(&region.key()).is_none() {
                 txn.create(region.key(), region.encode());
             }
-            for (kind, name, _) in SERVICES {
+            for &(kind, name, _) in services {
                 let service = Service {
                     id: derived_id(&[kind]),
                     kind: kind.to_owned(),
@@ -92,7 +106,7 @@ impl Identity {
                     txn.create(service.key(), service.encode());
                 }
             }
-            for endpoint in endpoints(params) {
+            for endpoint in endpoints(region_id, services) {
                 if reader.entry(&endpoint.key()).is_none() {
                     txn.create(endpoint.key(), endpoint.encode());
                 }
@@ -102,7 +116,7 @@ impl Identity {
         .await?;
         // An earlier release stored absolute URLs. The derived ids distinguish bootstrap endpoints from user-created
         // ones.
-        for endpoint in endpoints(params) {
+        for endpoint in endpoints(region_id, services) {
             if self.get::<Endpoint>("endpoint", &endpoint.id).await?.url != endpoint.url {
                 let patch = EndpointPatch { url: Some(endpoint.url), ..EndpointPatch::default() };
                 self.update_endpoint(&endpoint.id, &patch).await?;
@@ -112,12 +126,12 @@ impl Identity {
     }
 }
 
-fn endpoints(params: &BootstrapParams) -> Vec<Endpoint> {
-    let all = SERVICES.iter().flat_map(|service| INTERFACES.iter().map(move |interface| (service, *interface)));
-    let endpoint = |((kind, _, path), interface): (&(&str, &str, &str), Interface)| Endpoint {
-        id: derived_id(&[kind, &params.region, interface.as_str()]),
+fn endpoints(region: &str, services: &[BuiltIn]) -> Vec<Endpoint> {
+    let all = services.iter().flat_map(|service| INTERFACES.iter().map(move |interface| (service, *interface)));
+    let endpoint = |((kind, _, path), interface): (&BuiltIn, Interface)| Endpoint {
+        id: derived_id(&[kind, region, interface.as_str()]),
         service: derived_id(&[kind]),
-        region: Some(params.region.clone()),
+        region: Some(region.to_owned()),
         interface,
         url: format!("{PUBLIC_ENDPOINT}{path}"),
         enabled: true,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use auth::{DomainId, ProjectId, RoleId, UserId};
+use config::{Settings, keys};
 use store::{DecodeError, Reader, Record};
 
 use crate::index::{TRUSTS, TrustTerm};
@@ -18,8 +19,16 @@ pub const ADMIN: &str = "admin";
 pub const MANAGER: &str = "manager";
 /// The role of the cloud's other services.
 const SERVICE: &str = "service";
-/// The roles that a domain manager may assign and revoke in the domain.
-pub const MANAGED_ROLES: [&str; 3] = [MANAGER, "member", "reader"];
+/// The roles that a domain manager may always assign and revoke in the domain.
+const MANAGED_ROLES: [&str; 3] = [MANAGER, "member", "reader"];
+
+/// The names of the roles that a domain manager may assign and revoke: the standard ones, and those that the operator
+/// has added.
+pub(crate) fn managed_roles(settings: &Settings) -> BTreeSet<String> {
+    let mut names = settings.get(&keys::DOMAIN_ROLES).into_names();
+    names.extend(MANAGED_ROLES.map(str::to_owned));
+    names
+}
 
 /// Whether this is the bootstrap user or project. Every start creates both if missing, and assigns that user `admin` on
 /// that project.
@@ -52,9 +61,9 @@ pub(crate) fn administers_cloud(reader: &Reader<'_>, user: &UserId) -> Result<bo
     Ok(false)
 }
 
-/// Whether a domain manager may assign this role: it must be one of [`MANAGED_ROLES`] and imply no broader role.
-pub fn is_managed(reader: &Reader<'_>, role: &Role) -> Result<bool, DecodeError> {
-    let is_named = role.domain.is_none() && MANAGED_ROLES.contains(&role.name.as_str());
+/// Whether a domain manager may assign this role: it must be one of `managed` and imply no broader role.
+pub fn is_managed(reader: &Reader<'_>, role: &Role, managed: &BTreeSet<String>) -> Result<bool, DecodeError> {
+    let is_named = role.domain.is_none() && managed.contains(&role.name);
     Ok(is_named && !names(reader, [role.id.clone()].into())?.iter().any(|name| name == ADMIN || name == SERVICE))
 }
 

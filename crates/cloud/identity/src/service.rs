@@ -99,6 +99,11 @@ impl Identity {
         self.settings.get(&keys::TOKEN_SPAN)
     }
 
+    /// The names of the roles that a domain manager may assign and revoke in the domain.
+    pub fn managed_roles(&self) -> std::collections::BTreeSet<String> {
+        crate::privilege::managed_roles(&self.settings)
+    }
+
     /// The world that this runs in.
     pub fn world(&self) -> &World {
         &self.world

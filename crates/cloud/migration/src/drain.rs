@@ -2,8 +2,8 @@
 //! them, a few at a time.
 //!
 //! `PowerOff` (call) and `RecordFence` (store), for a fence: power the node off, and record that. `MigrateAll` (store):
-//! starts the next migration whenever the concurrency limit allows, and ends when no server or volume is left that can
-//! migrate. An abort undoes nothing: running migrations complete.
+//! starts the next migration whenever the concurrency limit allows, and ends when no server, volume or load balancer is left
+//! that can migrate. An abort undoes nothing: running migrations complete.
 
 pub(crate) mod accept;
 
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use coordinator::record::{Operation, busy_key};
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
+use node_spec::balancer_instance::can_run_balancers;
 use placement::Node;
 use prost::Message;
 use proto::agent::v1::ListGuestsRequest;
@@ -200,8 +201,20 @@ impl MigrateAll {
                 return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
             }
             waits |= is_busy || volume_plan::in_flight(reader).iter().any(|(_, to)| *to == input.node);
+            waits |= self.has_leaving_balancer(reader, &input.node);
         }
         Ok(if waits { None } else { done })
+    }
+
+    /// Whether `node` has a load balancer that can fail over. The crate `balancer-workflows` starts that.
+    fn has_leaving_balancer(&self, reader: &Reader<'_>, node: &str) -> bool {
+        let is_destination = |(other, _): (Node, _)| {
+            other.disabled.is_none()
+                && can_run_balancers(&other.facts)
+                && self.context.sessions.target(&other.name).is_some()
+        };
+        !balancers::query::on_node(reader, node).is_empty()
+            && reader.all::<Node>().filter_map(Result::ok).any(is_destination)
     }
 }
 

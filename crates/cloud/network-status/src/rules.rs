@@ -56,7 +56,12 @@ impl Statuses {
             return Ok(false);
         }
         match &port.holder {
-            Holder::Free { .. } | Holder::Floating(_) | Holder::Server { node: None, .. } => Ok(false),
+            Holder::Free { .. }
+            | Holder::Floating(_)
+            | Holder::Server { node: None, .. }
+            | Holder::Balancer { node: None, .. } => Ok(false),
+            Holder::Balancer { node: Some(node), .. } => Ok(self.is_alive(node)
+                && self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true)),
             Holder::Server { server, node: Some(node), .. } => {
                 // The node's reply to the command that builds the guest or attaches the NIC confirms the port. The
                 // server names its node only after that reply.
@@ -101,13 +106,20 @@ impl Statuses {
     }
 
     /// Whether a floating IP is active: on the node of its port, or on its router's gateway node if that port is unbound
-    /// or its node lacks the external bridge.
+    /// or its node lacks the external bridge. Port forwardings are always on the gateway node.
     pub fn is_floating_ip_active(&self, reader: &Reader<'_>, ip: &FloatingIp) -> Result<bool, NetError> {
+        if let Some(router) = ip.forwarding_router() {
+            let is_routed = reader.get::<Router>(&router)?.is_some_and(|(router, _)| router.admin_state_up);
+            let Some(router_nodes) = StoredNodes::of(reader, router)?.filter(|_| is_routed) else { return Ok(false) };
+            let revision = modified_at(reader, &ip.key());
+            return self.gateway_confirms(reader, &router_nodes, revision, |it| it.covers(ip.id.as_uuid()));
+        }
         let Some(target) = &ip.target else { return Ok(false) };
         let Some((port, port_revision)) = reader.get::<Port>(&target.port)? else { return Ok(false) };
         let Some(router_nodes) = StoredNodes::of(reader, target.router)? else { return Ok(false) };
         let is_routed = reader.get::<Router>(&target.router)?.is_some_and(|(router, _)| router.admin_state_up);
-        if !is_routed || (port.server().is_some() && !self.is_port_active(reader, &port)?) {
+        let has_device = port.server().is_some() || port.balancer().is_some();
+        if !is_routed || (has_device && !self.is_port_active(reader, &port)?) {
             return Ok(false);
         }
         // An association writes both records, so it is no newer than either.

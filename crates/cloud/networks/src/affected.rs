@@ -6,15 +6,17 @@
 //!
 //! A newly bound port is not described to its own node, since the command that creates its guest does that. The locations
 //! of a network's ports and the members of a group are [topics](Topic): their changes are recorded once, not per node,
-//! and sent as differences.
+//! and sent as differences. The ranges of an address group are tracked as the members of a group.
 
 mod activation;
 mod assignment;
 mod associations;
 mod changes;
+mod forwardings;
 mod history;
 mod maps;
 mod node_plan;
+mod qos;
 mod topics;
 mod tracked;
 mod uplinks;
@@ -28,12 +30,14 @@ use proto::agent::v1 as wire;
 use store::{Batch, Event, Key, KeyRange, Reader, Record, Revision};
 use world::ids::uuid::Uuid;
 
+use crate::address_group::AddressGroup;
 use crate::error::NetError;
 use crate::floating::FloatingIp;
 use crate::group::{Remote, SecurityGroup};
-use crate::name::{FloatingIpId, GroupId, NetworkId, PortId, RouterId, SubnetId};
+use crate::name::{AddressGroupId, FloatingIpId, GroupId, NetworkId, PortId, QosPolicyId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::port::Port;
+use crate::qos::QosPolicy;
 use crate::router::Router;
 use crate::router_nodes::{RouterNodes, parse_page_id};
 use crate::segment::Segment;
@@ -46,6 +50,7 @@ use associations::Associations;
 pub use changes::{ChangeMark, ChangeSet, NodeChanges, NodeName, Topic, Urgency};
 use maps::{decrease_in, increase, remove};
 pub use node_plan::NodePlan;
+use qos::QosUsers;
 use topics::{Subject, Topics};
 use tracked::{Profiles, TrackedPort};
 use uplinks::Uplinks;
@@ -55,6 +60,7 @@ use uplinks::Uplinks;
 pub struct TrackedRecords {
     revision: u64,
     groups: Vec<Bytes>,
+    address_groups: Vec<Bytes>,
     networks: Vec<Bytes>,
     subnets: Vec<Bytes>,
     ports: Vec<Bytes>,
@@ -70,6 +76,7 @@ impl TrackedRecords {
         TrackedRecords {
             revision: reader.revision().as_u64(),
             groups: all(SecurityGroup::all()),
+            address_groups: all(AddressGroup::all()),
             networks: all(Network::all()),
             subnets: all(Subnet::all()),
             ports: all(Port::all()),
@@ -99,6 +106,9 @@ pub struct Tracker {
     assignments: BTreeMap<RouterId, Assignment>,
     /// Floating IP associations.
     floating: Associations,
+    /// The routers of the floating IPs that have port forwardings.
+    forwarding: BTreeMap<FloatingIpId, RouterId>,
+    qos: QosUsers,
     activations: Activations,
 }
 
@@ -117,7 +127,12 @@ impl Tracker {
             let group = SecurityGroup::decode(&bytes)?;
             tracker.group(group.id, Some(&group), &mut ignored());
         }
+        for bytes in records.address_groups {
+            let group = AddressGroup::decode(&bytes)?;
+            tracker.topics.set_addresses(group.id.on_nodes(), &group.addresses, &mut ignored());
+        }
         for network in records.networks.iter().filter_map(|bytes| Network::decode(bytes).ok()) {
+            tracker.qos.networks.note(network.id, network.qos_policy);
             tracker.uplinks.network(network.id, Some(network), &mut ignored());
         }
         for bytes in records.subnets {
@@ -126,12 +141,14 @@ impl Tracker {
         }
         for bytes in records.ports {
             let port = Port::decode(&bytes)?;
+            tracker.qos.ports.note(port.id, port.qos_policy);
             let (id, tracked) = (port.id, tracker.track(port));
             tracker.count_port(id, None, Some(&tracked), &mut ignored());
             tracker.ports.insert(id, tracked);
         }
         for bytes in records.floating_ips {
             let ip = FloatingIp::decode(&bytes)?;
+            tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
             tracker.floating.note(ip.id, ip.target.map(|to| (to.port, to.router)));
         }
         for (bytes, modified) in records.router_nodes {
@@ -254,14 +271,16 @@ impl Tracker {
 
     /// Whether a change of `key` can affect a tracker.
     pub fn follows(key: &Key) -> bool {
-        const TABLES: [&str; 8] = [
+        const TABLES: &[&str] = &[
             Port::TABLE,
             SecurityGroup::TABLE,
+            AddressGroup::TABLE,
             Network::TABLE,
             Subnet::TABLE,
             Router::TABLE,
             RouterNodes::TABLE,
             FloatingIp::TABLE,
+            QosPolicy::TABLE,
             Segment::TABLE,
         ];
         TABLES.iter().any(|table| key.as_bytes().starts_with(table.as_bytes()))
@@ -338,13 +357,19 @@ impl Tracker {
         let bytes = event.entry.as_ref().and_then(store::Entry::record);
         if let Some(id) = id_of::<Port, PortId>(&event.key) {
             if let Ok(port) = bytes.map(|bytes| Port::decode(bytes)).transpose() {
+                self.qos.ports.note(id, port.as_ref().and_then(|port| port.qos_policy));
                 self.port(id, port, out);
             }
         } else if let Some(id) = id_of::<SecurityGroup, GroupId>(&event.key) {
             let group = bytes.and_then(|bytes| SecurityGroup::decode(bytes).ok());
             self.group(id, group.as_ref(), out);
+        } else if let Some(id) = id_of::<AddressGroup, AddressGroupId>(&event.key) {
+            if let Ok(group) = bytes.map(|bytes| AddressGroup::decode(bytes)).transpose() {
+                self.topics.set_addresses(id.on_nodes(), &group.map(|group| group.addresses).unwrap_or_default(), out);
+            }
         } else if let Some(id) = id_of::<Network, NetworkId>(&event.key) {
             if let Ok(network) = bytes.map(|bytes| Network::decode(bytes)).transpose() {
+                self.qos.networks.note(id, network.as_ref().and_then(|network| network.qos_policy));
                 self.uplinks.network(id, network, out);
             }
             self.network_and_ports(id, out);
@@ -360,8 +385,11 @@ impl Tracker {
             out.router(id, Urgency::Prompt);
         } else if let Some(id) = id_of::<FloatingIp, FloatingIpId>(&event.key) {
             if let Ok(ip) = bytes.map(|bytes| FloatingIp::decode(bytes)).transpose() {
+                self.forwardings_changed(id, ip.as_ref().and_then(FloatingIp::forwarding_router), out);
                 self.floating(id, ip.and_then(|ip| ip.target).map(|to| (to.port, to.router)), out);
             }
+        } else if let Some(id) = id_of::<QosPolicy, QosPolicyId>(&event.key) {
+            self.qos_policy_changed(id, out);
         } else if let Some(owner) = id_of::<Segment, Uuid>(&event.key) {
             // A segment may be created after its owner, which is a network or a router.
             self.network(NetworkId::from_uuid(owner), out);
@@ -417,7 +445,7 @@ impl Tracker {
         let is_first_on_node = self.count_port(id, before, now, out);
         if let Some((network, node)) = now.and_then(TrackedPort::binding) {
             if is_first_on_node {
-                self.add_remote_state(network, out.on(node, Urgency::Batched));
+                self.add_remote_state(network, out.on(node, urgency_of_binding(now)));
             }
             if before.is_some_and(|before| before.node.as_ref() == Some(node)) {
                 out.on(node, Urgency::Prompt).ports.insert(id);
@@ -441,7 +469,7 @@ impl Tracker {
         let (was, is) = (before.and_then(TrackedPort::binding), now.and_then(TrackedPort::binding));
         if before.zip(now).is_none_or(|(before, now)| !before.is_located_like(now)) {
             // Until other nodes know of a migration or a new address, traffic to a running guest is lost.
-            let urgency = if was.is_some() && is.is_some() { Urgency::Prompt } else { Urgency::Batched };
+            let urgency = if was.is_some() && is.is_some() { Urgency::Prompt } else { urgency_of_binding(now) };
             for (network, _) in was.into_iter().chain(is) {
                 self.topics.record(network, Subject::Port(id), urgency, out);
             }
@@ -538,6 +566,7 @@ impl Tracker {
         let rules = now.into_iter().flat_map(|group| &group.rules);
         let remotes = rules.filter_map(|rule| match rule.remote {
             Remote::Group(remote) => Some(remote),
+            Remote::AddressGroup(remote) => Some(remote.on_nodes()),
             Remote::Any | Remote::Prefix(_) => None,
         });
         let after: Vec<GroupId> = remotes.collect::<BTreeSet<_>>().into_iter().collect();
@@ -580,4 +609,9 @@ fn id_of<R: Record, I: std::str::FromStr>(key: &Key) -> Option<I> {
 
 fn id_text<R: Record>(key: &Key) -> Option<&str> {
     std::str::from_utf8(key.as_bytes().strip_prefix(R::TABLE.as_bytes())?).ok()
+}
+
+/// How soon nodes must learn of a port that was not bound before. A guest needs time to boot.
+fn urgency_of_binding(port: Option<&TrackedPort>) -> Urgency {
+    if port.is_some_and(|port| port.profile.is_urgent) { Urgency::Prompt } else { Urgency::Batched }
 }

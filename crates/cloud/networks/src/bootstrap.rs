@@ -71,6 +71,7 @@ fn shared_network(plan: &mut Plan<'_>, elsewhere: &[IpNet], mtu: u16) -> Result<
         port_security: true,
         host_address: Some(Ipv4Addr::from(last - 1)),
         zone_hints: Vec::new(),
+        qos_policy: None,
         dns_domain: String::new(),
         external: false,
         is_default: false,

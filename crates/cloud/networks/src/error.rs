@@ -1,5 +1,6 @@
 //! Errors of networking operations.
 
+mod group;
 mod pool;
 mod routing;
 
@@ -7,6 +8,7 @@ use std::net::IpAddr;
 
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
+pub use self::group::GroupError;
 pub use self::pool::PoolError;
 pub use self::routing::RoutingError;
 use crate::kind::{NetResourceKind, Resource};
@@ -92,12 +94,21 @@ pub enum NetError {
     /// An identical RBAC policy exists.
     #[error("an RBAC policy with these values exists already")]
     PolicyExists,
+    /// A QoS policy has a rule of the same type and direction.
+    #[error("The QoS policy has the rule {0} of the same type and direction. Change or delete that rule.")]
+    QosRuleExists(String),
+    /// The project has a default QoS policy.
+    #[error("The project {0} has a default QoS policy already. Clear its is_default first.")]
+    DefaultQosPolicyExists(String),
     /// An operation that is not allowed on a default group.
     #[error("{0}")]
     DefaultGroup(String),
     /// Groups or address pairs on a port without port security.
     #[error("{0}")]
     PortSecurity(String),
+    /// A security group or address group error.
+    #[error(transparent)]
+    Group(#[from] GroupError),
     /// A subnet pool or address scope error.
     #[error(transparent)]
     Pool(#[from] PoolError),

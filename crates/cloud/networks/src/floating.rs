@@ -5,10 +5,12 @@
 //! and updates the router's counter `fip-use/<router>`, so that a concurrent removal of an interface or the gateway
 //! conflicts.
 
+pub mod forwarding;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use store::{Reader, Record, Revision, Txn};
+use store::{Op, Reader, Record, Revision, Txn};
 
 use crate::error::{NetError, RoutingError};
 use crate::keys::{self, FLOATING, PortTerm};
@@ -150,7 +152,17 @@ pub fn create(plan: &mut Plan<'_>, new: NewFloatingIp) -> Result<FloatingIp, Net
     let mut standard = Standard::new(String::new(), new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
     let (dns_name, dns_domain) = (new.dns_name, new.dns_domain);
-    let mut ip = FloatingIp { id, standard, network: network.id, port, address, target: None, dns_name, dns_domain };
+    let mut ip = FloatingIp {
+        id,
+        standard,
+        network: network.id,
+        port,
+        address,
+        target: None,
+        forwardings: Vec::new(),
+        dns_name,
+        dns_domain,
+    };
     if let Some(wanted) = &new.target {
         let target = find_target(plan, &ip, wanted)?;
         associate(plan, &mut ip, Some(target))?;
@@ -201,9 +213,12 @@ pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<F
     Ok(ip)
 }
 
-/// Deletes a floating IP, even if it is associated.
+/// Deletes a floating IP without port forwardings, even if it is associated.
 pub fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
     let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &id)?;
+    if !ip.forwardings.is_empty() {
+        return Err(RoutingError::HasForwardings(ip.address).into());
+    }
     associate(plan, &mut ip, None)?;
     if let Some((port, revision)) = plan.reader.get::<Port>(&ip.port)? {
         port::remove(&mut plan.txn, &port, revision);
@@ -213,7 +228,8 @@ pub fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
     Ok(())
 }
 
-fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> Result<Target, NetError> {
+/// The requested port with its IPv4 address and that address's subnet, if a floating IP may map to it.
+fn find_address(plan: &Plan<'_>, wanted: &TargetRequest) -> Result<(Port, SubnetId, Ipv4Addr), NetError> {
     let (port, _) = plan::owned::<Port>(plan.reader, plan.requester, &wanted.port)?;
     let bad = |text: String| Err(RoutingError::Bad(text).into());
     if port.holder.is_external() || matches!(port.holder, Holder::Router(_)) {
@@ -235,7 +251,21 @@ fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> 
             return bad(format!("The port {} has several IPv4 addresses: name one as fixed_ip_address.", port.id));
         }
     };
+    Ok((port, subnet, fixed))
+}
+
+fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> Result<Target, NetError> {
+    if !ip.forwardings.is_empty() {
+        return Err(RoutingError::HasForwardings(ip.address).into());
+    }
+    let (port, subnet, fixed) = find_address(plan, wanted)?;
     let others = by_term(plan.reader, FloatingTerm::Port(port.id))?;
+    if let Some((other, _)) = others.iter().find(|(other, _)| !other.forwardings.is_empty()) {
+        let (address, id) = (other.address, port.id);
+        let text =
+            format!("The floating IP {address} forwards ports to the port {id}. Delete those forwardings first.");
+        return Err(RoutingError::Bad(text).into());
+    }
     let has = |other: &FloatingIp| other.target.as_ref().is_some_and(|target| target.fixed == fixed);
     if let Some((other, _)) = others.iter().find(|(other, _)| other.id != ip.id && has(other)) {
         return Err(RoutingError::HasFloatingIp { fixed, floating: other.address }.into());
@@ -296,8 +326,8 @@ fn associate(plan: &mut Plan<'_>, ip: &mut FloatingIp, to: Option<Target>) -> Re
     Ok(())
 }
 
-/// Disassociates floating IPs from the port's addresses that are `gone`, in the commit that removes those addresses.
-/// The floating IPs stay allocated.
+/// Removes the associations with the port's addresses that are `gone`, and the port forwardings to them, in the commit
+/// that removes those addresses. The floating IPs stay allocated.
 pub(crate) fn disassociate(
     reader: &Reader<'_>,
     txn: &mut Txn,
@@ -305,10 +335,24 @@ pub(crate) fn disassociate(
     gone: impl Fn(IpAddr) -> bool,
 ) -> Result<(), NetError> {
     for (mut ip, revision) in by_term(reader, FloatingTerm::Port(port))? {
-        let Some(target) = ip.target.take_if(|target| gone(target.fixed.into())) else { continue };
-        txn.add(keys::floating_use(target.router), -1, None);
+        // The commit may also remove another port that it forwards to.
+        let key = ip.key();
+        let written = txn.ops.iter().position(|op| *op.key() == key);
+        if let Some(Op::Put(_, bytes)) = written.and_then(|index| txn.ops.get(index)) {
+            ip = FloatingIp::decode(bytes)?;
+        }
+        let (Some(router), count) = (ip.router(), ip.forwardings.len()) else { continue };
+        let is_gone = |target: &Target| target.port == port && gone(target.fixed.into());
+        ip.forwardings.retain(|forwarding| !is_gone(&forwarding.target));
+        if ip.target.take_if(|target| is_gone(target)).is_none() && ip.forwardings.len() == count {
+            continue;
+        }
+        if ip.router().is_none() {
+            txn.add(keys::floating_use(router), -1, None);
+        }
         ip.standard.revision += 1;
-        txn.replace(ip.key(), revision, ip.encode());
+        txn.ops.retain(|op| *op.key() != key);
+        txn.replace(key, revision, ip.encode());
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use store::{Reader, Record, Revision};
 use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
+use crate::address_group;
 use crate::error::NetError;
 use crate::keys::{self, GroupTerm};
 use crate::kind::NetResourceKind;
@@ -100,7 +101,7 @@ pub(crate) fn default_of(world: &World, project: &ProjectId) -> SecurityGroup {
         rules.push(rule(world, now, RuleDirection::Ingress, ipv6, Remote::Group(id)));
     }
     let standard = Standard::new(DEFAULT_NAME.into(), "Default security group".into(), project.clone(), now);
-    SecurityGroup { id, standard, is_default: true, rules }
+    SecurityGroup { id, standard, is_default: true, is_stateless: false, rules }
 }
 
 fn open_egress(world: &World, now: Wall) -> Vec<SecurityRule> {
@@ -124,13 +125,32 @@ fn rule(world: &World, created: Wall, direction: RuleDirection, ipv6: bool, remo
     }
 }
 
-/// Creates a group that allows all egress and no ingress.
+/// A group to create.
+#[derive(Clone, Debug, Default)]
+pub struct NewGroup {
+    /// Name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Its owner, if that is not the caller's project.
+    pub project: Option<ProjectId>,
+    /// See [`SecurityGroup::is_stateless`].
+    pub is_stateless: bool,
+}
+
+/// Creates a stateful group that allows all egress and no ingress.
 pub fn create(
     plan: &mut Plan<'_>,
     name: String,
     description: String,
     project: Option<ProjectId>,
 ) -> Result<SecurityGroup, NetError> {
+    create_from(plan, NewGroup { name, description, project, is_stateless: false })
+}
+
+/// Creates a group that allows all egress and no ingress.
+pub fn create_from(plan: &mut Plan<'_>, new: NewGroup) -> Result<SecurityGroup, NetError> {
+    let NewGroup { name, description, project, is_stateless } = new;
     if name == DEFAULT_NAME {
         return Err(NetError::DefaultGroup("Default security group already exists.".into()));
     }
@@ -141,6 +161,7 @@ pub fn create(
         id: GroupId::random(plan.world),
         standard: Standard::new(name, description, project, now),
         is_default: false,
+        is_stateless,
         rules: open_egress(plan.world, now),
     };
     let project = &group.standard.project;
@@ -150,12 +171,13 @@ pub fn create(
     Ok(group)
 }
 
-/// Renames or describes a group.
+/// Renames or describes a group, or changes the statefulness of one without ports.
 pub fn update(
     plan: &mut Plan<'_>,
     id: GroupId,
     name: Option<String>,
     description: Option<String>,
+    is_stateless: Option<bool>,
 ) -> Result<SecurityGroup, NetError> {
     let (mut group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
     if let Some(name) = name.filter(|name| *name != group.standard.name) {
@@ -168,6 +190,15 @@ pub fn update(
             return Err(NetError::DefaultGroup("Default security group already exists.".into()));
         }
         group.standard.name = name;
+    }
+    if let Some(is_stateless) = is_stateless.filter(|wanted| *wanted != group.is_stateless) {
+        if let Some(port) = port::any_in_group(plan, id) {
+            let by = format!("the port {port} is in it; remove it from all ports before changing 'stateful'");
+            return Err(NetError::in_use(NetResourceKind::SecurityGroup, &id, by));
+        }
+        // A port that joins concurrently with other groups changes this counter, so the commit is retried.
+        plan.require_unchanged(Resource::Port.use_key(&group.standard.project));
+        group.is_stateless = is_stateless;
     }
     group.standard.description = description.unwrap_or(group.standard.description);
     group.standard.touch(plan.now());
@@ -271,9 +302,13 @@ pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId,
 
 fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
     let new = checked(new)?;
-    if let Remote::Group(remote) = new.remote {
-        plan::visible::<SecurityGroup>(plan.reader, plan.requester, &remote)?;
-        plan.txn.exists(SecurityGroup::key_of(&remote));
+    match new.remote {
+        Remote::Group(remote) => {
+            plan::visible::<SecurityGroup>(plan.reader, plan.requester, &remote)?;
+            plan.txn.exists(SecurityGroup::key_of(&remote));
+        }
+        Remote::AddressGroup(remote) => address_group::require_usable(plan, remote, &group.standard.project)?,
+        Remote::Any | Remote::Prefix(_) => {}
     }
     if let Some(same) = group.rules.iter().find(|rule| same(rule, &new)) {
         return Err(NetError::RuleExists(same.id.to_string()));

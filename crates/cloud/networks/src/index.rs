@@ -4,12 +4,12 @@ use bytes::Bytes;
 use store::{Index, IndexJoin, Key, Record, Terms};
 
 use crate::keys::{
-    EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm, PortTerm,
-    ROUTERS, SCOPES, SHARED, SUBNETS, from_pool, in_scope, named, named_in,
+    ADDRESS_GROUPS, EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm,
+    PortTerm, QOS_POLICIES, ROUTERS, SCOPES, SHARED, SUBNETS, from_pool, in_scope, named, named_in, with_qos_policy,
 };
 use crate::{
-    AddressScope, FloatingIp, Holder, Network, Policy, Port, Remote, Router, SecurityGroup, Standard, Subnet,
-    SubnetPool,
+    AddressGroup, AddressScope, FloatingIp, Holder, Network, Policy, Port, QosPolicy, Remote, Router, SecurityGroup,
+    Standard, Subnet, SubnetPool,
 };
 
 /// The indexes that this crate reads. Pass them when opening a view.
@@ -19,7 +19,11 @@ pub fn indexes() -> Vec<Index> {
         Index::new(NETWORKS, Network::TABLE, |_, bytes| {
             let Ok(network) = Network::decode(bytes) else { return Vec::new() };
             let external = network.external.then(|| EXTERNAL.to_owned());
-            sharable(&network.standard, network.shared).into_iter().chain(external).collect()
+            sharable(&network.standard, network.shared)
+                .into_iter()
+                .chain(external)
+                .chain(network.qos_policy.map(with_qos_policy))
+                .collect()
         }),
         Index::joined(
             SUBNETS,
@@ -31,6 +35,9 @@ pub fn indexes() -> Vec<Index> {
             },
         ),
         Index::new(GROUPS, SecurityGroup::TABLE, group_terms),
+        Index::new(ADDRESS_GROUPS, AddressGroup::TABLE, |_, bytes| {
+            AddressGroup::decode(bytes).map(|group| sharable(&group.standard, false)).unwrap_or_default()
+        }),
         Index::new(ROUTERS, Router::TABLE, |_, bytes| {
             let Ok(Router { standard, .. }) = Router::decode(bytes) else { return Vec::new() };
             [standard.project.to_string()].into_iter().chain(names(&standard)).collect()
@@ -51,6 +58,10 @@ pub fn indexes() -> Vec<Index> {
             let mut terms = sharable(&pool.standard, pool.shared);
             terms.extend(pool.scope.map(in_scope));
             terms
+        }),
+        Index::new(QOS_POLICIES, QosPolicy::TABLE, |_, bytes| {
+            let Ok(policy) = QosPolicy::decode(bytes) else { return Vec::new() };
+            sharable(&policy.standard, policy.shared)
         }),
         Index::new(SCOPES, AddressScope::TABLE, |_, bytes| {
             let Ok(scope) = AddressScope::decode(bytes) else { return Vec::new() };
@@ -85,6 +96,7 @@ fn port_terms(port: &Port, terms: &mut Terms) {
     terms.extend((!port.standard.name.is_empty()).then(|| names(&port.standard)).into_iter().flatten());
     terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet)));
     terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group)));
+    terms.extend(port.qos_policy.map(with_qos_policy));
     let device = port.device_id();
     if !device.is_empty() {
         terms.add(PortTerm::Device(&device));
@@ -101,6 +113,7 @@ fn port_terms(port: &Port, terms: &mut Terms) {
         }
         Holder::Gateway(router) => terms.add(PortTerm::Gateway(*router)),
         Holder::Floating(_) => {}
+        Holder::Balancer { node, .. } => terms.extend(node.as_deref().map(|node| PortTerm::At(port.network, node))),
     }
 }
 
@@ -113,6 +126,7 @@ fn group_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
         terms.push(GroupTerm::Rule(rule.id).text());
         match rule.remote {
             Remote::Group(remote) => terms.push(GroupTerm::Remote(remote).text()),
+            Remote::AddressGroup(remote) => terms.push(GroupTerm::RemoteAddresses(remote).text()),
             Remote::Any | Remote::Prefix(_) => {}
         }
     }
@@ -129,5 +143,10 @@ fn floating_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
         let by = FloatingTerm::Router(target.router);
         [FloatingTerm::Port(target.port), FloatingTerm::Served(&target.project), by]
     });
-    own.into_iter().chain(association).map(|term| term.text()).collect()
+    let forwarded = ip.forwardings.iter().map(|it| &it.target);
+    let forwarded = forwarded.flat_map(|target| [FloatingTerm::Port(target.port), FloatingTerm::Router(target.router)]);
+    let mut terms: Vec<String> = own.into_iter().chain(association).chain(forwarded).map(|term| term.text()).collect();
+    terms.sort();
+    terms.dedup();
+    terms
 }

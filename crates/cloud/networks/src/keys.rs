@@ -15,6 +15,8 @@
 //! | `physnet/<physical network>/<VLAN>` | the network | a provider segment has one network |
 //! | `fip-use/<router>` | counter: floating IPs | a gateway stays while floating IPs use it |
 //! | `net-default/external` | the network | there is one default external network |
+//! | `net-default/qos/<project>` | the QoS policy | a project has one default QoS policy |
+//! | `qos-use/<policy>` | counter: always 0 | a QoS policy is not deleted while it is being assigned |
 
 use std::fmt::{Arguments, Display};
 use std::io::Write;
@@ -23,7 +25,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use store::{Key, Record};
 
 use crate::name::{
-    AddressScopeId, GroupId, Mac, NetworkId, PortId, ProjectId, RouterId, RuleId, SubnetId, SubnetPoolId,
+    AddressGroupId, AddressScopeId, GroupId, Mac, NetworkId, PortId, ProjectId, QosPolicyId, RouterId, RuleId,
+    SubnetId, SubnetPoolId,
 };
 use crate::record::network::{Network, Provider};
 use crate::record::policy::{Object, Target};
@@ -107,6 +110,16 @@ pub fn default_external() -> Key {
     Key::from("net-default/external".to_owned())
 }
 
+/// A project's default QoS policy.
+pub fn default_qos_policy(project: &ProjectId) -> Key {
+    key(format_args!("net-default/qos/{project}"))
+}
+
+/// A counter whose revision changes whenever a port or a network gets the QoS policy.
+pub fn qos_use(policy: QosPolicyId) -> Key {
+    key(format_args!("qos-use/{policy}"))
+}
+
 /// The port index; see [`PortTerm`].
 pub const PORTS: &str = "networks.port";
 /// Networks by project and by name, shared ones under [`SHARED`], and external ones under [`EXTERNAL`].
@@ -120,6 +133,8 @@ pub const EXTERNAL: &str = "external networks";
 pub const SUBNETS: &str = "networks.subnet";
 /// Security groups; see [`GroupTerm`].
 pub const GROUPS: &str = "networks.sg";
+/// Address groups by project and by name.
+pub const ADDRESS_GROUPS: &str = "networks.address_group";
 /// Routers by project and by name.
 pub const ROUTERS: &str = "networks.router";
 /// Floating IPs; see [`FloatingTerm`].
@@ -128,6 +143,8 @@ pub const FLOATING: &str = "networks.fip";
 pub const POLICIES: &str = "networks.rbac";
 /// Subnet pools by project, by name, by address scope (see [`in_scope`]), and the shared ones under [`SHARED`].
 pub const POOLS: &str = "networks.pool";
+/// QoS policies by project, by name, and the shared ones under [`SHARED`].
+pub const QOS_POLICIES: &str = "networks.qos";
 /// Address scopes by project, by name, and the shared ones under [`SHARED`].
 pub const SCOPES: &str = "networks.scope";
 
@@ -149,6 +166,11 @@ pub fn on(network: NetworkId) -> String {
 /// The term of the subnets allocated from a pool.
 pub fn from_pool(pool: SubnetPoolId) -> String {
     format!("pool:{pool}")
+}
+
+/// The term of the ports and networks that have a QoS policy.
+pub fn with_qos_policy(policy: QosPolicyId) -> String {
+    format!("qos:{policy}")
 }
 
 /// The term of the pools in an address scope.
@@ -216,6 +238,8 @@ pub enum GroupTerm<'a> {
     RuleOf(&'a ProjectId, RuleId),
     /// A remote group that one of its rules references.
     Remote(GroupId),
+    /// An address group that one of its rules references.
+    RemoteAddresses(AddressGroupId),
 }
 
 impl GroupTerm<'_> {
@@ -226,6 +250,7 @@ impl GroupTerm<'_> {
             GroupTerm::Rule(rule) => format!("r:{rule}"),
             GroupTerm::RuleOf(project, rule) => format!("{}{rule}", rules_of(project)),
             GroupTerm::Remote(group) => format!("g:{group}"),
+            GroupTerm::RemoteAddresses(group) => format!("a:{group}"),
         }
     }
 }
@@ -237,9 +262,9 @@ pub enum FloatingTerm<'a> {
     Project(&'a ProjectId),
     /// Its address.
     Address(Ipv4Addr),
-    /// Its associated port.
+    /// Its associated port, or one that it forwards to.
     Port(PortId),
-    /// The project of that port.
+    /// The project of its associated port.
     Served(&'a ProjectId),
     /// The router that translates it.
     Router(RouterId),
@@ -277,6 +302,9 @@ impl PolicyTerm<'_> {
             PolicyTerm::On(object) => format!("o:{object}"),
             PolicyTerm::Share(object @ Object::Network(_), target) => format!("{}{object}", networks_for(target)),
             PolicyTerm::Share(object @ Object::SecurityGroup(_), target) => format!("{}{object}", groups_for(target)),
+            PolicyTerm::Share(object @ Object::AddressGroup(_), target) => {
+                format!("{}{object}", address_groups_for(target))
+            }
         }
     }
 }
@@ -289,6 +317,11 @@ pub fn networks_for(target: &Target) -> String {
 /// The same for security groups.
 pub fn groups_for(target: &Target) -> String {
     format!("g:{target}/")
+}
+
+/// The same for address groups.
+pub fn address_groups_for(target: &Target) -> String {
+    format!("a:{target}/")
 }
 
 /// Term prefix of all rules of a project: see [`GroupTerm::RuleOf`].

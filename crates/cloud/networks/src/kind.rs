@@ -17,6 +17,8 @@ pub enum NetResourceKind {
     SecurityGroup,
     /// A rule of a security group.
     SecurityRule,
+    /// An address group.
+    AddressGroup,
     /// A router.
     Router,
     /// A floating IP.
@@ -25,6 +27,12 @@ pub enum NetResourceKind {
     SubnetPool,
     /// An address scope.
     AddressScope,
+    /// A port forwarding of a floating IP.
+    PortForwarding,
+    /// A QoS policy.
+    QosPolicy,
+    /// A rule of a QoS policy.
+    QosRule,
     /// An availability zone.
     Zone,
     /// The agent of a node.
@@ -43,10 +51,14 @@ impl std::fmt::Display for NetResourceKind {
             NetResourceKind::Port => "port",
             NetResourceKind::SecurityGroup => "security group",
             NetResourceKind::SecurityRule => "security group rule",
+            NetResourceKind::AddressGroup => "address group",
             NetResourceKind::Router => "router",
             NetResourceKind::FloatingIp => "floating IP",
             NetResourceKind::SubnetPool => "subnet pool",
             NetResourceKind::AddressScope => "address scope",
+            NetResourceKind::PortForwarding => "port forwarding",
+            NetResourceKind::QosPolicy => "QoS policy",
+            NetResourceKind::QosRule => "QoS rule",
             NetResourceKind::Zone => "availability zone",
             NetResourceKind::Agent => "agent",
             NetResourceKind::Policy => "RBAC policy",

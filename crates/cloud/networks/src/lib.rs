@@ -13,6 +13,8 @@
 //!  - Each change of a network's ports updates the counter `net-use/<network>`, and each change of a project's ports
 //!    updates its port quota counter. A deletion that found no user of a network, subnet or group requires that
 //!    counter's revision, so a concurrently created port forces a retry. Port creations never conflict.
+//!  - A new rule that refers to an address group updates the rule quota counter of that group's project, which the
+//!    group's deletion and unsharing require to be unchanged.
 //!  - Each change of sharing writes the shared resource's record ([`policy`]). A port on another project's network
 //!    requires that record to be unchanged, so it is never created on a network that is no longer shared.
 //!  - Subnet changes on one network are serialised through the network's record, and interface changes on one router
@@ -20,13 +22,16 @@
 //!    port: see [`floating`].
 //!  - Subnets of one pool are serialised through its counter `pool-use/<pool>`, which each of them updates, and pools
 //!    of one address scope through `scope-use/<scope>`.
+//!  - Each assignment of a QoS policy updates its counter `qos-use/<policy>`, whose revision a deletion requires.
 //!
 //!  - The VNI of a network or router ([`segment`]) is a key that must be absent.
 //!
 //! Out of scope: HTTP, JSON and node devices (crates `api-network` and `node-net`).
 
 pub mod address;
+pub mod address_group;
 pub mod affected;
+pub mod balancer;
 mod bootstrap;
 mod cloud;
 pub mod domain;
@@ -45,6 +50,7 @@ pub mod plan;
 pub mod policy;
 pub mod pool;
 pub mod port;
+pub mod qos;
 pub mod quota;
 pub mod reach;
 mod record;
@@ -60,38 +66,40 @@ pub mod subnet;
 mod tests;
 pub mod usage;
 
+pub use address_group::AddressGroup;
 pub use bootstrap::{SHARED_NETWORK, free_ranges};
 pub use cloud::Networks;
-pub use error::{NetError, PoolError, RoutingError};
+pub use error::{GroupError, NetError, PoolError, RoutingError};
 pub use floating::FloatingIp;
 pub use group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
 pub use index::indexes;
 pub use kind::NetResourceKind;
 pub use ledger::NetworkQuotas;
 pub use name::{
-    AddressScopeId, FloatingIpId, GroupId, Mac, NetworkId, PolicyId, PortId, ProjectId, RouterId, RuleId, SubnetId,
-    SubnetPoolId,
+    AddressGroupId, AddressScopeId, FloatingIpId, ForwardingId, GroupId, Mac, NetworkId, PolicyId, PortId, ProjectId,
+    QosPolicyId, QosRuleId, RouterId, RuleId, SubnetId, SubnetPoolId,
 };
 pub use network::{Network, Provider};
 pub use picks::{Picks, RequestPicks};
 pub use plan::{Plan, Requester};
 pub use policy::Policy;
 pub use pool::SubnetPool;
-pub use port::{AllowedPair, FixedIp, Holder, Port};
+pub use port::{AllowedPair, BalancerPortRole, FixedIp, Holder, Port};
+pub use qos::QosPolicy;
 pub use router::Router;
 pub use router_nodes::RouterNodes;
 pub use scope::AddressScope;
 pub use segment::Segment;
 pub use server::{
     PortRequest, ReleasedPorts, ServerNeeds, additional_port, bind_ports, cached_ports_of, check_requests, claim_ports,
-    default_network, port_ids_of, ports_of, release_port, release_ports, rename_ports, return_ports, server_ports,
-    touch_other_ports,
+    default_network, delete_detached_port, port_ids_of, ports_of, release_port, release_ports, rename_ports,
+    return_ports, server_ports, touch_other_ports,
 };
 pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: Network, Subnet, Port, SecurityGroup, Router, FloatingIp, Policy, SubnetPool, AddressScope, Segment,
-        RouterNodes, quota::Quota, quota::DefaultQuota
+    pub TABLES: Network, Subnet, Port, SecurityGroup, AddressGroup, Router, FloatingIp, Policy, SubnetPool, AddressScope,
+        Segment, RouterNodes, QosPolicy, quota::Quota, quota::DefaultQuota
 }

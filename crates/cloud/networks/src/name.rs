@@ -43,6 +43,33 @@ world::uuid_id! {
     pub struct AddressScopeId;
 }
 
+world::uuid_id! {
+    /// An address group, as in the API.
+    pub struct AddressGroupId;
+}
+
+impl AddressGroupId {
+    /// The id under which nodes know its addresses. They treat them as the members of a security group.
+    pub fn on_nodes(self) -> GroupId {
+        GroupId::from_uuid(*self.as_uuid())
+    }
+}
+
+world::uuid_id! {
+    /// A port forwarding of a floating IP, as in the API.
+    pub struct ForwardingId;
+}
+
+world::uuid_id! {
+    /// A QoS policy, as in the API.
+    pub struct QosPolicyId;
+}
+
+world::uuid_id! {
+    /// A rule of a QoS policy, as in the API.
+    pub struct QosRuleId;
+}
+
 /// A MAC address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mac([u8; 6]);

@@ -8,10 +8,11 @@ use crate::domain;
 use crate::error::{NetError, RoutingError};
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
-use crate::name::{NetworkId, ProjectId};
+use crate::name::{NetworkId, ProjectId, QosPolicyId};
 use crate::plan::{self, Plan};
 use crate::policy::{self, Object, Policy};
 use crate::pool;
+use crate::qos;
 use crate::quota::{self, Resource};
 use crate::segment;
 use crate::standard::Standard;
@@ -55,6 +56,8 @@ pub struct NewNetwork {
     pub is_default: bool,
     /// Its provider segment.
     pub provider: Option<Provider>,
+    /// The QoS policy of its ports. `None` selects the default policy of its project, if there is one.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 impl Default for NewNetwork {
@@ -72,6 +75,7 @@ impl Default for NewNetwork {
             external: false,
             is_default: false,
             provider: None,
+            qos_policy: None,
         }
     }
 }
@@ -97,6 +101,8 @@ pub struct Change {
     pub external: Option<bool>,
     /// Whether it is the default external network.
     pub is_default: Option<bool>,
+    /// The QoS policy of its ports. `Some(None)` removes it.
+    pub qos_policy: Option<Option<QosPolicyId>>,
 }
 
 fn check_mtu(mtu: u16) -> Result<u16, NetError> {
@@ -116,7 +122,8 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
         return Err(NetError::Forbidden("only an administrator may create provider or external networks".into()));
     }
     let project = plan.requester.owner_of_new(new.project)?;
-    let network = Network {
+    let qos_policy = new.qos_policy.or_else(|| qos::default_of(plan.reader, &project));
+    let mut network = Network {
         id: NetworkId::random(plan.world),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         admin_state_up: new.admin_state_up,
@@ -129,7 +136,9 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
         external: new.external,
         is_default: new.is_default,
         provider: new.provider,
+        qos_policy: None,
     };
+    qos::set_on_network(plan, &mut network, qos_policy)?;
     provider::check(&network)?;
     if let Some(provider) = &network.provider {
         provider::claim(plan, &network, provider)?;
@@ -159,6 +168,9 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
         network.shared = shared;
     }
     set_external(plan, &mut network, change.external, change.is_default)?;
+    if let Some(qos_policy) = change.qos_policy {
+        qos::set_on_network(plan, &mut network, qos_policy)?;
+    }
     network.standard.name = change.name.unwrap_or(network.standard.name);
     network.standard.description = change.description.unwrap_or(network.standard.description);
     network.admin_state_up = change.admin_state_up.unwrap_or(network.admin_state_up);

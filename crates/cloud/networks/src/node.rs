@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use node_spec::network::RouterInterface;
-use node_spec::{Documents, FloatingAddress, Gateway, NetworkSpec, PortState, Protocol, RouterState, Rule};
+use node_spec::{Documents, FloatingAddress, Gateway, GuestId, NetworkSpec, PortState, Protocol, RouterState, Rule};
 use store::{Reader, Revision};
 
+use crate::balancer;
 use crate::domain;
 use crate::error::NetError;
 use crate::floating;
@@ -22,6 +23,7 @@ use crate::network::Network;
 use crate::plan;
 use crate::port::with_prefix;
 use crate::port::{FixedIp, Holder, Port};
+use crate::qos::QosPolicy;
 use crate::router::{Router, gateway_port};
 use crate::router_nodes::{KnownIndex, RouterNodes, StoredNodes};
 use crate::segment;
@@ -32,7 +34,8 @@ use crate::subnet::{Ipv6Mode, Subnet};
 pub struct Describer<'a> {
     reader: &'a Reader<'a>,
     networks: BTreeMap<NetworkId, Option<CachedNetwork>>,
-    rules: BTreeMap<GroupId, Vec<Rule>>,
+    /// The rules of each group, and whether it is stateless.
+    rules: BTreeMap<GroupId, (Vec<Rule>, bool)>,
 }
 
 /// The nodes that the description of a router names.
@@ -154,28 +157,40 @@ impl<'a> Describer<'a> {
                 .into_iter()
                 .map(floating_address)
                 .collect(),
+            forwardings: floating::forwarding::of_router(reader, router.id)?,
         }))
     }
 
     /// The description of a port for its guest's node. `None` if it has no tap. The caller supplies the metadata
-    /// documents.
+    /// documents. A load balancer's port names the load balancer as its guest.
     pub fn port(&mut self, port: &Port, metadata: Documents) -> Result<Option<PortState>, NetError> {
-        let Some(guest) = port.server().filter(|_| !port.is_direct) else { return Ok(None) };
+        let balancer = port.balancer().map(|(balancer, _)| GuestId::from_uuid(*balancer.as_uuid()));
+        let Some(guest) = port.server().filter(|_| !port.is_direct).or(balancer) else { return Ok(None) };
         let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
         // A port that is down passes nothing: filtering is on, with no rules.
         let up = port.admin_state_up && network.admin_state_up;
+        let qos_policy = port.qos_policy.or(network.qos_policy);
         let addresses = port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)).collect();
-        let mut rules = Vec::new();
-        if up && port.port_security {
+        let (mut rules, mut stateless) = (Vec::new(), false);
+        if up && port.port_security && balancer.is_some() {
+            rules = balancer::rules();
+        } else if up && port.port_security {
             for group in &port.groups {
-                rules.extend_from_slice(self.rules(*group)?);
+                let (of_group, is_stateless) = self.rules(*group)?;
+                rules.extend_from_slice(of_group);
+                stateless |= is_stateless;
             }
             rules.sort_unstable();
             rules.dedup();
         }
         let secured = port.port_security || !up;
         let mut described = port.described(guest, addresses, (secured, rules), metadata);
+        described.stateless = stateless;
         described.floating = floating::of_port(self.reader, port.id)?.into_iter().map(floating_address).collect();
+        if let Some(id) = qos_policy {
+            described.qos =
+                self.reader.shared::<QosPolicy>(&id)?.and_then(|(policy, _)| policy.described()).map(Box::new);
+        }
         Ok(Some(described))
     }
 
@@ -199,14 +214,14 @@ impl<'a> Describer<'a> {
         Ok(self.networks.get(&id).and_then(Option::as_ref))
     }
 
-    /// The group's rules. A deleted group allows nothing.
-    fn rules(&mut self, id: GroupId) -> Result<&[Rule], NetError> {
+    /// The group's rules, and whether it is stateless. A deleted group allows nothing.
+    fn rules(&mut self, id: GroupId) -> Result<(&[Rule], bool), NetError> {
         if !self.rules.contains_key(&id) {
             let group = self.reader.shared::<SecurityGroup>(&id)?;
             let rules = group.iter().flat_map(|(group, _)| &group.rules).filter_map(rule_of).collect();
-            self.rules.insert(id, rules);
+            self.rules.insert(id, (rules, group.is_some_and(|(group, _)| group.is_stateless)));
         }
-        Ok(self.rules.get(&id).map_or(&[], Vec::as_slice))
+        Ok(self.rules.get(&id).map(|(rules, is_stateless)| (rules.as_slice(), *is_stateless)).unwrap_or_default())
     }
 }
 
@@ -263,6 +278,7 @@ fn rule_of(rule: &SecurityRule) -> Option<Rule> {
         Remote::Prefix(prefix) if group::is_everything(&prefix) => node_spec::Remote::Any,
         Remote::Prefix(prefix) => node_spec::Remote::Prefix(prefix),
         Remote::Group(group) => node_spec::Remote::Group(group),
+        Remote::AddressGroup(group) => node_spec::Remote::Group(group.on_nodes()),
     };
     let number = rule.protocol.as_deref().and_then(group::protocol_number);
     let ports = || (rule.port_min.unwrap_or(0), rule.port_max.unwrap_or(u16::MAX));

@@ -15,11 +15,13 @@ use crate::keys;
 use crate::kind::NetResourceKind;
 use crate::name::{GroupId, NetworkId, ProjectId};
 use crate::picks::{Picks, RequestPicks};
+use crate::record::address_group::AddressGroup;
 use crate::record::floating::FloatingIp;
 use crate::record::group::SecurityGroup;
 use crate::record::network::Network;
 use crate::record::pool::SubnetPool;
 use crate::record::port::Port;
+use crate::record::qos::QosPolicy;
 use crate::record::router::Router;
 use crate::record::scope::AddressScope;
 use crate::record::subnet::Subnet;
@@ -82,8 +84,10 @@ owned!(Network, Network, |reader, it, project| it.external || sharing::is_networ
 owned!(Subnet, Subnet);
 owned!(Port, Port);
 owned!(SecurityGroup, SecurityGroup, sharing::is_group_shared);
+owned!(AddressGroup, AddressGroup, sharing::is_address_group_shared);
 owned!(Router, Router);
 owned!(FloatingIp, FloatingIp);
+owned!(QosPolicy, QosPolicy, |_, policy, _| policy.shared);
 owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
 owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);
 

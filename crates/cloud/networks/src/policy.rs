@@ -1,6 +1,6 @@
 //! Sharing between projects: Neutron's RBAC policies.
 //!
-//! A policy lets a project use another project's network or security group. Sharing a network with all projects is
+//! A policy lets a project use another project's network, security group or address group. Sharing a network with all projects is
 //! stored as the network's `shared` flag, not as a record. It is presented as a policy whose id derives from the
 //! network's, and creating or deleting that policy sets the flag.
 //!
@@ -9,6 +9,7 @@
 
 use store::{DecodeError, Reader, Record, Revision};
 
+use crate::address_group::{self, AddressGroup};
 use crate::error::NetError;
 use crate::group::{self, SecurityGroup};
 use crate::keys::{self, PolicyTerm, PortTerm};
@@ -63,7 +64,7 @@ pub fn like(reader: &Reader<'_>, requester: &Requester, object: Object, target: 
             let network = reader.get::<Network>(&id)?.filter(|(network, _)| network.shared);
             network.map(|(network, _)| Policy::of_all(&network))
         }
-        (Object::Network(_), Target::Project(_)) | (Object::SecurityGroup(_), _) => {
+        (Object::Network(_), Target::Project(_)) | (Object::SecurityGroup(_) | Object::AddressGroup(_), _) => {
             let term = PolicyTerm::Share(object, target).text();
             reader.by::<Policy>(keys::POLICIES, &term).next().transpose()?.map(|(policy, _)| policy)
         }
@@ -81,6 +82,7 @@ fn permit(plan: &Plan<'_>, object: Object, target: &Target) -> Result<(), NetErr
     let owned = match object {
         Object::Network(id) => plan::owned::<Network>(plan.reader, plan.requester, &id).map(drop),
         Object::SecurityGroup(id) => plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id).map(drop),
+        Object::AddressGroup(id) => plan::owned::<AddressGroup>(plan.reader, plan.requester, &id).map(drop),
     };
     match &owned {
         // Neutron reports this as a bad request, and clients expect that.
@@ -93,6 +95,7 @@ fn touch(plan: &mut Plan<'_>, object: Object) -> Result<(), NetError> {
     match object {
         Object::Network(id) => network::touch(plan, id),
         Object::SecurityGroup(id) => group::touch(plan, id),
+        Object::AddressGroup(id) => address_group::touch(plan, id),
     }
 }
 
@@ -134,9 +137,8 @@ pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Polic
         return Ok(policy);
     }
     let revision = match (policy.object, &target, revision) {
-        (Object::Network(_), Target::Project(_), Some(revision)) | (Object::SecurityGroup(_), _, Some(revision)) => {
-            revision
-        }
+        (Object::Network(_), Target::Project(_), Some(revision))
+        | (Object::SecurityGroup(_) | Object::AddressGroup(_), _, Some(revision)) => revision,
         (Object::Network(_), Target::All, _) | (_, _, None) => {
             let text = "The policy of a network cannot change between one project and all: delete it and create \
                  another one.";
@@ -156,7 +158,7 @@ pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Polic
     Ok(policy)
 }
 
-/// Deletes a policy that no port depends on.
+/// Deletes a policy that no port or rule depends on.
 pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
     let (policy, revision) = find(plan.reader, plan.requester, id)?;
     check_unneeded(plan, &policy)?;
@@ -171,12 +173,18 @@ pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
             plan.txn.unchanged(policy.key(), revision);
         }
         (None, Object::Network(id)) => drop(share_network(plan, id, false)?),
-        (None, Object::SecurityGroup(_)) => {}
+        (None, Object::SecurityGroup(_) | Object::AddressGroup(_)) => {}
     }
     Ok(())
 }
 
 fn check_unneeded(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetError> {
+    if let Object::AddressGroup(id) = policy.object
+        && let Some(group) = address_group::needs_share(plan, id, &policy.target)?
+    {
+        let by = format!("a rule of the security group {group} depends on it");
+        return Err(NetError::in_use(NetResourceKind::Policy, &policy.id, by));
+    }
     match needed_by(plan, policy)? {
         Some(port) => {
             Err(NetError::in_use(NetResourceKind::Policy, &policy.id, format!("the port {port} depends on it")))
@@ -200,12 +208,14 @@ pub(crate) fn needed_by(plan: &mut Plan<'_>, policy: &Policy) -> Result<Option<P
             let counter = Resource::Port.use_key(&group.standard.project);
             (group.standard.project, PortTerm::Group(id), counter)
         }
+        Object::AddressGroup(_) => return Ok(None),
     };
     plan.require_unchanged(counter);
     let reader = plan.reader;
     let uses = |port: &Port| match policy.object {
         Object::Network(id) => port.network == id,
         Object::SecurityGroup(id) => port.groups.contains(&id),
+        Object::AddressGroup(_) => false,
     };
     let term = match &policy.target {
         Target::All => all,

@@ -12,14 +12,15 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::NetError;
+use crate::error::{GroupError, NetError};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
-use crate::name::{GroupId, Mac, NetworkId, PortId, ProjectId, SubnetId};
+use crate::name::{GroupId, Mac, NetworkId, PortId, ProjectId, QosPolicyId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
+use crate::qos;
 use crate::quota::{self, Resource};
 use crate::standard::{OwnedResource, Standard};
 use crate::subnet::Subnet;
@@ -28,7 +29,7 @@ use addresses::{AddressAllocator, derived};
 pub use crate::record::dhcp::Dhcp;
 pub(crate) use crate::record::port::COMPUTE;
 use crate::record::port::ROUTER_INTERFACE;
-pub use crate::record::port::{AllowedPair, FixedIp, Holder, Port};
+pub use crate::record::port::{AllowedPair, BalancerPortRole, FixedIp, Holder, Port};
 pub use addresses::{FIXED_IPS_MAX, IpRequest};
 pub use dhcp::DhcpChange;
 
@@ -74,6 +75,8 @@ pub struct NewPort {
     pub binding_profile: String,
     /// See [`Port::is_direct`].
     pub is_direct: bool,
+    /// Its own QoS policy.
+    pub qos_policy: Option<QosPolicyId>,
     /// Tags.
     pub tags: BTreeSet<String>,
 }
@@ -98,6 +101,7 @@ impl NewPort {
             requested_node: String::new(),
             binding_profile: String::new(),
             is_direct: false,
+            qos_policy: None,
             tags: BTreeSet::new(),
         }
     }
@@ -134,6 +138,8 @@ pub struct Change {
     pub binding_profile: Option<String>,
     /// See [`Port::is_direct`].
     pub is_direct: Option<bool>,
+    /// Its own QoS policy. `Some(None)` removes it.
+    pub qos_policy: Option<Option<QosPolicyId>>,
 }
 
 /// Creates a port for an API request.
@@ -194,6 +200,7 @@ pub(crate) fn build(
         AddressAllocator { network, subnets: &subnets, mac, router, device_owner: &device_owner, existing: &[] };
     let fixed_ips = match &new.fixed_ips {
         None => wanted.by_default(plan)?,
+        Some(list) if matches!(holder, Holder::Balancer { .. }) => wanted.only(plan, list)?,
         Some(list) => wanted.all(plan, list)?,
     };
     let groups = match new.groups {
@@ -206,7 +213,7 @@ pub(crate) fn build(
     binding::check_profile(&new.binding_profile)?;
     let mut standard = Standard::new(new.name, new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
-    let port = Port {
+    let mut port = Port {
         id,
         standard,
         network: network.id,
@@ -220,8 +227,10 @@ pub(crate) fn build(
         requested_node: new.requested_node,
         binding_profile: new.binding_profile,
         is_direct: new.is_direct,
+        qos_policy: None,
         holder,
     };
+    qos::set_on_port(plan, &mut port, new.qos_policy)?;
     direct::check(plan.reader, &port, network)?;
     claim_addresses(plan, &port, &subnets, &port.fixed_ips);
     if port.fixed_ips.is_empty() {
@@ -286,6 +295,7 @@ fn check_groups(
     if groups.len() > GROUPS_MAX {
         return Err(NetError::Invalid(format!("A port has at most {GROUPS_MAX} security groups.")));
     }
+    let mut existing = Vec::new();
     for id in &groups {
         let key = SecurityGroup::key_of(id);
         // The default group may be created by this same plan.
@@ -298,15 +308,27 @@ fn check_groups(
         };
         let found = plan.reader.shared::<SecurityGroup>(id)?.filter(|(group, _)| usable(group));
         let (group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::SecurityGroup, id))?;
-        if group.standard.project == *project {
+        if group.standard.project == *project && groups.len() == 1 {
             plan.txn.exists(key);
         } else {
-            // It must still be shared, and a concurrent deletion or unsharing must notice the new port.
+            // It must still be shared and as stateful as the others, and a concurrent change must notice the new port.
             plan.txn.unchanged(key, revision);
             plan.txn.add(Resource::Port.use_key(&group.standard.project), 0, None);
         }
+        existing.push(group);
     }
+    check_statefulness(&existing)?;
     Ok(groups)
+}
+
+/// Rejects a mix of stateful and stateless groups.
+pub(crate) fn check_statefulness(groups: &[Arc<SecurityGroup>]) -> Result<(), NetError> {
+    let first =
+        |is_stateless: bool| groups.iter().find(|group| group.is_stateless == is_stateless).map(|group| group.id);
+    match first(true).zip(first(false)) {
+        Some((stateless, stateful)) => Err(GroupError::MixedStatefulness { stateless, stateful }.into()),
+        None => Ok(()),
+    }
 }
 
 fn check_secured(port_security: bool, pairs: &[AllowedPair]) -> Result<(), NetError> {
@@ -346,6 +368,9 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     let is_direct = change.is_direct.unwrap_or(port.is_direct);
     direct::check_change(&port, is_direct, port_security)?;
     port.is_direct = is_direct;
+    if let Some(qos_policy) = change.qos_policy {
+        qos::set_on_port(plan, &mut port, qos_policy)?;
+    }
     let groups = change.groups.unwrap_or_else(|| port.groups.clone());
     let project = port.standard.project.clone();
     port.groups = check_groups(plan, &project, port_security, groups)?;
@@ -364,7 +389,7 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
     binding::check_profile(&port.binding_profile)?;
     direct::check(plan.reader, &port, &network)?;
-    if port.is_direct && !floating::of_port(plan.reader, id)?.is_empty() {
+    if port.is_direct && !floating::by_term(plan.reader, floating::FloatingTerm::Port(id))?.is_empty() {
         return Err(NetError::in_use(NetResourceKind::Port, &id, "a direct port cannot have its floating IP"));
     }
     port.holder = match port.holder {
@@ -372,7 +397,11 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
             device_id: change.device_id.unwrap_or(device_id),
             device_owner: change.device_owner.unwrap_or(device_owner),
         },
-        owner @ (Holder::Server { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_)) => owner,
+        owner @ (Holder::Server { .. }
+        | Holder::Router(_)
+        | Holder::Gateway(_)
+        | Holder::Floating(_)
+        | Holder::Balancer { .. }) => owner,
     };
     port.standard.touch(plan.now());
     // A concurrent group deletion must notice that a port may have joined.
@@ -414,8 +443,27 @@ fn permit_change(plan: &Plan<'_>, network: &Network, port: &Port, change: &Chang
         Holder::Floating(ip) if other_device || change.mac.is_some() || change.fixed_ips.is_some() => Err(
             NetError::in_use(NetResourceKind::Port, &port.id, format!("it holds the address of the floating IP {ip}")),
         ),
-        Holder::Server { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => Ok(()),
+        Holder::Balancer { balancer, .. } if other_device || changes_interface(port, change) => {
+            let by = format!("it belongs to the load balancer {balancer}, so its addresses and its device are fixed");
+            Err(NetError::in_use(NetResourceKind::Port, &port.id, by))
+        }
+        Holder::Server { .. }
+        | Holder::Router(_)
+        | Holder::Gateway(_)
+        | Holder::Floating(_)
+        | Holder::Balancer { .. } => Ok(()),
     }
+}
+
+/// Whether `change` gives the port another MAC address, other IP addresses or another NIC type.
+fn changes_interface(port: &Port, change: &Change) -> bool {
+    let is_listed = |list: &[IpRequest], fixed: &FixedIp| list.iter().any(|it| it.address == Some(fixed.address));
+    let is_same = |list: &[IpRequest]| {
+        list.len() == port.fixed_ips.len() && port.fixed_ips.iter().all(|fixed| is_listed(list, fixed))
+    };
+    change.mac.is_some_and(|mac| mac != port.mac)
+        || change.is_direct == Some(true)
+        || change.fixed_ips.as_deref().is_some_and(|list| !is_same(list))
 }
 
 fn change_mac(plan: &mut Plan<'_>, port: &mut Port, mac: Mac) -> Result<(), NetError> {
@@ -461,7 +509,7 @@ pub(crate) fn change_addresses(
     Ok(())
 }
 
-/// Deletes a port that no server, router or floating IP uses.
+/// Deletes a port that no server, router, floating IP or load balancer uses.
 pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
     let (port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     match &port.holder {
@@ -485,6 +533,13 @@ pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
             let by = format!("it holds the address of the floating IP {ip}; delete the floating IP instead");
             return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
+        Holder::Balancer { balancer, .. } => {
+            let by = format!(
+                "it belongs to the load balancer {balancer}, and is released when that is deleted and its hosts have \
+                 confirmed it"
+            );
+            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
+        }
     }
     floating::disassociate(plan.reader, &mut plan.txn, id, |_| true)?;
     quota::release(&mut plan.txn, &port.standard.project, Resource::Port, 1);
@@ -496,7 +551,8 @@ pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
 /// without.
 pub(crate) fn add_slaac_addresses(port: &mut Port, subnets: &[Subnet]) -> bool {
     let device_owner = port.device_owner();
-    if port.fixed_ips.is_empty() || is_for_router(&device_owner) || matches!(port.holder, Holder::Floating(_)) {
+    let is_static = matches!(port.holder, Holder::Floating(_) | Holder::Balancer { .. });
+    if port.fixed_ips.is_empty() || is_for_router(&device_owner) || is_static {
         return false;
     }
     let eligible = subnets.iter().filter(|subnet| subnet.network == port.network && subnet.is_for(&device_owner));

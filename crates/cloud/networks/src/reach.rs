@@ -3,14 +3,20 @@
 //! A pure function of the records, independent of how nodes implement them (devices, firewall rules). Tests compare it
 //! with random cells built from real namespaces, and operators use it to troubleshoot connectivity.
 //!
-//! Replies pass wherever the first packet did, so only the return route is checked, not its rules.
+//! Replies pass wherever the first packet did, so only the return route is checked. The exception is a port with
+//! stateless groups, whose rules must also allow the replies.
 
+mod forwarded;
+
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use store::Reader;
 
+use crate::address_group::AddressGroup;
 use crate::error::NetError;
 use crate::group::{self, Remote, RuleDirection, SecurityGroup, SecurityRule};
 use crate::keys::PortTerm;
@@ -20,6 +26,11 @@ use crate::plan;
 use crate::port::{Holder, Port};
 use crate::router::Router;
 use crate::subnet::Subnet;
+
+pub use forwarded::{ask_forwarded, ask_inbound};
+
+/// The source ports of clients, which replies are sent to: the default range of Linux.
+pub const CLIENT_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
 /// The traffic to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +82,7 @@ impl fmt::Display for Traffic {
 /// Why a port allows traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// It has no port security.
+    /// It has no port security, or belongs to a load balancer.
     Unsecured,
     /// This rule of a group allows it.
     Rule(GroupId, RuleId),
@@ -109,6 +120,8 @@ pub enum Obstacle {
     AdminDown(End),
     /// No rule of its groups allows the egress (`From`) or ingress (`To`).
     NoRule(End),
+    /// Its groups are stateless, and no rule allows the replies in (`From`) or out (`To`).
+    NoReplyRule(End),
     /// Its subnet has no router to the other end's network.
     NoRoute(End),
     /// The servers are on different hosts, and one has no overlay connectivity, for this reason.
@@ -173,10 +186,50 @@ pub fn ask(
     if let Some(why) = apart(here, there) {
         return Ok(Reach::No(Obstacle::OtherHost(why)));
     }
-    Ok(match permit(reader, to, RuleDirection::Ingress, source, traffic)? {
-        Some(into) => Reach::Yes { out, path, into },
-        None => Reach::No(Obstacle::NoRule(End::To)),
-    })
+    let Some(into) = permit(reader, to, RuleDirection::Ingress, source, traffic)? else {
+        return Ok(Reach::No(Obstacle::NoRule(End::To)));
+    };
+    let replies = [(to, RuleDirection::Egress, source, End::To), (from, RuleDirection::Ingress, target, End::From)];
+    for (port, direction, peer, end) in replies {
+        if !passes_replies(reader, port, direction, peer, traffic)? {
+            return Ok(Reach::No(Obstacle::NoReplyRule(end)));
+        }
+    }
+    Ok(Reach::Yes { out, path, into })
+}
+
+/// Whether `port` passes the replies to `traffic`, to or from `peer`, for all of [`CLIENT_PORTS`].
+fn passes_replies(
+    reader: &Reader<'_>,
+    port: &Port,
+    direction: RuleDirection,
+    peer: IpAddr,
+    traffic: Traffic,
+) -> Result<bool, NetError> {
+    // A gap between the rules starts with the range, or after a rule's last port.
+    let (mut is_stateless, mut starts) = (false, BTreeSet::from([*CLIENT_PORTS.start()]));
+    for id in &port.groups {
+        let Some((group, _)) = reader.get::<SecurityGroup>(id)? else { continue };
+        is_stateless |= group.is_stateless;
+        let following = group.rules.iter().filter_map(|rule| rule.port_max?.checked_add(1));
+        starts.extend(following.filter(|start| CLIENT_PORTS.contains(start)));
+    }
+    if !is_stateless {
+        return Ok(true);
+    }
+    let replies: Vec<Traffic> = match traffic {
+        Traffic::Tcp(_) => starts.into_iter().map(Traffic::Tcp).collect(),
+        Traffic::Udp(_) => starts.into_iter().map(Traffic::Udp).collect(),
+        Traffic::Icmp(..) if traffic != Traffic::ping(peer.is_ipv6()) => Vec::new(),
+        Traffic::Icmp(..) => vec![Traffic::Icmp(if peer.is_ipv6() { 129 } else { 0 }, 0)],
+        Traffic::Other(_) => vec![traffic],
+    };
+    for reply in replies {
+        if permit(reader, port, direction, peer, reply)?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Why `port` allows `traffic` to or from `peer`. `None` if it does not.
@@ -187,7 +240,7 @@ fn permit(
     peer: IpAddr,
     traffic: Traffic,
 ) -> Result<Option<Permit>, NetError> {
-    if !port.port_security {
+    if !port.port_security || port.balancer().is_some() {
         return Ok(Some(Permit::Unsecured));
     }
     for id in &port.groups {
@@ -226,6 +279,9 @@ fn matches_remote(reader: &Reader<'_>, remote: Remote, peer: IpAddr) -> Result<b
     Ok(match remote.normalized() {
         Remote::Any => true,
         Remote::Prefix(prefix) => group::is_everything(&prefix) || prefix.contains(&peer),
+        Remote::AddressGroup(id) => reader
+            .get::<AddressGroup>(&id)?
+            .is_some_and(|(group, _)| group.addresses.iter().any(|range| range.contains(&peer))),
         Remote::Group(id) => plan::ports(reader, PortTerm::Group(id))?.iter().any(|(member, _)| {
             member.fixed_ips.iter().any(|fixed| fixed.address == peer)
                 || member.allowed_pairs.iter().any(|pair| pair.address.trunc().contains(&peer))

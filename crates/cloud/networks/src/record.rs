@@ -1,5 +1,6 @@
 //! The stored records and their encoding. The operations on each are in the top-level module of the same name.
 
+pub(crate) mod address_group;
 pub(crate) mod dhcp;
 pub(crate) mod floating;
 pub(crate) mod group;
@@ -7,6 +8,7 @@ pub(crate) mod network;
 pub(crate) mod policy;
 pub(crate) mod pool;
 pub(crate) mod port;
+pub(crate) mod qos;
 pub(crate) mod router;
 pub(crate) mod scope;
 pub(crate) mod subnet;

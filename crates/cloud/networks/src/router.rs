@@ -184,6 +184,14 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
             format!("it is attached to the device {}", port.device_id()),
         ));
     }
+    if port.qos_policy.is_some() {
+        return Err(NetError::Invalid(format!(
+            "The port {id} has a QoS policy, which a router interface cannot have. Remove it first."
+        )));
+    }
+    if !floating::forwarding::to_port(plan.reader, id)?.is_empty() {
+        return Err(NetError::in_use(NetResourceKind::Port, &id, "a floating IP forwards ports to it"));
+    }
     let Some(first) = port.fixed_ips.first().map(|fixed| fixed.subnet) else {
         return Err(NetError::Invalid("Router port must have at least one fixed IP".into()));
     };
@@ -244,7 +252,8 @@ fn check_disjoint(existing: &Subnet, subnet: &Subnet) -> Result<(), NetError> {
 fn check_without_floating(plan: &mut Plan<'_>, router: &Router, subnet: &Subnet) -> Result<(), NetError> {
     plan.require_unchanged(keys::floating_use(router.id));
     let floating_ips = floating::by_term(plan.reader, FloatingTerm::Router(router.id))?;
-    let mut targets = floating_ips.iter().filter_map(|(ip, _)| ip.target.as_ref());
+    let mut targets =
+        floating_ips.iter().flat_map(|(ip, _)| ip.target.iter().chain(ip.forwardings.iter().map(|it| &it.target)));
     if targets.any(|target| subnet.cidr.contains(&IpAddr::V4(target.fixed))) {
         return Err(RoutingError::InterfaceNeededByFloatingIp(subnet.id.to_string()).into());
     }
@@ -265,11 +274,18 @@ pub fn remove_interface(
             && by_subnet.is_none_or(|wanted| port.fixed_ips.iter().any(|fixed| fixed.subnet == wanted))
     };
     let interfaces = plan::ports(plan.reader, PortTerm::Router(id))?;
+    let is_interface = interfaces.iter().any(|(port, _)| Some(port.id) == by_port);
     let found = interfaces.into_iter().find(|(port, _)| fits(port));
     let (Some((port, port_revision)), true) = (found, by_port.is_some() || by_subnet.is_some()) else {
         return Err(match (by_port, by_subnet) {
-            (Some(port), _) => NetError::missing(NetResourceKind::Port, &port),
-            (None, Some(subnet)) => NetError::missing(NetResourceKind::Subnet, &subnet),
+            (Some(port), Some(subnet)) if is_interface => {
+                RoutingError::SubnetMismatch { port: port.to_string(), subnet: subnet.to_string() }.into()
+            }
+            (Some(port), _) => RoutingError::NoInterface(port.to_string()).into(),
+            (None, Some(subnet)) => {
+                plan::visible::<Subnet>(plan.reader, plan.requester, &subnet)?;
+                RoutingError::NoInterfaceInSubnet(subnet.to_string()).into()
+            }
             (None, None) => NetError::Invalid("Either subnet_id or port_id must be specified".into()),
         });
     };

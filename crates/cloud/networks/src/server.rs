@@ -120,14 +120,18 @@ fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest,
     }
 }
 
-fn permit_address(requester: &Requester, network: &Network, fixed_ip: Option<IpAddr>) -> Result<(), NetError> {
+pub(crate) fn permit_address(
+    requester: &Requester,
+    network: &Network,
+    fixed_ip: Option<IpAddr>,
+) -> Result<(), NetError> {
     if fixed_ip.is_none() || requester.owns(&network.standard.project) {
         return Ok(());
     }
     Err(NetError::Forbidden(format!("only the owner of the network {} may choose addresses on it", network.id)))
 }
 
-fn free_port(reader: &Reader<'_>, requester: &Requester, id: PortId) -> Result<(Port, Revision), NetError> {
+pub(crate) fn free_port(reader: &Reader<'_>, requester: &Requester, id: PortId) -> Result<(Port, Revision), NetError> {
     let (port, revision) = plan::owned::<Port>(reader, requester, &id)?;
     let device = port.device_id();
     if device.is_empty() {
@@ -172,10 +176,8 @@ pub fn check_requests(
             }
         }
     }
-    for group in groups {
-        plan::visible_cached::<SecurityGroup>(reader, requester, group)?;
-    }
-    Ok(())
+    let visible = |id: &GroupId| plan::visible_cached::<SecurityGroup>(reader, requester, id).map(|(group, _)| group);
+    port::check_statefulness(&groups.iter().map(visible).collect::<Result<Vec<_>, _>>()?)
 }
 
 /// The network for a server that specifies none: the only one with a subnet that its project may use, or `None` if
@@ -286,7 +288,7 @@ pub fn release_ports(reader: &Reader<'_>, server: GuestId, max_operations: usize
     while let Some((port, revision)) = ports.pop() {
         let mut txn = released.txn.clone();
         let created = release(reader, &mut txn, port, revision)?;
-        if txn.operations() > max_operations && !released.txn.ops.is_empty() {
+        if (txn.operations() > max_operations || is_heavy(&txn)) && !released.txn.ops.is_empty() {
             released.left = ports.len() + 1;
             break;
         }
@@ -294,6 +296,13 @@ pub fn release_ports(reader: &Reader<'_>, server: GuestId, max_operations: usize
         released.removed += u64::from(created);
     }
     Ok(released)
+}
+
+/// Whether a transaction writes too many bytes to share a commit. Floating IPs with port forwardings can be large.
+fn is_heavy(txn: &Txn) -> bool {
+    const BYTES_MAX: usize = 128 * 1024;
+    let bytes = |op: &store::Op| if let store::Op::Put(_, value) = op { value.len() } else { 0 };
+    txn.ops.iter().map(bytes).sum::<usize>() > BYTES_MAX
 }
 
 /// Releases one port of a server, like [`release_ports`]. `None` if the server does not have it.
@@ -304,6 +313,19 @@ pub fn release_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<
         ReleasedPorts { left: ports_of(reader, server)?.len().saturating_sub(1), ..ReleasedPorts::default() };
     released.removed = u64::from(release(reader, &mut released.txn, port, revision)?);
     Ok(Some(released))
+}
+
+/// Deletes a port after its NIC was detached from `server`, and releases its quota. The server's deletion may have freed
+/// the port meanwhile; if it has another holder by now, it stays.
+pub fn delete_detached_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<Txn, NetError> {
+    let mut txn = Txn::new();
+    let Some((port, revision)) = reader.get::<Port>(&id)? else { return Ok(txn) };
+    if port.server() == Some(server) || matches!(port.holder, Holder::Free { .. }) {
+        floating::disassociate(reader, &mut txn, id, |_| true)?;
+        quota::release(&mut txn, &port.standard.project, Resource::Port, 1);
+        port::remove(&mut txn, &port, revision);
+    }
+    Ok(txn)
 }
 
 /// Rewrites a server's other ports, because their metadata also lists the port `but`.

@@ -1,11 +1,12 @@
-//! The networks and security groups that RBAC policies share with a project. [`crate::policy`] changes the policies.
+//! The networks and groups that RBAC policies share with a project. [`crate::policy`] changes the policies.
 
 use std::str::FromStr;
 
 use store::Reader;
 
 use crate::keys::{self, PolicyTerm};
-use crate::name::{GroupId, NetworkId, ProjectId};
+use crate::name::{AddressGroupId, GroupId, NetworkId, ProjectId};
+use crate::record::address_group::AddressGroup;
 use crate::record::group::SecurityGroup;
 use crate::record::network::Network;
 use crate::record::policy::{Object, Target};
@@ -28,6 +29,11 @@ pub(crate) fn is_group_shared(reader: &Reader<'_>, group: &SecurityGroup, projec
     is_shared(reader, Object::SecurityGroup(group.id), project)
 }
 
+/// The same for an address group.
+pub(crate) fn is_address_group_shared(reader: &Reader<'_>, group: &AddressGroup, project: &ProjectId) -> bool {
+    is_shared(reader, Object::AddressGroup(group.id), project)
+}
+
 fn ids<I: FromStr>(reader: &Reader<'_>, prefix: &str) -> Vec<I> {
     let terms = reader.terms_under(keys::POLICIES, prefix, (None, None));
     terms.filter_map(|(term, _)| term.strip_prefix(prefix)?.parse().ok()).collect()
@@ -36,6 +42,12 @@ fn ids<I: FromStr>(reader: &Reader<'_>, prefix: &str) -> Vec<I> {
 /// The networks that policies share with `project`, excluding those shared with all projects.
 pub fn networks_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<NetworkId> {
     ids(reader, &keys::networks_for(&Target::Project(project.clone())))
+}
+
+/// The address groups that policies share with `project`, or with every project.
+pub fn address_groups_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<AddressGroupId> {
+    let targets = [Target::Project(project.clone()), Target::All];
+    targets.iter().flat_map(|target| ids(reader, &keys::address_groups_for(target))).collect()
 }
 
 /// The groups that policies share with `project`, or with every project.

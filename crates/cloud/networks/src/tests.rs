@@ -1,11 +1,15 @@
 //! End-to-end planning tests on a memory store: the rules that tenants see, and the descriptions that nodes get.
 
+mod balancers;
 mod clients;
 mod differences;
 mod external;
+mod forwarding;
+mod groups;
 mod names;
 mod policies;
 mod pools;
+mod qos;
 mod slaac;
 mod virtual_ip;
 mod wide;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use config::Settings;
 use futures_util::Stream;
-use node_spec::GuestId;
+use node_spec::{BalancerId, GuestId};
 use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use rpc::peer_of;
@@ -132,7 +132,8 @@ impl NodesService for Service {
         let all = hello.guests.iter().filter_map(|report| world::ids::uuid::Uuid::from_slice(&report.guest).ok());
         let mut all: Vec<GuestId> = all.map(GuestId::from_uuid).collect();
         all.sort_unstable();
-        let initial_guests = InitialGuests { all, unknown };
+        let balancers = hello.balancers.iter().filter_map(|id| world::ids::uuid::Uuid::from_slice(id).ok());
+        let initial_guests = InitialGuests { all, unknown, balancers: balancers.map(BalancerId::from_uuid).collect() };
         let number = sessions.arrived(&node, &hello.endpoint, hello.incarnation, initial_guests);
         if settings.revision() != configured {
             // The configuration watcher may have handled the change before this node was connected.

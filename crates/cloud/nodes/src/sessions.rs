@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use node_spec::GuestId;
+use node_spec::{BalancerId, GuestId};
 use parking_lot::Mutex;
 use pki::Role;
 use rpc::Target;
@@ -84,12 +84,13 @@ struct AgentStream {
     guests: InitialGuests,
 }
 
-/// The guests that a node reported when it connected.
+/// The guests and load balancers that a node reported when it connected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InitialGuests {
     /// In order.
     pub(crate) all: Vec<GuestId>,
     pub(crate) unknown: Vec<UnknownGuest>,
+    pub(crate) balancers: BTreeSet<BalancerId>,
 }
 
 impl NodeSessions {
@@ -172,6 +173,11 @@ impl NodeSessions {
     /// Guests on `node` that the cell does not know.
     pub fn unknown_guests(&self, node: &str) -> Vec<UnknownGuest> {
         self.nodes.lock().newest(node).map(|stream| stream.guests.unknown.clone()).unwrap_or_default()
+    }
+
+    /// Whether `node` is connected, and did not report `balancer` when it connected.
+    pub fn lacked_balancer(&self, node: &str, balancer: BalancerId) -> bool {
+        self.nodes.lock().newest(node).is_some_and(|stream| !stream.guests.balancers.contains(&balancer))
     }
 
     /// Removes the guests that match `is_known` from the unknown guests of `node`.
@@ -286,7 +292,7 @@ mod tests {
         let sessions = NodeSessions::new();
         let guest = GuestId::from_uuid(world::ids::uuid::Uuid::from_u128(1));
         let arrive = |node: &str, all: &[GuestId]| {
-            sessions.arrived(node, "at:1", Some(1), InitialGuests { all: all.to_vec(), unknown: Vec::new() })
+            sessions.arrived(node, "at:1", Some(1), InitialGuests { all: all.to_vec(), ..InitialGuests::default() })
         };
         let (second, first) = (arrive("n2", &[guest]), arrive("n1", &[guest]));
         assert_eq!(sessions.nodes_reporting(guest), ["n1", "n2"]);

@@ -50,7 +50,7 @@ fn isolation_reason(reader: &Reader<'_>, settings: &Settings, name: &str) -> Res
 }
 
 /// Whether this node has overlay connectivity. A simulated node has it with other simulated nodes.
-pub(crate) fn has_overlay(reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<bool, DecodeError> {
+pub fn has_overlay(reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<bool, DecodeError> {
     let found = if is_encrypted(settings) { reader.shared::<Node>(&name)? } else { None };
     Ok(found.is_none_or(|(node, _)| [KEY, SIMULATED_ADDRESS].iter().any(|fact| node.facts.contains_key(*fact))))
 }

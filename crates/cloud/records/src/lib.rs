@@ -20,6 +20,8 @@ const CRATES: &[&[Table]] = &[
     audit_archive::TABLES,
     audit_log::TABLES,
     backup_schedule::TABLES,
+    balancer_workflows::TABLES,
+    balancers::TABLES,
     config::TABLES,
     coordinator::TABLES,
     identity::TABLES,
@@ -71,6 +73,8 @@ pub fn indexes() -> Vec<Index> {
         idempotency::indexes(),
         volumes::indexes(),
         backup_schedule::indexes(),
+        balancers::indexes(),
+        balancer_workflows::indexes(),
     ];
     all.into_iter().flatten().chain([Index::of_unreadable(table_of)]).collect()
 }

@@ -90,7 +90,7 @@ pub use location::{BY_GROUP, BY_NODE};
 pub use lookup::ServerRecords;
 pub use migration::Migration;
 pub use needs::Needs;
-pub use port::accept::{NewNic, is_attaching};
+pub use port::accept::{NewNic, is_attaching, is_releasing};
 pub use power::accept::ServerAction;
 pub use reservation::{Reservation, ReservationId, ReservationState};
 pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};

@@ -1,7 +1,8 @@
 //! The workflows on the NICs of existing servers. The subject of each is the NIC's port.
 //!
 //! - `port.attach`: the node hot-plugs the NIC, then the metadata of the server's other ports is updated.
-//! - `port.detach`: the guest releases the NIC, then the port is freed, or deleted if it was created for the server.
+//! - `port.detach`: the guest releases the NIC, then the port is freed, or deleted if it was created for the server or
+//!   the request was to delete it.
 //!
 //! A server may be deleted meanwhile. Its node then reports that it has no such guest, and the deletion releases its
 //! ports.
@@ -14,7 +15,7 @@ use coordinator::{StepCx, StepError, Workflow};
 use networks::{Port, PortId};
 use prost::Message;
 use proto::compute::state::v1::PortOperation;
-use store::{Reader, Record, Txn};
+use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::fields::uuid;
@@ -42,12 +43,33 @@ async fn bound_port(cx: &StepCx) -> Result<Option<(Port, String)>, StepError> {
 
 /// Releases the port from the server. If the server's record is gone, its deletion releases the port.
 fn release(reader: &Reader<'_>, port: PortId, id: ServerId, now: Wall) -> Result<Txn, StepError> {
-    let Some((mut server, revision)) = reader.get::<Server>(&id)? else { return Ok(Txn::new()) };
+    let Some((server, revision)) = reader.get::<Server>(&id)? else { return Ok(Txn::new()) };
     let released = networks::release_port(reader, id.guest(), port).map_err(StepError::fatal)?;
     let Some(released) = released else { return Ok(Txn::new()) };
     let mut txn = released.txn;
     txn.merge(networks::return_ports(&server.project, released.removed));
-    txn.merge(networks::touch_other_ports(reader, id.guest(), port, now).map_err(StepError::fatal)?);
+    txn.merge(remove_nic(reader, server, revision, port, now)?);
+    Ok(txn)
+}
+
+/// Deletes the port, and removes its NIC from the server if that still exists.
+fn delete(reader: &Reader<'_>, port: PortId, id: ServerId, now: Wall) -> Result<Txn, StepError> {
+    let mut txn = networks::delete_detached_port(reader, id.guest(), port).map_err(StepError::fatal)?;
+    if let Some((server, revision)) = reader.get::<Server>(&id)?.filter(|(server, _)| server.ports.contains(&port)) {
+        txn.merge(remove_nic(reader, server, revision, port, now)?);
+    }
+    Ok(txn)
+}
+
+/// Removes the port's NIC from the server's record, and from the metadata of its other ports.
+fn remove_nic(
+    reader: &Reader<'_>,
+    mut server: Server,
+    revision: Revision,
+    port: PortId,
+    now: Wall,
+) -> Result<Txn, StepError> {
+    let mut txn = networks::touch_other_ports(reader, server.id.guest(), port, now).map_err(StepError::fatal)?;
     if let Some(nic) = server.ports.iter().position(|had| *had == port) {
         server.ports.remove(nic);
         server.nics.remove(nic);

@@ -8,7 +8,9 @@ use std::time::Duration;
 use crate::clients::ClientKeys;
 use crate::networks::Networks;
 use crate::scope::Level;
-use crate::value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
+use crate::value::{
+    Bucket, NfsPools, Physnets, Pools, Ratio, RoleNames, Syslog, Unit, Value, ValueKind, Weights, Words,
+};
 
 /// The description of a key, except for the Rust type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +151,11 @@ pub(crate) const fn pools(most: usize) -> Shape<Pools> {
     Shape::new(ValueKind::Pools { most }, Value::Text(""))
 }
 
+/// Names of roles; none by default.
+pub(crate) const fn role_names(most: usize) -> Shape<RoleNames> {
+    Shape::new(ValueKind::RoleNames { most }, Value::Text(""))
+}
+
 /// A bucket; none by default.
 pub(crate) const fn bucket() -> Shape<Option<Bucket>> {
     Shape::new(ValueKind::Bucket, Value::Text(""))
@@ -189,6 +196,7 @@ typed! {
     ClientKeys: Text(text) => ClientKeys::parse(text)?;
     NfsPools: Text(text) => NfsPools::parse(text)?;
     Pools: Text(text) => Pools::parse(text)?;
+    RoleNames: Text(text) => RoleNames::parse(text)?;
     Option<Bucket>: Text(text) => if text.is_empty() { None } else { Some(Bucket::parse(text)?) };
     Option<Syslog>: Text(text) => if text.is_empty() { None } else { Some(Syslog::parse(text)?) };
 }

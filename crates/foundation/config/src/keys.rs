@@ -8,11 +8,11 @@ use std::time::Duration;
 use crate::clients::ClientKeys;
 use crate::key::{
     Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, nfs_pools, origins, physnets,
-    pools, ratio, syslog, weights, words,
+    pools, ratio, role_names, syslog, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
-use crate::value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Weights, Words};
+use crate::value::{Bucket, NfsPools, Physnets, Pools, Ratio, RoleNames, Syslog, Unit, Weights, Words};
 
 /// For keys that concern every process.
 const ANYWHERE: &[Level] = &[Cell, Zone, Role, Node];
@@ -75,6 +75,9 @@ table! {
     OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
+    /// The roles that the managers and administrators of a domain may grant in it, in addition to manager, member and
+    /// reader. A role that implies admin or service is never granted.
+    DOMAIN_ROLES: RoleNames = "identity.domain_grantable_roles", role_names(64), schema 1, CELL;
     /// How many wrong passwords or passcodes in a row lock a user. 0: any number may be tried.
     LOCKOUT_FAILURES: u64 = "identity.lockout_failures", integer("failures", 0, 1000, 0), schema 1, CELL;
     /// How long a user stays locked. 0: until an administrator enables the user again.
@@ -107,6 +110,9 @@ table! {
     /// The maximum size of an image's file, before and after unpacking. It applies to server snapshots, shelved servers
     /// and uploaded volumes too.
     IMAGE_SIZE_MAX_GIB: u64 = "image.size_max_gib", integer("GiB", 1, 65_536, 65_536), schema 1, CELL;
+    /// The maximum number of address groups of a project.
+    LIMIT_ADDRESS_GROUPS: u64 = "limits.address_groups",
+        integer("address groups", 0, 1_000_000_000, 100), schema 1, CELL;
     /// The maximum number of address scopes of a project whose quota address_scope is not set.
     LIMIT_ADDRESS_SCOPES: u64 = "limits.address_scopes",
         integer("address scopes", 0, 1_000_000_000, 1000), schema 1, CELL;

@@ -41,7 +41,7 @@ pub use scope::{ConfigLocation, Level, Scope};
 pub use settings::Settings;
 pub use source::Source;
 pub use stored::carry;
-pub use value::{Bucket, NfsPools, Physnets, Pools, Ratio, Syslog, Unit, Value, ValueKind, Weights, Words};
+pub use value::{Bucket, NfsPools, Physnets, Pools, Ratio, RoleNames, Syslog, Unit, Value, ValueKind, Weights, Words};
 
 #[cfg(test)]
 mod tests;

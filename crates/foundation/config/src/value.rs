@@ -6,6 +6,7 @@ mod bucket;
 mod nfs_pools;
 mod physnets;
 mod pools;
+mod role_names;
 mod syslog;
 
 use std::fmt;
@@ -16,6 +17,7 @@ pub use self::bucket::Bucket;
 pub use self::nfs_pools::NfsPools;
 pub use self::physnets::Physnets;
 pub use self::pools::{LOCAL, Pools};
+pub use self::role_names::RoleNames;
 pub use self::syslog::Syslog;
 use crate::clients::ClientKeys;
 use crate::networks::Networks;
@@ -248,6 +250,11 @@ pub enum ValueKind {
         /// The maximum count.
         most: usize,
     },
+    /// Names of roles without cloud-wide rights; stored as text.
+    RoleNames {
+        /// The maximum count.
+        most: usize,
+    },
 }
 
 /// A value; `T` is how text is held.
@@ -343,6 +350,10 @@ impl ValueKind {
                 let pools = NfsPools::parse(text).filter(|pools| pools.count() <= most);
                 pools.map(|pools| Value::Text(pools.to_string().into()))
             }
+            ValueKind::RoleNames { most } => {
+                let roles = RoleNames::parse(text).filter(|roles| roles.count() <= most);
+                roles.map(|roles| Value::Text(roles.to_string().into()))
+            }
             ValueKind::Pools { most } => {
                 let pools = Pools::parse(text).filter(|pools| pools.count() <= most);
                 pools.map(|pools| Value::Text(pools.to_string().into()))
@@ -372,6 +383,7 @@ impl ValueKind {
                 | ValueKind::Physnets { .. }
                 | ValueKind::ClientKeys { .. }
                 | ValueKind::NfsPools { .. }
+                | ValueKind::RoleNames { .. }
                 | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
             },
             Value::Boolean(yes) => yes.to_string(),
@@ -398,6 +410,7 @@ impl ValueKind {
             ValueKind::Physnets { .. } => "physical networks",
             ValueKind::ClientKeys { .. } => "keys",
             ValueKind::NfsPools { .. } | ValueKind::Pools { .. } => "pools",
+            ValueKind::RoleNames { .. } => "roles",
         }
     }
 
@@ -415,6 +428,7 @@ impl ValueKind {
             | ValueKind::Physnets { .. }
             | ValueKind::ClientKeys { .. }
             | ValueKind::NfsPools { .. }
+            | ValueKind::RoleNames { .. }
             | ValueKind::Pools { .. } => "",
         }
     }
@@ -441,6 +455,7 @@ impl ValueKind {
             ValueKind::NfsPools { most } => format!("up to {most} pools, each as NAME:DIRECTORY"),
             ValueKind::Pools { most: 1 } => "the name of a pool, nothing".into(),
             ValueKind::Pools { most } => format!("up to {most} names of pools"),
+            ValueKind::RoleNames { most } => format!("up to {most} names of roles, except admin and service"),
         }
     }
 
@@ -497,6 +512,9 @@ impl ValueKind {
             ValueKind::NfsPools { most } => format!(
                 "up to {most} pools with commas between, each as NAME:DIRECTORY with the absolute path where the nodes have \
                  mounted its share, or nothing; no pool is called local"
+            ),
+            ValueKind::RoleNames { most } => format!(
+                "up to {most} names of roles, each once, with commas between, or nothing; not admin or service"
             ),
             ValueKind::Pools { most: 1 } => "the name of a pool, or nothing; no pool is called local".into(),
             ValueKind::Pools { most } => format!(

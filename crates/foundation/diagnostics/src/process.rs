@@ -150,6 +150,7 @@ fn public_value(slot: &Slot, stored: &StoredValue) -> String {
         | ValueKind::Bucket
         | ValueKind::Syslog
         | ValueKind::NfsPools { .. }
+        | ValueKind::RoleNames { .. }
         | ValueKind::Pools { .. } => true,
         ValueKind::Text { .. } | ValueKind::ClientKeys { .. } => false,
     });

@@ -81,6 +81,7 @@ kinds! {
     TunnelMissing "tunnel-missing" Critical "A node has no encrypted tunnel to other hosts."
     NetworkPathBroken "network-path-broken" Critical "Packets between two nodes are lost."
     PhysicalNetworkMissing "physical-network-missing" Warning "A node lacks the bridge of a physical network."
+    BalancerFailed "balancer-failed" Warning "A load balancer is in ERROR, has no node, or does not run on its node."
     CertificateExpiring "certificate-expiring" Warning "A certificate expires soon."
     CertificateExpired "certificate-expired" Critical "A certificate has expired."
     ApiCertificateInvalid "api-certificate-invalid" Warning "The files of the API's certificate are refused or incomplete."

@@ -16,6 +16,7 @@ pub enum TableClass {
 }
 
 pub(crate) const RECORDS: &[(&str, &str)] = &[
+    ("address-group/", "mainstay.network.state.v1.AddressGroup"),
     ("addressscope/", "mainstay.network.state.v1.AddressScope"),
     ("blob-object/", "mainstay.image.state.v1.BlobObject"),
     ("blob/", "mainstay.image.state.v1.Replica"),
@@ -27,8 +28,14 @@ pub(crate) const RECORDS: &[(&str, &str)] = &[
     ("image-holder/", "mainstay.image.state.v1.Holder"),
     ("image-packs/", "mainstay.image.state.v1.PackPage"),
     ("image/", "mainstay.image.state.v1.Image"),
+    ("lb/balancer/", "mainstay.balancer.state.v1.Balancer"),
+    ("lb/health/", "mainstay.balancer.state.v1.Health"),
+    ("lb/members/", "mainstay.balancer.state.v1.PoolMembers"),
+    ("lb/quota/", "mainstay.balancer.state.v1.Quota"),
+    ("lb/stale/", "mainstay.balancer.state.v1.StaleInstance"),
     ("limit/", "mainstay.identity.state.v1.Limit"),
     ("member/", "mainstay.members.state.v1.Member"),
+    ("net-qos/", "mainstay.network.state.v1.QosPolicy"),
     ("net-quota-default/", "mainstay.network.state.v1.DefaultQuota"),
     ("net-quota/", "mainstay.network.state.v1.Quota"),
     ("net-rbac/", "mainstay.network.state.v1.Policy"),

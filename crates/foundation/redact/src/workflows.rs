@@ -1,5 +1,7 @@
 //! The message types of each workflow's input and state.
 
+const BALANCER_OPERATION: &str = "mainstay.balancer.state.v1.BalancerOperation";
+const BALANCER_STATE: &str = "mainstay.balancer.state.v1.BalancerOperationState";
 const MIGRATE_OPERATION: &str = "mainstay.compute.state.v1.MigrateOperation";
 const MIGRATE_STATE: &str = "mainstay.compute.state.v1.MigrateOperationState";
 const NODE_OPERATION: &str = "mainstay.compute.state.v1.NodeOperation";
@@ -14,6 +16,10 @@ const VOLUME_OPERATION: &str = "mainstay.volume.state.v1.VolumeOperation";
 
 /// The kind, the input and the state, if it has one.
 pub(crate) const WORKFLOWS: &[(&str, &str, Option<&str>)] = &[
+    ("balancer.apply", BALANCER_OPERATION, Some(BALANCER_STATE)),
+    ("balancer.cleanup", BALANCER_OPERATION, Some(BALANCER_STATE)),
+    ("balancer.delete", BALANCER_OPERATION, Some(BALANCER_STATE)),
+    ("balancer.failover", BALANCER_OPERATION, Some(BALANCER_STATE)),
     ("image.assemble", SERVER_IMAGE_OPERATION, Some(SERVER_IMAGE_STATE)),
     ("node.drain", NODE_OPERATION, Some(NODE_STATE)),
     ("node.fence", NODE_OPERATION, Some(NODE_STATE)),

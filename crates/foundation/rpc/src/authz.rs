@@ -51,6 +51,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/SetPassword", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/Quiesce", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/Unquiesce", &[Role::Coordinator]),
+    rule("/mainstay.agent.v1.AgentService/GetBalancerStats", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.StatsService/GetStats", &[Role::Coordinator]),
     // The only node-to-node calls. They require the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
@@ -60,10 +61,12 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.coordinator.v1.NodesService/Offer", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/Report", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.NodesService/KeepPassword", &[Role::Agent]),
+    rule("/mainstay.coordinator.v1.BalancerReportService/ReportBalancers", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.FirmwareStateService/GetFirmwareState", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.FirmwareStateService/PutFirmwareState", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/ReadConsole", &[Role::Api]),
     rule("/mainstay.coordinator.v1.ServersService/GetDiagnostics", &[Role::Api]),
+    rule("/mainstay.coordinator.v1.BalancerStatsService/ReadBalancerStats", &[Role::Api]),
     endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility
     rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility
     endless("/mainstay.coordinator.v1.NetworkStatusService/WatchConfirmations", &[Role::Api]),

@@ -4,6 +4,7 @@
 //! decoder takes only its own subject's actions out of a message.
 
 mod backup;
+mod balancer;
 mod fields;
 mod guest;
 mod migration;
@@ -18,6 +19,7 @@ use proto::agent::state::v1 as stored;
 use proto::agent::v1::PerformRequest;
 
 pub use backup::BackupAction;
+pub use balancer::BalancerAction;
 pub use guest::GuestAction;
 pub use port::PortAction;
 pub use relocation::RelocationAction;
@@ -41,6 +43,8 @@ pub enum Action {
     Port(PortAction),
     /// A step of a guest's migration.
     Migration(MigrationStep),
+    /// On a load balancer.
+    Balancer(BalancerAction),
 }
 
 impl Action {
@@ -52,11 +56,15 @@ impl Action {
             Action::Relocation(action) => action,
             Action::Port(action) => action,
             Action::Migration(step) => step,
+            Action::Balancer(action) => action,
         }
     }
 
-    /// The subject of a command with this action. Messages have one id field for both types of subject.
+    /// The subject of a command with this action. Messages have one id field for all types of subject.
     pub(crate) fn subject(&self, id: SubjectId) -> Subject {
+        if matches!(self, Action::Balancer(_)) {
+            return Subject::Balancer(id.as_balancer());
+        }
         let unattached = if let Action::Volume(action) = self { action.standalone_volume() } else { None };
         let unattached =
             if let Action::Backup(action) = self { Some(action.standalone_volume(id)) } else { unattached };
@@ -69,10 +77,11 @@ impl Action {
         if let Action::Guest(GuestAction::Build(spec)) = self { Some(spec) } else { None }
     }
 
-    /// Whether its operation continues after the guest is gone. If such an action yielded to a removal, a retry is
+    /// Whether its operation continues after the subject is gone. If such an action yielded to a removal, a retry is
     /// answered after that removal.
     pub(crate) fn outlives_guest(&self) -> bool {
-        matches!(self, Action::Volume(_) | Action::Backup(_) | Action::Port(_)) && !self.rules().plan().removes
+        matches!(self, Action::Volume(_) | Action::Backup(_) | Action::Port(_) | Action::Balancer(_))
+            && !self.rules().plan().removes
     }
 
     /// The action to execute on the guest `spec`: clearing a copy means destroying the guest, if it is that copy.
@@ -94,7 +103,8 @@ impl Action {
         let volume = volume.or(BackupAction::from_wire(request)?.map(Action::Backup));
         let volume = volume.or(RelocationAction::from_wire(request)?.map(Action::Relocation));
         let port = PortAction::from_wire(request)?.map(Action::Port);
-        Ok(guest.or(volume).or(port).or(migration::from_wire(request)?.map(Action::Migration)))
+        let balancer = BalancerAction::from_wire(request)?.map(Action::Balancer);
+        Ok(guest.or(volume).or(port).or(balancer).or(migration::from_wire(request)?.map(Action::Migration)))
     }
 
     /// Takes the action out of a log record. `None`: it is unknown to this release.
@@ -104,6 +114,7 @@ impl Action {
         let volume = volume.or(BackupAction::from_log(record)?.map(Action::Backup));
         let volume = volume.or(RelocationAction::from_log(record)?.map(Action::Relocation));
         let port = PortAction::from_log(record)?.map(Action::Port);
-        Ok(guest.or(volume).or(port).or(migration::from_log(record)?.map(Action::Migration)))
+        let balancer = BalancerAction::from_log(record)?.map(Action::Balancer);
+        Ok(guest.or(volume).or(port).or(balancer).or(migration::from_log(record)?.map(Action::Migration)))
     }
 }

@@ -128,7 +128,7 @@ impl Core {
                 self.queues.get_mut(&subject).and_then(std::collections::VecDeque::pop_front)
             else {
                 self.queues.remove(&subject);
-                return;
+                return self.balancer_is_idle(subject, out);
             };
             let known = self.state.operations.get(&command.operation).map(|operation| operation.epoch);
             let fenced = || fenced(known, &command, self.state.floor);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use driver::{GroupId, GuestId, NetworkId, Run};
+use driver::{BalancerId, BalancerPlacement, GroupId, GuestId, NetworkId, Run};
 use node_spec::DecodeError;
 use node_spec::message::{Result, all, bytes, decode_error, id};
 use prost::Message;
@@ -82,6 +82,16 @@ pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
             }),
             spec: None,
         }),
+        Entry::Balancer(balancer) => To::Balancer(balancer.into()),
+        Entry::BalancerConfirmed { balancer, boot } => To::BalancerConfirmed(stored::BalancerConfirmed {
+            balancer: bytes(balancer.as_uuid()),
+            boot_id: boot.clone(),
+        }),
+        Entry::BalancerRemoved(balancer, ended) => To::BalancerRemoved(stored::BalancerRemoved {
+            balancer: bytes(balancer.as_uuid()),
+            epoch: ended.epoch,
+            revision: ended.revision,
+        }),
         Entry::Operation { operation, created, epoch, step, ended } => To::Operation(stored::Operation {
             operation: bytes(operation.as_uuid()),
             created: *created,
@@ -152,6 +162,15 @@ pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
             run: Run(known.run),
             unreported_end: known.unreported_end.map(|end| (Run(end.run), end.cause)),
         },
+        From::Balancer(balancer) => Entry::Balancer(balancer.try_into()?),
+        From::BalancerConfirmed(confirmed) => Entry::BalancerConfirmed {
+            balancer: BalancerId::from_uuid(id(&confirmed.balancer)?),
+            boot: confirmed.boot_id,
+        },
+        From::BalancerRemoved(removed) => Entry::BalancerRemoved(
+            BalancerId::from_uuid(id(&removed.balancer)?),
+            BalancerPlacement { epoch: removed.epoch, revision: removed.revision },
+        ),
         From::Operation(operation) => Entry::Operation {
             operation: OperationId::from_uuid(id(&operation.operation)?),
             created: operation.created,

@@ -21,7 +21,7 @@ pub struct Command {
     pub floor: u64,
     /// The creation revision of this operation.
     pub created: u64,
-    /// The guest or volume.
+    /// The guest, volume or load balancer.
     pub subject: Subject,
     /// The action.
     pub action: Action,

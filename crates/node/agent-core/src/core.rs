@@ -14,6 +14,7 @@ use crate::ids::{Generation, OperationId, Subject, SubjectId};
 use crate::nets::{Net, NetworkCall};
 use crate::recording::{Decision, RawEvent, Recorder};
 use crate::remote::{RemoteCache, RemoteSnapshot};
+use crate::restorations::Restorations;
 use crate::running::RunningAction;
 use crate::state::{Guest, State};
 use crate::status::{Answer, PowerState, Refusal, StatusReport, state_and_run};
@@ -49,6 +50,7 @@ pub struct Core {
     pub(crate) queues: BTreeMap<SubjectId, VecDeque<(Command, Vec<Ticket>)>>,
     pub(crate) nets: BTreeMap<NetworkId, Net>,
     pub(crate) remote: RemoteCache,
+    pub(crate) restorations: Restorations,
     /// Pending network calls, with the networks that each still waits for.
     pub(crate) network_calls: BTreeMap<Ticket, NetworkCall>,
     pub(crate) unknown_guests: BTreeMap<GuestId, ObservedState>,
@@ -91,6 +93,7 @@ impl Core {
             resume_after_boot,
             elsewhere: None,
             awaiting_placement: BTreeSet::new(),
+            restorations: Restorations::open(&state, boot),
             state,
             phase: Phase::Finding { tries: 0, early: Vec::new() },
             actions: BTreeMap::new(),
@@ -155,6 +158,7 @@ impl Core {
             Input::Reported(guest, run) => self.reported(guest, run, out),
             Input::Served(generation) => self.serve(generation, out),
             Input::PlacedElsewhere(elsewhere) => self.placement_received(elsewhere, out),
+            Input::BalancerCurrent(balancer, reported) => self.balancer_is_current(balancer, reported, out),
             Input::Tick => self.tick(out),
         }
         self.finish_recordings();
@@ -198,6 +202,8 @@ impl Core {
             spec: self.state.guest(subject.id()).map(|guest| &guest.spec),
             power_state: self.state.power_state(subject.id()),
             is_unknown_guest: subject.guest().is_some_and(|guest| self.unknown_guests.contains_key(&guest)),
+            balancer: subject.balancer().and_then(|id| self.state.balancers.placed.get(&id)),
+            removed_balancer: subject.balancer().and_then(|id| self.state.balancers.removed.get(&id).copied()),
         }
     }
 
@@ -305,6 +311,7 @@ impl Core {
                     self.backoff_elapsed(subject, out);
                 }
                 Timer::Network(network) => self.network_backoff_elapsed(network, out),
+                Timer::Balancer(balancer) => self.restoration_timer_elapsed(balancer, out),
                 Timer::Find => out.push(Effect::Find),
             }
         }
@@ -317,6 +324,7 @@ impl Core {
             let touched = self.state.touched(entry);
             self.state.apply(entry);
             self.networks_follow(entry, touched, out);
+            self.balancers_follow(entry, out);
         }
         match then {
             Continuation::Nothing => {}
@@ -366,13 +374,18 @@ impl Core {
         out.push(Effect::Reply(ticket, answer));
     }
 
-    /// Forgets operations below the floor that are not in progress.
+    /// Forgets operations and removals of load balancers below the floor that are not in progress.
     pub(crate) fn forget(&mut self) {
         let Core { state, actions: running, queues, .. } = self;
         state.forget_ended(|operation: OperationId| {
             running.values().any(|running| running.step().is_some_and(|(of, _)| of == operation))
                 || queues.values().flatten().any(|(command, _)| command.operation == operation)
         });
+        let floor = state.floor;
+        state
+            .balancers
+            .removed
+            .retain(|id, ended| ended.revision >= floor || running.contains_key(&SubjectId::from(*id)));
     }
 }
 

@@ -1,11 +1,12 @@
 //! The decision on an admitted command: the rules of its action, and conflicts with other subjects on the node.
 
+use driver::balancer_instance::port_owner;
 use driver::{NetworkId, Nic, PortState, VersionedState, Volume, VolumeId};
 
 use crate::action::rules::{Decision, PortChecks};
 use crate::command::Command;
 use crate::core::Core;
-use crate::ids::{Subject, SubjectId};
+use crate::ids::SubjectId;
 
 /// A command's conflicts with the other subjects of the node.
 #[derive(Clone, Debug)]
@@ -67,8 +68,13 @@ impl Core {
 
     /// Why a command's ports cannot be on this node, if another guest has one of their addresses.
     fn address_conflict(&self, command: &Command) -> Option<String> {
-        let (network, address, holder) =
-            self.state.described.address_conflict(command.subject.guest()?, &command.ports)?;
+        let owner = command.subject.guest().or_else(|| command.subject.balancer().map(port_owner))?;
+        let (network, address, holder) = self.state.described.address_conflict(owner, &command.ports)?;
+        if self.state.balancers.get(holder.into()).is_some() {
+            return Some(format!(
+                "{address} is in use on network {network} by the load balancer {holder} of this node"
+            ));
+        }
         let known = self.state.guests.get(&holder).map_or("", |guest| guest.spec.name.as_str());
         Some(format!("{address} is in use on network {network} by the guest {holder} ({known}) of this node"))
     }
@@ -85,15 +91,15 @@ impl Core {
                 |given: &VersionedState<PortState>| given.value.id == nic.port && given.value.network == nic.network;
             command.ports.iter().any(named) || described.has_port(nic.network, nic.port)
         };
-        let reason = if !nics.iter().all(|nic| given(&nic.network)) {
-            "a network of the guest was not described to this node"
+        let noun = command.subject.noun();
+        if !nics.iter().all(|nic| given(&nic.network)) {
+            Some(format!("a network of the {noun} was not described to this node"))
         } else if !nics.iter().all(plugged) {
-            "a port of the guest was not described to this node"
-        } else if command.ports.iter().any(|given| Subject::Guest(given.value.guest) != command.subject) {
-            "the command describes a port of another guest"
+            Some(format!("a port of the {noun} was not described to this node"))
+        } else if command.ports.iter().any(|given| SubjectId::from(given.value.guest) != command.subject.id()) {
+            Some(format!("the command describes a port of another {noun}"))
         } else {
-            return None;
-        };
-        Some(reason.to_owned())
+            None
+        }
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use driver::{
-    DriverError, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op, OutgoingMigration, PortId, Run, StopCause,
+    BalancerId, BalancerPlacement, DriverError, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op,
+    OutgoingMigration, PortId, Run, StopCause,
 };
 use world::Mono;
 
@@ -70,6 +71,8 @@ pub enum Input {
     Served(Generation),
     /// A coordinator lists the guests of this node whose servers have been placed on other nodes.
     PlacedElsewhere(BTreeSet<GuestId>),
+    /// A coordinator confirms that a load balancer still has the reported placement.
+    BalancerCurrent(BalancerId, BalancerPlacement),
     /// The time requested by [`Effect::WakeAt`] has come.
     Tick,
 }
@@ -93,6 +96,8 @@ pub enum Effect {
     Report(StatusReport),
     /// Notify the destination that a guest has departed, until it answers or [`crate::Core::has_left`] becomes false.
     HandOver(GuestId, Box<OutgoingMigration>),
+    /// The result of [`crate::Core::balancer_statuses`] may have changed.
+    BalancersChanged,
     /// The guests found at startup have been handled: the node may connect to coordinators.
     Ready,
     /// Feed [`Input::Tick`] at this moment.
@@ -117,6 +122,7 @@ pub(crate) enum Continuation {
 pub(crate) enum Timer {
     Action(SubjectId),
     Network(NetworkId),
+    Balancer(BalancerId),
     Find,
 }
 

@@ -81,11 +81,20 @@ fn put_port(port: &VersionedState<PortState>, into: &mut Vec<u8>) {
         project,
         secured,
         rules,
+        stateless,
         metadata,
         dhcp_options,
+        dhcpv6_options,
         floating,
+        qos,
     } = &*port.value;
-    if !allowed_pairs.is_empty() || !dhcp_options.is_empty() || !floating.is_empty() {
+    if *stateless
+        || !dhcpv6_options.is_empty()
+        || !allowed_pairs.is_empty()
+        || !dhcp_options.is_empty()
+        || !floating.is_empty()
+        || qos.is_some()
+    {
         return wire::PortState::from(port).encode_raw(into);
     }
     put_bytes(1, id.as_uuid().as_bytes(), into);

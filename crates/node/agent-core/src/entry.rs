@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use driver::{
-    GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, RouterState, Run, VersionedState,
+    BalancerId, BalancerPlacement, GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState,
+    RouterState, Run, VersionedState,
 };
 use node_spec::GroupChange;
 
 use crate::action::Action;
+use crate::balancer_table::LoggedBalancer;
 use crate::ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 use crate::status::{Outcome, PowerState};
 
@@ -25,7 +27,7 @@ pub struct ActionBegun {
     pub created: u64,
     /// The floor sent with the command.
     pub floor: u64,
-    /// The guest or volume.
+    /// The guest, volume or load balancer.
     pub subject: Subject,
     /// The action.
     pub action: Action,
@@ -67,7 +69,7 @@ pub enum Entry {
     },
     /// The desired state of a network, without its ports.
     Network(VersionedState<NetworkSpec>),
-    /// A port of a guest of this node. Ignored if the guest is gone.
+    /// A port of a guest or load balancer of this node. Ignored if its owner is gone.
     Port(VersionedState<PortState>),
     /// The members of a group that rules refer to.
     Group(VersionedState<GroupState>),
@@ -144,6 +146,17 @@ pub enum Entry {
         /// The end of a run that the cell has not acknowledged yet.
         unreported_end: Option<(Run, String)>,
     },
+    /// The state of a load balancer when the log was compacted.
+    Balancer(LoggedBalancer),
+    /// The cell has confirmed the placement of a load balancer.
+    BalancerConfirmed {
+        /// The balancer.
+        balancer: BalancerId,
+        /// The host boot during which it did.
+        boot: String,
+    },
+    /// The last removal of a load balancer when the log was compacted.
+    BalancerRemoved(BalancerId, BalancerPlacement),
     /// The state of an operation when the log was compacted.
     Operation {
         /// The operation.

@@ -30,6 +30,12 @@ impl Core {
         {
             self.unknown_guests.remove(&guest);
         }
+        if let Some(running) = self.actions.get(&subject)
+            && let Subject::Balancer(balancer) = running.subject
+        {
+            let removes = running.plan.removes;
+            self.balancer_action_begun(balancer, removes, out);
+        }
         if planted::is(Bug::AnswersWhenBegun)
             && let Some(running) = self.actions.get_mut(&subject)
         {
@@ -241,9 +247,10 @@ impl Core {
     fn abandon(&mut self, subject: SubjectId, out: &mut Vec<Effect>) {
         let Some(running) = self.actions.get_mut(&subject) else { return };
         // Clear the undo: an abandoned action is not undone, and its guest is still on its networks.
+        let noun = running.subject.noun();
         let reason = match running.undoing.take() {
-            Some(reason) => format!("{reason}; the guest is being removed"),
-            None => "given up, because the guest is to be removed".to_owned(),
+            Some(reason) => format!("{reason}; the {noun} is being removed"),
+            None => format!("given up, because the {noun} is to be removed"),
         };
         self.record(subject, Outcome::Abandoned { reason }, Vec::new(), out);
     }
@@ -252,24 +259,28 @@ impl Core {
         let Some(running) = self.actions.get(&subject) else { return };
         let logged_state = self.state.power_state(subject);
         let outcome = running.outcome(logged_state);
-        let leaves = running.leaves() || running.leaving_nic().is_some();
+        let leaves = running.leaves() || running.leaving_nic().is_some() || running.subject.balancer().is_some();
         let gone = if leaves { self.orphaned_networks(subject) } else { Vec::new() };
         let gone = self.gone_networks(gone);
         self.record(subject, outcome, gone, out);
     }
 
-    fn record(&mut self, subject: SubjectId, outcome: Outcome, gone: Vec<NetworkId>, out: &mut Vec<Effect>) {
+    pub(crate) fn record(&mut self, subject: SubjectId, outcome: Outcome, gone: Vec<NetworkId>, out: &mut Vec<Effect>) {
         let Some(running) = self.actions.get_mut(&subject) else { return };
         running.stage = Stage::Recording;
         running.in_backoff = false;
         running.tries = 0;
-        match running.trigger {
+        let (trigger, run) = (running.trigger, running.run);
+        if let Some(balancer) = running.subject.balancer() {
+            self.balancer_action_ended(balancer, &outcome, trigger == Trigger::Restoration);
+        }
+        match trigger {
+            Trigger::Restoration => self.recorded(subject, out),
             Trigger::Command { operation, step, .. } => {
                 let ended = Entry::Ended { operation, step, subject, outcome, networks_gone: gone };
                 self.append(vec![ended], Continuation::Ended(subject), out);
             }
             Trigger::Boot(guest) => {
-                let run = running.run;
                 let entries = match outcome {
                     // The log already has it as running under this number.
                     Outcome::Done(_) => Vec::new(),
@@ -301,6 +312,9 @@ impl Core {
         if let Some(guest) = guest {
             self.report_end(guest, out);
         }
+        if running.subject.balancer().is_some() {
+            out.push(Effect::BalancersChanged);
+        }
         self.resumed(subject, out);
         if let Some((guest, run, cause)) = running.pending_end {
             self.ended(guest, run, &cause, out);
@@ -311,7 +325,9 @@ impl Core {
     /// Waits until the networks of `subject` are in their desired state.
     fn await_own_networks(&mut self, subject: SubjectId, out: &mut Vec<Effect>) {
         let known = self.state.guest(subject);
-        let nics = known.map(|guest| guest.spec.nics.as_slice()).unwrap_or_default();
+        let of_balancer = || self.actions.get(&subject).filter(|running| running.subject.balancer().is_some());
+        let nics = known.map(|guest| guest.spec.nics.as_slice());
+        let nics = nics.or_else(|| of_balancer().map(|running| running.action.rules().new_nics())).unwrap_or_default();
         let wanted = nics.iter().filter(|nic| self.state.described.networks.contains_key(&nic.network));
         let wanted: Vec<_> = wanted.map(|nic| (nic.network, self.version_of(nic.network))).collect();
         let Some(running) = self.actions.get_mut(&subject) else { return };
@@ -339,6 +355,7 @@ impl Core {
         let mut users = self.state.users_of(*network.as_uuid());
         users.any(|(id, guest)| guest.spec.nics.iter().any(|nic| nic.network == network && !leaves(&id, nic)))
             || self.actions.values().any(|running| running.stage == Stage::Logging && running.joins(network))
+            || self.has_balancer_on(network)
     }
 
     /// Networks that may be left without a guest when the action on `subject` ends. A guest may have joined more
@@ -346,7 +363,9 @@ impl Core {
     fn orphaned_networks(&self, subject: SubjectId) -> Vec<NetworkId> {
         let Some(running) = self.actions.get(&subject) else { return Vec::new() };
         let leaving = self.state.guest(subject).filter(|_| running.leaves());
-        let attached = leaving.into_iter().flat_map(|known| &known.spec.nics).map(|nic| nic.network);
+        let attached = leaving.into_iter().flat_map(|known| &known.spec.nics);
+        let of_balancer = self.state.balancers.get(subject).into_iter().flat_map(|balancer| &balancer.nics);
+        let attached = attached.chain(of_balancer).map(|nic| nic.network);
         let all: BTreeSet<NetworkId> = running.released_networks().chain(attached).collect();
         all.into_iter().collect()
     }

@@ -1,6 +1,6 @@
 //! The identifiers and counters that address, order and fence commands.
 
-use driver::{GuestId, VolumeId};
+use driver::{BalancerId, BalancerPlacement, GuestId, VolumeId};
 
 world::uuid_id! {
     /// An operation of the cell's coordinators.
@@ -29,6 +29,11 @@ impl Generation {
     }
 }
 
+/// Orders the placements of a load balancer. A restored cell may assign an epoch again.
+pub(crate) fn placement_order(placement: BalancerPlacement) -> (Generation, u64) {
+    (Generation::of(placement.revision), placement.epoch)
+}
+
 /// The number of a command within its operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Step(pub u32);
@@ -40,10 +45,12 @@ pub enum Subject {
     Guest(GuestId),
     /// A volume that no guest of this node has attached, or a backup.
     Volume(VolumeId),
+    /// A load balancer, with its ports.
+    Balancer(BalancerId),
 }
 
 world::uuid_id! {
-    /// The id of a [`Subject`] of either type, as messages and log records carry it.
+    /// The id of a [`Subject`] of any type, as messages and log records carry it.
     pub struct SubjectId;
 }
 
@@ -53,12 +60,36 @@ impl Subject {
         match self {
             Subject::Guest(guest) => guest.into(),
             Subject::Volume(volume) => SubjectId::from_uuid(*volume.as_uuid()),
+            Subject::Balancer(balancer) => balancer.into(),
         }
     }
 
     /// The guest, if it is one.
     pub fn guest(self) -> Option<GuestId> {
         if let Subject::Guest(guest) = self { Some(guest) } else { None }
+    }
+
+    /// The word for it in messages. The commands for an unattached volume have no messages of their own.
+    pub(crate) fn noun(self) -> &'static str {
+        if self.balancer().is_some() { "load balancer" } else { "guest" }
+    }
+
+    /// The load balancer, if it is one.
+    pub fn balancer(self) -> Option<BalancerId> {
+        if let Subject::Balancer(balancer) = self { Some(balancer) } else { None }
+    }
+}
+
+impl SubjectId {
+    /// The key under which it is among the load balancers, if it is one.
+    pub(crate) fn as_balancer(self) -> BalancerId {
+        BalancerId::from_uuid(*self.as_uuid())
+    }
+}
+
+impl From<BalancerId> for SubjectId {
+    fn from(balancer: BalancerId) -> SubjectId {
+        SubjectId::from_uuid(*balancer.as_uuid())
     }
 }
 

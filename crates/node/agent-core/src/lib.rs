@@ -14,12 +14,13 @@
 //! - [`State`] is the logged state, and the content of a compacted log: entries are applied to it once they are
 //!   durable. Three numbers run ahead of the log, because that can only reject more: epochs, the floor (the low-water
 //!   mark of operations) and the cell generation.
-//! - A [`Subject`] (a guest or an unattached volume) has one [`Action`] at a time; further commands for it wait in a
-//!   short queue. A queued removal makes the running action give up at its next stage boundary.
+//! - A [`Subject`] (a guest, a load balancer or an unattached volume) has one [`Action`] at a time; further commands for
+//!   it wait in a short queue. A queued removal makes the running action give up at its next stage boundary.
 //! - A guest's logged specification lists a volume from before it is attached until after it is released; so two guests
 //!   never share a volume.
 //! - It also determines whether the guest may run here: not while it is incoming, nor after it has departed. After a
 //!   host boot nothing is started until a coordinator has listed the guests that were placed on other nodes.
+//! - Load balancers are ordered by placement epoch and generation, and restored without a command (`balancers`).
 //! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
 //!   per network; actions wait until their networks are new enough. Successive states share their unchanged parts, so
 //!   the cost of a change does not depend on the size of the network.
@@ -29,6 +30,8 @@
 
 mod action;
 mod admit;
+mod balancer_table;
+mod balancers;
 mod codec;
 mod command;
 mod compact;
@@ -49,13 +52,15 @@ mod recover;
 mod relation;
 mod remote;
 mod reports;
+mod restorations;
 mod running;
 mod state;
 mod status;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, BackupAction, GuestAction, PortAction, RelocationAction, VolumeAction};
+pub use action::{Action, BackupAction, BalancerAction, GuestAction, PortAction, RelocationAction, VolumeAction};
+pub use balancer_table::LoggedBalancer;
 pub use codec::{CodecError, decode};
 pub use command::Command;
 pub use compact::rewrite_due;
@@ -67,4 +72,4 @@ pub use entry::{ActionBegun, Entry};
 pub use ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 pub use remote::{RemoteSnapshot, RemoteUpdate};
 pub use state::State;
-pub use status::{Answer, GuestStatus, Outcome, PowerState, Refusal, StatusReport};
+pub use status::{Answer, BalancerStatus, GuestStatus, Outcome, PowerState, Refusal, StatusReport};

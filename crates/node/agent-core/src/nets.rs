@@ -103,7 +103,7 @@ impl Core {
     }
 
     /// The desired state of these networks has changed.
-    fn networks_touched(&mut self, touched: &BTreeSet<NetworkId>, out: &mut Vec<Effect>) {
+    pub(crate) fn networks_touched(&mut self, touched: &BTreeSet<NetworkId>, out: &mut Vec<Effect>) {
         for network in touched {
             if let Some(net) = self.nets.get_mut(network) {
                 net.version += 1;
@@ -124,7 +124,7 @@ impl Core {
         }
     }
 
-    fn network_wanted(&mut self, network: NetworkId) {
+    pub(crate) fn network_wanted(&mut self, network: NetworkId) {
         self.nets.entry(network).or_insert_with(Net::fresh).leaving = false;
     }
 
@@ -298,7 +298,8 @@ impl Core {
             if net.applied == AppliedState::At(net.version) {
                 return;
             }
-            let Some(wanted) = self.state.described.assemble(network, net.version, &self.remote) else { return };
+            let Some(mut wanted) = self.state.described.assemble(network, net.version, &self.remote) else { return };
+            self.restorations.withhold_ports(&mut wanted);
             net.busy = Some(AppliedState::At(net.version));
             Op::Network(Arc::new(wanted))
         };

@@ -1,6 +1,6 @@
 //! Recording and replay of the core's decisions, one subject at a time.
 //!
-//! A recording covers a guest or volume from the input that makes it busy until it is idle again: its logged state, then
+//! A recording covers a subject from the input that makes it busy until it is idle again: its logged state, then
 //! every input and decision. Other subjects affect it only through the node's counters, their conflicts with its
 //! commands, and shared networks. These are recorded as inputs too, so a recording replays exactly without the rest of the
 //! node.

@@ -16,10 +16,11 @@ use crate::effect::{CallFor, Continuation, Effect, Timer};
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::SubjectId;
 use crate::running::{RunningAction, backoff};
-use crate::status::{PowerState, state_and_run};
+use crate::status::{Outcome, PowerState, state_and_run};
 
 const BOOTED: &str = "the machine that it ran on was restarted";
 const ELSEWHERE: &str = "its server has started on another node meanwhile";
+const INTERRUPTED: &str = "a restart of the node has interrupted the command";
 const AGENT_WAS_DOWN: &str = "it ended while the agent of its node was down";
 
 impl Core {
@@ -59,6 +60,9 @@ impl Core {
         }
         for begun in self.state.unfinished.values().cloned().collect::<Vec<_>>() {
             self.roll_forward(begun, &found, out);
+        }
+        for balancer in self.state.balancers.placed.keys().copied().collect::<Vec<_>>() {
+            self.restore_balancer(balancer, out);
         }
         self.boot_is_over(out);
         out.push(Effect::Ready);
@@ -149,6 +153,11 @@ impl Core {
             running.undoing = Some(reason.clone());
             self.actions.insert(subject, running);
             return self.undo(subject, out);
+        }
+        if !running.plan.removes && self.restorations.is_unconfirmed(subject) {
+            // The load balancer may have moved. If it has not, the sender repeats the command.
+            self.actions.insert(subject, running);
+            return self.record(subject, Outcome::Abandoned { reason: INTERRUPTED.to_owned() }, Vec::new(), out);
         }
         let Some(guest) = guest.filter(|_| running.plan.starts()) else {
             if let Some((guest, logged_state, run)) = logged_state

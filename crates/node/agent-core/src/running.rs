@@ -1,12 +1,13 @@
 //! A running action: its position in its [`Plan`], and its outcome.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{GuestId, NetworkId, Nic, PortId, Run, StopCause};
+use driver::{BalancerInstance, GuestId, NetworkId, Nic, PortId, Run, StopCause};
 
 use crate::action::rules::{Plan, Stage};
-use crate::action::{Action, GuestAction};
+use crate::action::{Action, BalancerAction, GuestAction};
 use crate::effect::{Continuation, Ticket};
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, OperationId, Step, Subject};
@@ -27,6 +28,8 @@ pub(crate) enum Trigger {
     Command { operation: OperationId, created: u64, epoch: Epoch, step: Step },
     /// The host has booted, and this guest must run again.
     Boot(GuestId),
+    /// A load balancer must serve its last applied instance.
+    Restoration,
 }
 
 /// An action in progress.
@@ -72,6 +75,12 @@ impl RunningAction {
         RunningAction::of(Trigger::Boot(guest), Subject::Guest(guest), Action::Guest(GuestAction::Start), run)
     }
 
+    pub(crate) fn restoration(instance: Arc<BalancerInstance>) -> RunningAction {
+        let (subject, action) = (Subject::Balancer(instance.id()), Action::Balancer(BalancerAction::Apply(instance)));
+        let plan = Plan::new(&[Stage::Networks, Stage::Apply], &[]);
+        RunningAction { plan, ..RunningAction::of(Trigger::Restoration, subject, action, Run(0)) }
+    }
+
     fn of(trigger: Trigger, subject: Subject, action: Action, run: Run) -> RunningAction {
         RunningAction {
             trigger,
@@ -93,7 +102,7 @@ impl RunningAction {
         }
     }
 
-    /// The commanded step; `None`: a restart after a host boot.
+    /// The commanded step; `None`: a restart after a host boot, or a restoration.
     pub(crate) fn step(&self) -> Option<(OperationId, Step)> {
         if let Trigger::Command { operation, step, .. } = self.trigger { Some((operation, step)) } else { None }
     }

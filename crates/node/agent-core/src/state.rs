@@ -6,6 +6,8 @@ use std::sync::Arc;
 use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
 use world::ids::uuid::Uuid;
 
+use crate::action::{Action, BalancerAction};
+use crate::balancer_table::BalancerTable;
 use crate::described::NetworkStore;
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
@@ -60,6 +62,7 @@ pub struct State {
     pub(crate) guests: BTreeMap<GuestId, Guest>,
     /// The networks and volumes in the guests' specifications, each with its guest.
     users: BTreeSet<(Uuid, GuestId)>,
+    pub(crate) balancers: BalancerTable,
     pub(crate) unfinished: BTreeMap<SubjectId, ActionBegun>,
     /// The reasons of the unfinished actions that are being undone.
     pub(crate) undoing: BTreeMap<SubjectId, String>,
@@ -138,6 +141,13 @@ impl State {
                 };
                 self.change_guest(spec.id, |state| drop(state.guests.insert(spec.id, guest)));
             }
+            Entry::Balancer(balancer) => drop(self.balancers.placed.insert(balancer.id, balancer.clone())),
+            Entry::BalancerConfirmed { balancer, boot } => {
+                if let Some(balancer) = self.balancers.placed.get_mut(balancer) {
+                    balancer.boot.clone_from(boot);
+                }
+            }
+            Entry::BalancerRemoved(balancer, ended) => self.balancers.end_placement(*balancer, *ended),
             Entry::Operation { operation, created, epoch, step, ended } => {
                 let known = self.operation(*operation, *created, *epoch);
                 known.step = known.step.max(*step);
@@ -169,6 +179,9 @@ impl State {
 
     /// A port described just as its guest or NIC was removed stays forgotten.
     fn port(&mut self, port: &VersionedState<PortState>) {
+        if self.is_balancer_port(&port.value) {
+            return self.described.port(port);
+        }
         let Some(Guest { spec, .. }) = self.guests.get(&port.value.guest) else { return };
         if !spec.nics.iter().any(|nic| nic.port == port.value.id) {
             return;
@@ -181,9 +194,15 @@ impl State {
         }
     }
 
-    /// Whether the guest of `port` is on this node and has that port.
+    /// Whether the guest or load balancer of `port` is on this node and has that port.
     pub(crate) fn has_nic(&self, port: &PortState) -> bool {
         self.guests.get(&port.guest).is_some_and(|guest| guest.spec.nics.iter().any(|nic| nic.port == port.id))
+            || self.is_balancer_port(port)
+    }
+
+    fn is_balancer_port(&self, port: &PortState) -> bool {
+        let balancer = self.balancers.get(port.guest.into());
+        balancer.is_some_and(|balancer| balancer.nics.iter().any(|nic| nic.port == port.id))
     }
 
     /// The guest with the id `subject`, if the log has one.
@@ -241,6 +260,9 @@ impl State {
                 }
             }
         }
+        if let Action::Balancer(action) = &begun.action {
+            self.balancers.begin(begun.subject.id().as_balancer(), action);
+        }
         begun.networks.iter().for_each(|network| self.described.network(network));
         begun.ports.iter().for_each(|port| self.port(port));
         self.unfinished.insert(begun.subject.id(), begun.without_descriptions());
@@ -258,6 +280,9 @@ impl State {
             // The removal that follows, or the next agent start, determines the state.
             Outcome::Abandoned { .. } => return,
         };
+        if let Some(ActionBegun { action: Action::Balancer(action), .. }) = &begun {
+            return self.balancer_action_ended(subject, action, matches!(outcome, Outcome::Done(_)));
+        }
         if left == PowerState::Absent {
             if let Some(gone) = self.guests.remove(&guest_key(subject)) {
                 self.described.guest_gone(&gone.spec);
@@ -289,6 +314,12 @@ impl State {
         }
     }
 
+    fn balancer_action_ended(&mut self, subject: SubjectId, action: &BalancerAction, done: bool) {
+        let id = subject.as_balancer();
+        self.balancers.released(id, action, done).iter().for_each(|nic| self.described.nic_gone(nic));
+        self.balancers.end(id, action, done);
+    }
+
     /// The local networks that `entry`, which is about to be applied, changes.
     pub(crate) fn touched(&self, entry: &Entry) -> BTreeSet<NetworkId> {
         match entry {
@@ -307,6 +338,13 @@ impl State {
                     Outcome::Refused { left, .. } => (*left, false),
                     Outcome::Abandoned { .. } => return BTreeSet::new(),
                 };
+                if let Some(ActionBegun { action: Action::Balancer(action), .. }) = self.unfinished.get(subject) {
+                    let released = self.balancers.released(subject.as_balancer(), action, done).into_iter();
+                    return released
+                        .map(|nic| nic.network)
+                        .filter(|network| !networks_gone.contains(network))
+                        .collect();
+                }
                 let gone = self.unfinished.get(subject).and_then(|begun| begun.action.rules().removed_port(done));
                 let leaves = |nic: &&Nic| left == PowerState::Absent || gone == Some(nic.port);
                 let nics = self.guest(*subject).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
@@ -324,6 +362,9 @@ impl State {
             | Entry::RunEnded { .. }
             | Entry::Reported { .. }
             | Entry::Guest { .. }
+            | Entry::Balancer(_)
+            | Entry::BalancerConfirmed { .. }
+            | Entry::BalancerRemoved(..)
             | Entry::Operation { .. } => BTreeSet::new(),
         }
     }
@@ -369,6 +410,8 @@ impl State {
         entries.extend(self.described.live_networks());
         entries.extend(self.operations.keys().filter_map(|operation| self.operation_entry(*operation)));
         entries.extend(self.guests.values().map(Guest::entry));
+        entries.extend(self.balancers.placed.values().cloned().map(Entry::Balancer));
+        entries.extend(self.balancers.removed.iter().map(|(id, ended)| Entry::BalancerRemoved(*id, *ended)));
         entries.extend(self.described.live_ports());
         entries.extend(self.unfinished.values().cloned().map(Entry::Begun));
         let undoing = self.undoing.clone().into_iter();

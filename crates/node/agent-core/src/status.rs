@@ -1,6 +1,6 @@
-//! The node's answers to commands, and its reports on guests.
+//! The node's answers to commands, and its reports on guests and load balancers.
 
-use driver::{GuestId, ObservedState, Run};
+use driver::{BalancerId, BalancerPlacement, GuestId, ObservedState, Run};
 
 /// A guest's power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +113,19 @@ pub struct StatusReport {
     pub known: bool,
     /// Its display name, if it is in the log.
     pub name: String,
+}
+
+/// The state of a load balancer in the node's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BalancerStatus {
+    /// The balancer.
+    pub balancer: BalancerId,
+    /// Its placement.
+    pub placement: BalancerPlacement,
+    /// The generation that was last applied; 0: none.
+    pub generation: u64,
+    /// Why it could not be restored.
+    pub error: Option<String>,
 }
 
 /// The power state and run of an observation.

@@ -1,5 +1,6 @@
 //! Tests of the core against a small model: a log that can lose unsynced entries, and a driver that can fail.
 
+mod balancers;
 mod codec;
 mod groups;
 mod model;

@@ -10,6 +10,8 @@ use world::ids::uuid::Uuid;
 
 /// The workflows that remove a guest from its node with `Destroy`.
 const DESTROYING: [&str; 3] = ["server.boot", "server.delete", "server.shelve"];
+/// The workflows that place a load balancer on a node.
+const PLACING: [&str; 2] = ["balancer.apply", "balancer.failover"];
 
 /// Whether `request` is a step that `operation` may send.
 pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest) -> bool {
@@ -41,6 +43,8 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::RetainCapture(retain) => is_subject(operation, target) && covers(&retain.volume),
         Action::RelocateVolume(relocate) => covers(target) && is_subject(operation, &relocate.volume),
         Action::EraseVolumeCopy(erase) => covers(target) && is_subject(operation, &erase.volume),
+        Action::ApplyBalancer(_) => PLACING.contains(&operation.kind.as_str()) && covers(target),
+        Action::RemoveBalancer(_) => operation.kind.starts_with("balancer.") && covers(target),
         Action::Erase(_) => is_subject(operation, target),
         // A server's volumes are not all known when its operation is accepted.
         Action::Export(_) => covers(target) || is_on_server(operation),
@@ -98,5 +102,9 @@ mod tests {
         assert!(covers("volume.copy", 1, erase()) && !covers("volume.copy", 2, erase()), "the source is only read");
         let capture = |volume| Action::CaptureVolume(CaptureVolume { volume: id(volume), ..<_>::default() });
         assert!(covers("server.backup", 1, capture(2)) && !covers("server.backup", 1, capture(3)));
+        let (apply, remove) = (|| Action::ApplyBalancer(<_>::default()), || Action::RemoveBalancer(<_>::default()));
+        assert!(covers("balancer.apply", 1, apply()) && covers("balancer.delete", 1, remove()));
+        assert!(!covers("balancer.apply", 3, apply()) && !covers("balancer.delete", 1, apply()));
+        assert!(!covers("server.delete", 1, remove()) && !covers("balancer.delete", 1, destroy()));
     }
 }

@@ -18,6 +18,7 @@
 //!
 //! Out of scope: listening (the binary does that, with the node's own certificate) and how guests run.
 
+mod balancer_reports;
 mod blobs;
 mod config;
 mod coverage;

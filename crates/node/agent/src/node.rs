@@ -9,7 +9,7 @@ use agent_core::{
     Answer, CallId, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal,
     RemoteSnapshot, State, StatusReport, Subject, SubjectId, Ticket,
 };
-use driver::{GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
+use driver::{BalancerId, GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
 use telemetry::{Cx, Span};
@@ -24,7 +24,7 @@ use crate::journal::Journal;
 use crate::neighbours::{RemoteView, SavedUpdate};
 use crate::offer::{Offer, OfferOverrides};
 use crate::ops::{self, Caller};
-use crate::outbox::Outbox;
+use crate::outbox::{BalancerChanges, Outbox};
 use crate::recordings::Source;
 use crate::self_check::{SelfCheck, StartAttempt};
 use crate::signatures::CommandVerifier;
@@ -35,6 +35,7 @@ pub struct Node {
     pub(crate) world: World,
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) outbox: Outbox,
+    pub(crate) balancer_changes: BalancerChanges,
     pub(crate) firmware_saves: BackgroundSaves,
     pub(crate) offer: Offer,
     pub(crate) self_check: SelfCheck,
@@ -96,6 +97,7 @@ impl Node {
             world: world.clone(),
             blobs: Arc::new(blobs),
             outbox: Outbox::default(),
+            balancer_changes: BalancerChanges::default(),
             firmware_saves: BackgroundSaves::default(),
             offer: Offer::default(),
             self_check: SelfCheck::default(),
@@ -181,19 +183,22 @@ impl Node {
 
     fn log_refusal(&self, cx: &Cx, command: &CommandSummary, refusal: &Refusal) {
         let CommandSummary { subject, operation, step, action, built } = command;
-        let (server, volume) = match subject {
-            Subject::Guest(guest) => (Some(display(guest)), None),
-            Subject::Volume(volume) => (None, Some(display(volume))),
+        let (server, volume, balancer) = match subject {
+            Subject::Guest(guest) => (Some(display(guest)), None, None),
+            Subject::Volume(volume) => (None, Some(display(volume)), None),
+            Subject::Balancer(balancer) => (None, None, Some(display(balancer))),
         };
         let spec = built.clone().or_else(|| self.described(subject.guest()?));
         let server_name = spec.as_ref().map(|spec| spec.name.as_str());
         let (node, request_id, error) = (self.name(), cx.request().map(|id| &**id), refusal.to_string());
         match refusal {
             Refusal::No(_) | Refusal::Unknown(_) => tracing::warn!(
-                node, server, server_name, volume, request_id, %operation, step, action, error, "a command failed"
+                node, server, server_name, volume, balancer, request_id, %operation, step, action, error,
+                "a command failed"
             ),
             Refusal::NotNow(_) => tracing::info!(
-                node, server, server_name, volume, request_id, %operation, step, action, error, "a command must wait"
+                node, server, server_name, volume, balancer, request_id, %operation, step, action, error,
+                "a command must wait"
             ),
         }
     }
@@ -257,6 +262,10 @@ impl Node {
 
     pub(crate) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         read(self.inner.lock().core.state())
+    }
+
+    pub(crate) fn read_core<T>(&self, read: impl FnOnce(&Core) -> T) -> T {
+        read(&self.inner.lock().core)
     }
 
     pub(crate) fn open_recordings(&self) -> Vec<RawRecording> {
@@ -335,6 +344,7 @@ impl Node {
                     }
                 }
                 Effect::Report(report) => self.outbox.put(report),
+                Effect::BalancersChanged => self.balancer_changes.raise(),
                 Effect::HandOver(guest, outgoing) => {
                     self.world.spawn("agent hand over", Arc::clone(self).notify_destination(guest, outgoing));
                 }
@@ -428,6 +438,12 @@ impl Watcher for DriverEvents {
     fn firmware_state_changed(&self, guest: GuestId) {
         if let Some(node) = self.0.upgrade() {
             firmware_state::changed(&node, guest);
+        }
+    }
+
+    fn balancer_health_changed(&self, _balancer: BalancerId) {
+        if let Some(node) = self.0.upgrade() {
+            node.balancer_changes.raise();
         }
     }
 

@@ -1,6 +1,7 @@
-//! The queue of guest reports that await a coordinator's acknowledgement.
+//! The pending reports on guests and load balancers, which await a coordinator's acknowledgement.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use agent_core::StatusReport;
 use driver::GuestId;
@@ -33,5 +34,38 @@ impl Outbox {
         if reports.get(&sent.guest) == Some(sent) {
             reports.remove(&sent.guest);
         }
+    }
+}
+
+/// Counts the changes of a node's load balancers, which each session reports.
+#[derive(Default)]
+pub(crate) struct BalancerChanges {
+    count: AtomicU64,
+    changed: Notify,
+    /// The number of the last request to any coordinator.
+    sequence: AtomicU64,
+}
+
+impl BalancerChanges {
+    pub(crate) fn raise(&self) {
+        self.count.fetch_add(1, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the count differs from `seen`.
+    pub(crate) async fn differs_from(&self, seen: u64) {
+        let mut changed = std::pin::pin!(self.changed.notified());
+        changed.as_mut().enable();
+        if self.count() == seen {
+            changed.await;
+        }
+    }
+
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.sequence.fetch_add(1, Ordering::Relaxed) + 1
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use agent_core::{Action, BackupAction, Command, Refusal, VolumeAction};
-use driver::{ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
+use driver::{BalancerId, ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
 use driver::{Freeze, MigrationState, Quiesce, QuiesceId};
 use futures_util::Stream;
 use node_spec::DecodeError;
@@ -20,6 +20,7 @@ use proto::agent::v1::{
     SteerMoveRequest, SteerMoveResponse, TakeConnectionsRequest, TakeConnectionsResponse, TakeGuestRequest,
     TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
+use proto::agent::v1::{GetBalancerStatsRequest, GetBalancerStatsResponse};
 use proto::agent::v1::{QuiesceRequest, QuiesceResponse, UnquiesceRequest, UnquiesceResponse};
 use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
@@ -254,6 +255,15 @@ impl AgentService for Agent {
             output.recv().await.map(|data| (Ok(ConsoleSessionResponse { data }), output))
         });
         Ok(Response::new(Box::pin(output)))
+    }
+
+    async fn get_balancer_stats(
+        &self,
+        request: Request<GetBalancerStatsRequest>,
+    ) -> Result<Response<GetBalancerStatsResponse>, Status> {
+        let balancer = BalancerId::from_uuid(id(&request.into_inner().balancer).map_err(bad)?);
+        let stats = self.0.config.driver.network.balancer_stats(balancer).await.map_err(driver_status)?;
+        Ok(Response::new(GetBalancerStatsResponse { stats: Some((&stats).into()) }))
     }
 
     async fn list_guests(&self, _request: Request<ListGuestsRequest>) -> Result<Response<ListGuestsResponse>, Status> {

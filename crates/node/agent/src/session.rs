@@ -13,6 +13,7 @@ use bytes::Bytes;
 use driver::{GuestId, PostOutcome};
 use names::Directory;
 use node_spec::commands;
+use node_spec::message::bytes;
 use parking_lot::Mutex;
 use pki::Role;
 use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
@@ -26,14 +27,14 @@ use world::World;
 use crate::node::Node;
 use crate::wire;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(100);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The pause before a session is opened again with a later incarnation.
 const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
 /// The longest pause after a coordinator has begun to serve, which all nodes learn at the same time.
 const START_SPREAD: Duration = Duration::from_millis(500);
 /// The timeout of a call to a coordinator.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Starts sessions with all current and future coordinators, the self-check, and reporting.
@@ -102,7 +103,10 @@ impl Node {
     async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Retry) -> Result<(), tonic::Status> {
         let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
-        let mut stream = client.attend(self.connect_request()).await?.into_inner();
+        let request = self.connect_request();
+        let listed: BTreeSet<Bytes> = request.balancers.iter().cloned().collect();
+        let mut stream = client.attend(request).await?.into_inner();
+        let mut reporting = None;
         while let Some(welcome) = stream.message().await? {
             self.accept_generation(welcome.generation)?;
             if let Some(known) = welcome.known_incarnation {
@@ -116,6 +120,7 @@ impl Node {
             self.feed(Input::PlacedElsewhere(
                 welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
             ));
+            reporting.get_or_insert_with(|| self.start_balancer_reports(target, listed.clone()));
             tracing::info!(node = self.name(), coordinator = welcome.coordinator, "connected");
         }
         Ok(())
@@ -138,10 +143,12 @@ impl Node {
 
     fn connect_request(&self) -> SessionRequest {
         let guests = self.reports().iter().map(wire::report).collect();
-        SessionRequest { guests, ..self.offered() }
+        let statuses = self.read_core(agent_core::Core::balancer_statuses);
+        let balancers = statuses.iter().map(|status| bytes(status.balancer.as_uuid())).collect();
+        SessionRequest { guests, balancers, ..self.offered() }
     }
 
-    /// The node's self-description, without its guests.
+    /// The node's self-description, without its guests and load balancers.
     fn offered(&self) -> SessionRequest {
         let (offer, capacity) = self.offer.current(|| self.config.driver.hypervisor.capacity());
         SessionRequest {
@@ -154,6 +161,7 @@ impl Node {
             hypervisor_version: capacity.hypervisor_version,
             facts: capacity.facts.into_iter().chain(commands::own_facts()).collect(),
             guests: Vec::new(),
+            balancers: Vec::new(),
             release: self.config.release.clone(),
             incarnation: Some(self.incarnation.load(Ordering::Relaxed)),
             generation: self.generation().0,

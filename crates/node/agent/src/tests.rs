@@ -2,6 +2,7 @@
 //!
 //! Each process is a separate runtime; killing it shuts that runtime down without notifying any peer.
 
+mod balancers;
 mod cell;
 mod recordings;
 mod signatures;

@@ -53,6 +53,10 @@ pub enum DriverCall {
     Plug,
     /// `Hypervisor::ensure_no_nic`.
     Unplug,
+    /// `Network::ensure_balancer`.
+    Balancer,
+    /// `Network::ensure_no_balancer`.
+    NoBalancer,
 }
 
 /// The duration of a call, uniformly distributed between two bounds.

@@ -17,6 +17,8 @@
 //! Not simulated: packets, disks and CPUs. No address ever responds, and a console log is three lines.
 
 mod backups;
+mod balancer_table;
+mod balancers;
 mod devices;
 mod faults;
 mod file;

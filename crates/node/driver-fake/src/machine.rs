@@ -54,6 +54,8 @@ pub struct FakeMachine {
     pub(crate) devices: Mutex<crate::devices::Devices>,
     /// Never locked together with another mutex.
     pub(crate) quiesces: Mutex<crate::quiesce_table::Quiesces>,
+    /// Never locked together with another mutex.
+    pub(crate) balancers: Mutex<crate::balancer_table::BalancerTable>,
     inner: Mutex<Inner>,
 }
 
@@ -109,6 +111,7 @@ impl FakeMachine {
             parts: Mutex::default(),
             devices: Mutex::default(),
             quiesces: Mutex::default(),
+            balancers: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -245,9 +248,11 @@ impl FakeMachine {
         self.inner.lock().traits.get(node).cloned()
     }
 
-    /// Reboots the host of `node`: stops all guests and removes all networks, without notifying the watcher.
+    /// Reboots the host of `node`: stops all guests and removes all networks and load balancers, without notifying the
+    /// watcher.
     pub fn boot(&self, node: &str) {
         self.networks.lock().boot(node);
+        self.balancers.lock().boot(node);
         let mut inner = self.inner.lock();
         inner.watchers.remove(node);
         *inner.boots.entry(node.to_owned()).or_default() += 1;
@@ -283,9 +288,14 @@ impl FakeMachine {
         std::time::Duration::from_nanos(self.world.now().as_nanos())
     }
 
+    pub(crate) fn watcher(&self, node: &str) -> Option<Arc<dyn Watcher>> {
+        self.inner.lock().watchers.get(node).cloned()
+    }
+
     pub(crate) fn watch(&self, node: &str, watcher: Arc<dyn Watcher>) {
         self.networks.lock().restart_agent(node);
         self.quiesces.lock().restart_agent(node);
+        self.balancers.lock().restart_agent(node);
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 

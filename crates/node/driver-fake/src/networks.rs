@@ -72,6 +72,11 @@ impl Networks {
         self.get(node, network).is_some_and(|network| network.ports.is_some())
     }
 
+    pub(crate) fn has_port(&self, node: &str, network: NetworkId, port: PortId) -> bool {
+        let ports = self.get(node, network).and_then(|network| network.ports.as_ref());
+        ports.is_some_and(|ports| ports.iter().any(|known| known.id == port))
+    }
+
     pub(crate) fn ports(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {
         let networks = self.0.get(node).into_iter().flat_map(|host| &host.networks);
         let ports = networks.filter_map(|(id, network)| {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use driver::connection::{Connection, Flow, PortConnection};
 use driver::stats::{GuestStats, NodeStats};
 use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
+use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats};
 use driver::{
     CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
     Hardware, Hypervisor, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, Network,
@@ -48,6 +49,7 @@ impl FakeDriver {
             hypervisor_version: 1_000_000,
             facts: BTreeMap::from([
                 ("acceleration".into(), "none: guests are not run".into()),
+                (driver::balancer_instance::FACT.into(), "simulated".into()),
                 (CEPH.into(), "none: pools are simulated".into()),
                 (driver::pool::SIMULATED.into(), "nfs".into()),
                 (ENCRYPTION.into(), "none: encryption is simulated".into()),
@@ -595,6 +597,26 @@ impl Network for FakeDriver {
             Ok(())
         })
         .await
+    }
+
+    async fn ensure_balancer(&self, instance: &BalancerInstance) -> Result<(), DriverError> {
+        self.call("balancer", DriverCall::Balancer, async { self.machine.ensure_balancer(&self.node, instance) }).await
+    }
+
+    async fn ensure_no_balancer(&self, balancer: BalancerId) -> Result<(), DriverError> {
+        self.call("no balancer", DriverCall::NoBalancer, async {
+            self.machine.balancers.lock().remove(&self.node, balancer);
+            Ok(())
+        })
+        .await
+    }
+
+    fn balancer_health(&self, balancer: BalancerId) -> Option<BalancerHealth> {
+        self.machine.balancers.lock().health(&self.node, balancer)
+    }
+
+    async fn balancer_stats(&self, balancer: BalancerId) -> Result<BalancerStats, DriverError> {
+        self.machine.balancers.lock().stats(&self.node, balancer)
     }
 
     /// One for each NIC, so that simulated migrations send them.

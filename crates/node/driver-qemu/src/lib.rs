@@ -116,7 +116,7 @@ impl QemuDriver {
             }
             Err(error) => return Err(error),
         };
-        let net = net::open(&world, &config.networking)?;
+        let net = net::open(&world, &config)?;
         let opened = Guests::open(world, config, net, version.unwrap_or_default());
         let mut guests = opened.context("cannot open the state directory")?;
         guests.storage.ceph = Ceph::find(&guests.tools).await;
@@ -175,6 +175,11 @@ impl QemuDriver {
     /// they exist as long as the guest, and are removed with it.
     pub async fn remove_groups(&self, guest: GuestId) -> Result<()> {
         self.guests.cgroups.remove(&self.guests.world, guest).await
+    }
+
+    /// Ends the processes of load balancers, and removes their ports. The next agent starts them again.
+    pub async fn stop_balancers(&self) -> Result<()> {
+        self.guests.net.stop_balancers().await
     }
 
     /// Ends the processes that export volumes to other nodes. The next agent starts them again.

@@ -9,17 +9,23 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use driver::stats::NicStats;
 use driver::{Network, NetworkId, Nic, PortId, Watcher};
+use node_balancer::Balancers;
 use node_net::NodeNetwork;
-use qemu::Result;
+use qemu::{Cgroups, Result};
 use world::World;
 
-use crate::Networking;
+use crate::{Config, Networking};
 
 /// Opens the configured networking.
-pub(crate) fn open(world: &World, networking: &Networking) -> Result<Arc<dyn Net>> {
-    Ok(match networking {
+pub(crate) fn open(world: &World, config: &Config) -> Result<Arc<dyn Net>> {
+    Ok(match &config.networking {
         Networking::User => Arc::new(user::UserNet::default()),
-        Networking::Node(config) => Arc::new(NodeNetwork::open(world, config)?),
+        Networking::Node(networks) => {
+            let cgroups = Cgroups::detect(config.share.name.as_deref());
+            let balancers =
+                Balancers::new(world, node_balancer::Config::new(config.state_dir.join("balancers"), cgroups));
+            Arc::new(NodeNetwork::open(world, networks, balancers)?)
+        }
     })
 }
 
@@ -73,6 +79,11 @@ pub(crate) trait Net: Network {
         Ok(BTreeMap::new())
     }
 
+    /// Removes all load balancers.
+    async fn stop_balancers(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// The existing networks and ports.
     async fn inventory(&self) -> Result<NetInventory>;
 }
@@ -113,6 +124,10 @@ impl Net for NodeNetwork {
 
     async fn traffic(&self, nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>> {
         NodeNetwork::traffic(self, nics).await
+    }
+
+    async fn stop_balancers(&self) -> Result<()> {
+        NodeNetwork::stop_balancers(self).await
     }
 
     async fn inventory(&self) -> Result<NetInventory> {

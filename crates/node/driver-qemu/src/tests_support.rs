@@ -31,7 +31,7 @@ pub(crate) fn guests(world: &World, dir: &Path) -> Guests {
         processor: None,
         withheld_cpu_flags: Vec::new(),
     };
-    let net = crate::net::open(world, &config.networking).expect("the network of QEMU itself needs nothing");
+    let net = crate::net::open(world, &config).expect("the network of QEMU itself needs nothing");
     Guests::open(world.clone(), config, net, (7, 2, 0)).expect("a directory that can be written")
 }
 

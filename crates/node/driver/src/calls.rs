@@ -14,17 +14,20 @@ use node_spec::{
 
 use crate::stats::{GuestStats, NodeStats};
 use crate::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
+use crate::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats};
 use crate::{Capacity, ConsoleSession, ConsoleType, Diagnostics, DriverError, GuestStart, ImageSource, Watcher};
 
+const NO_BALANCERS: &str = "this node cannot run load balancers: its agent does not run as root";
+
 /// The interfaces of one node. All their methods are idempotent and may be called again with the same arguments at any
-/// time. Calls for one guest, volume or network never overlap; calls for different ones do.
+/// time. Calls for one guest, volume, network or balancer never overlap; calls for different ones do.
 #[derive(Clone)]
 pub struct Driver {
     /// Guests.
     pub hypervisor: Arc<dyn Hypervisor>,
     /// Volumes.
     pub storage: Arc<dyn Storage>,
-    /// Networks.
+    /// Networks and load balancers.
     pub network: Arc<dyn Network>,
 }
 
@@ -39,6 +42,8 @@ impl Driver {
         match op {
             Op::Network(network) => self.network.ensure_network(&network).await,
             Op::NoNetwork(network) => self.network.ensure_no_network(network).await,
+            Op::Balancer(instance) => self.network.ensure_balancer(&instance).await,
+            Op::NoBalancer(balancer) => self.network.ensure_no_balancer(balancer).await,
             Op::Prepare(spec) => self.hypervisor.ensure_prepared(&spec, images).await,
             Op::Run(spec, run) => self.hypervisor.ensure_running(&spec, run).await,
             Op::Stop(guest, grace) => self.hypervisor.ensure_stopped(guest, grace).await,
@@ -313,15 +318,36 @@ pub trait Storage: Send + Sync {
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError>;
 }
 
-/// Applies networks: their devices, services and rules.
+/// Applies networks: their devices, services, rules and load balancers.
 #[async_trait]
 pub trait Network: Send + Sync {
     /// Applies `network` on this node, removing anything that is no longer in the description. A driver may apply
     /// only the differences from the last description, unless that call failed.
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError>;
 
-    /// Removes a network's devices, services and rules from this node. No guest uses it any more.
+    /// Removes a network's devices, services and rules from this node. No guest or balancer uses it any more.
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError>;
+
+    /// Makes a load balancer serve `instance` on exactly its ports, whose networks have been ensured with them. A
+    /// balancer that already does so is adopted without losing a connection.
+    async fn ensure_balancer(&self, _instance: &BalancerInstance) -> Result<(), DriverError> {
+        Err(DriverError::Refused(NO_BALANCERS.into()))
+    }
+
+    /// Removes a load balancer's processes and devices.
+    async fn ensure_no_balancer(&self, _balancer: BalancerId) -> Result<(), DriverError> {
+        Ok(())
+    }
+
+    /// The health of a balancer that this process has ensured. It does not block.
+    fn balancer_health(&self, _balancer: BalancerId) -> Option<BalancerHealth> {
+        None
+    }
+
+    /// The counters of a balancer. May be called concurrently with any other method.
+    async fn balancer_stats(&self, _balancer: BalancerId) -> Result<BalancerStats, DriverError> {
+        Err(DriverError::Refused(NO_BALANCERS.into()))
+    }
 
     /// The tracked connections of the NICs of a guest that is paused for its migration, at most
     /// [`CONNECTIONS_MAX`](node_spec::connection::CONNECTIONS_MAX). Read-only.
@@ -347,6 +373,10 @@ pub enum Op {
     Network(Arc<NetworkState>),
     /// [`Network::ensure_no_network`].
     NoNetwork(NetworkId),
+    /// [`Network::ensure_balancer`].
+    Balancer(Arc<BalancerInstance>),
+    /// [`Network::ensure_no_balancer`].
+    NoBalancer(BalancerId),
     /// [`Hypervisor::ensure_prepared`].
     Prepare(Arc<GuestSpec>),
     /// [`Hypervisor::ensure_running`].
@@ -410,6 +440,8 @@ impl Op {
         match self {
             Op::Network(_) => "driver.network",
             Op::NoNetwork(_) => "driver.no_network",
+            Op::Balancer(_) => "driver.balancer",
+            Op::NoBalancer(_) => "driver.no_balancer",
             Op::Prepare(_) => "driver.prepare",
             Op::Run(..) => "driver.run",
             Op::Stop(..) => "driver.stop",

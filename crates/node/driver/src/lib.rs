@@ -24,12 +24,17 @@ pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use extents::Extents;
 pub use node_spec::QuiesceId;
 pub use node_spec::backup::{BackupJob, CaptureId, PackHash};
+pub use node_spec::balancer::{self, BalancerHealth, BalancerId, BalancerStats};
+pub use node_spec::balancer_instance::{self, BalancerInstance, BalancerPlacement};
 pub use node_spec::connection;
+pub use node_spec::dhcpv6::Dhcpv6Option;
+pub use node_spec::forwarding;
 pub use node_spec::health::IO_FALLBACKS;
 pub use node_spec::local_disk;
 pub use node_spec::numa;
 pub use node_spec::pci;
 pub use node_spec::pool;
+pub use node_spec::qos;
 pub use node_spec::security::{self, FirmwareState, Security};
 pub use node_spec::{
     Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, Encryption, Exporter,
@@ -103,6 +108,8 @@ pub trait Watcher: Send + Sync {
     fn changed(&self);
     /// The [`FirmwareState`] of `guest` may have changed.
     fn firmware_state_changed(&self, _guest: GuestId) {}
+    /// The result of [`Network::balancer_health`] has changed.
+    fn balancer_health_changed(&self, _balancer: BalancerId) {}
     /// `guest` has posted its administrator password. The response is sent once that is stored durably.
     fn posted(&self, _guest: GuestId, _password: String) -> PostFuture {
         Box::pin(std::future::ready(PostOutcome::Retry))

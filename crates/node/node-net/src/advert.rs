@@ -148,13 +148,26 @@ fn to_all_nodes(from: Mac, source: Ipv6Addr, mut body: Vec<u8>) -> Vec<u8> {
     [ethernet, header.concat(), body].concat()
 }
 
+/// Flags of a neighbour advertisement.
+const ROUTER_FLAG: u8 = 0x80;
+const OVERRIDE_FLAG: u8 = 0x20;
+
 /// The frame that announces the new MAC address of a router's address to its neighbours.
 pub(crate) fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
+    announcement_with(ROUTER_FLAG | OVERRIDE_FLAG, mac, address)
+}
+
+/// The same for the address of a host.
+pub(crate) fn host_announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
+    announcement_with(OVERRIDE_FLAG, mac, address)
+}
+
+fn announcement_with(flags: u8, mac: Mac, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => GratuitousArp { mac, address }.frame(),
         IpAddr::V6(address) => {
-            // An unsolicited neighbour advertisement with the router and override flags, then the MAC address.
-            let head = [136, 0, 0, 0, 0xa0, 0, 0, 0];
+            // An unsolicited neighbour advertisement, then the MAC address.
+            let head = [136, 0, 0, 0, flags, 0, 0, 0];
             to_all_nodes(mac, address, [&head[..], &address.octets(), &[2, 1], &mac.0].concat())
         }
     }

@@ -1,7 +1,7 @@
 //! DHCPv6 responses (RFC 8415): a pure function of the port, its network and the request.
 //!
 //! - **Settings**, meaning name servers: some systems read them from nothing else. Every guest of a network gets the
-//!   same.
+//!   same, unless the extra options of its port replace them.
 //! - **Addresses** in subnets without SLAAC. As with IPv4, no lease state is stored: the port determines its addresses,
 //!   so the same request always gets the same response, even after a restart.
 //!
@@ -9,7 +9,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use driver::PortState;
+use driver::{Dhcpv6Option, PortState};
 
 use crate::names::Mac;
 use crate::plan::Plan;
@@ -76,16 +76,18 @@ impl Settings {
         (!subnets.is_empty()).then(|| Settings { server: identity(plan.bridge_mac), dns: dns.collect() })
     }
 
-    /// The response to a request from the port with the DHCPv6 addresses `own`; `None`: no response.
-    pub(crate) fn answer(&self, own: &[Ipv6Addr], request: &[u8]) -> Option<Vec<u8>> {
+    /// The response to a request from the port with the DHCPv6 addresses `own` and the options `extra`; `None`: no
+    /// response.
+    pub(crate) fn answer(&self, own: &[Ipv6Addr], extra: &[Dhcpv6Option], request: &[u8]) -> Option<Vec<u8>> {
         let request = ClientMessage::parse(request)?;
         let is_for_us = request.server.map(|server| server == self.server);
         if is_for_us == Some(false) {
             return None;
         }
         if request.kind == INFORMATION_REQUEST {
-            let mut answer = self.begin(REPLY, &request);
-            put(&mut answer, REFRESH_TIME, &REFRESH_SECONDS.to_be_bytes());
+            let mut answer = self.begin(REPLY, &request, extra);
+            let (usual, chosen) = (REFRESH_SECONDS.to_be_bytes(), extra.iter().find(|it| it.code == REFRESH_TIME));
+            put(&mut answer, REFRESH_TIME, chosen.map_or(usual.as_slice(), |option| option.value.as_slice()));
             return Some(answer);
         }
         // A client without an address from this server must use another server.
@@ -93,14 +95,14 @@ impl Settings {
         match (request.kind, is_for_us) {
             _ if !is_servable => None,
             (SOLICIT, None) => {
-                let mut answer = self.begin(ADVERTISE, &request);
+                let mut answer = self.begin(ADVERTISE, &request, extra);
                 // The highest preference: the client need not wait for other servers.
                 put(&mut answer, PREFERENCE, &[255]);
                 request.add_addresses(own, &mut answer);
                 Some(answer)
             }
             (REQUEST | RENEW, Some(_)) | (REBIND, None) => {
-                let mut answer = self.begin(REPLY, &request);
+                let mut answer = self.begin(REPLY, &request, extra);
                 request.add_addresses(own, &mut answer);
                 Some(answer)
             }
@@ -117,20 +119,24 @@ impl Settings {
     }
 
     fn status_reply(&self, request: &ClientMessage<'_>, status: u16) -> Vec<u8> {
-        let mut answer = self.begin(REPLY, request);
+        let mut answer = self.begin(REPLY, request, &[]);
         put(&mut answer, STATUS, &status.to_be_bytes());
         answer
     }
 
     /// The part common to all responses.
-    fn begin(&self, kind: u8, request: &ClientMessage<'_>) -> Vec<u8> {
+    fn begin(&self, kind: u8, request: &ClientMessage<'_>, extra: &[Dhcpv6Option]) -> Vec<u8> {
         let [a, b, c] = request.transaction;
         let mut answer = vec![kind, a, b, c];
         put(&mut answer, SERVER_ID, &self.server);
         request.client.into_iter().for_each(|client| put(&mut answer, CLIENT_ID, client));
         let dns: Vec<u8> = self.dns.iter().flat_map(Ipv6Addr::octets).collect();
-        if !dns.is_empty() {
+        if !dns.is_empty() && extra.iter().all(|option| option.code != NAME_SERVERS) {
             put(&mut answer, NAME_SERVERS, &dns);
+        }
+        // The refresh time is valid only in the reply to an information request.
+        for option in extra.iter().filter(|option| option.code != REFRESH_TIME) {
+            put(&mut answer, option.code, &option.value);
         }
         answer
     }

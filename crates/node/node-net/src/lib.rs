@@ -17,13 +17,16 @@
 //!
 //! A network can span nodes: its bridge has a VXLAN device (`overlay.rs`), and the host accepts only the traffic that
 //! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`). A port's tracked connections migrate
-//! with it (`node/connections.rs`).
+//! with it (`node/connections.rs`). A port's bandwidth limits are queues on its tap (`shaping.rs`).
+//!
+//! A load balancer is a namespace too, with a veth pair for each of its ports (`node/balancers.rs`).
 //!
 //! Out of scope: deciding which ports, addresses and rules should exist (the control plane does that), and changing
 //! devices that this agent did not create. Several agents of a cell may share a machine, each with its own part of
 //! every network.
 
 mod advert;
+mod balancer_routes;
 mod bridges;
 mod devices;
 mod dhcp;
@@ -51,6 +54,7 @@ mod router;
 mod rtnetlink;
 mod rules;
 mod service;
+mod shaping;
 mod sys;
 mod tracked;
 mod tunnel;
@@ -98,7 +102,7 @@ pub fn reached_by_host() -> Result<Vec<IpNet>, NetError> {
 }
 
 /// Removes all namespaces and links created by agents of the cell with this tag. Used to tear down a cell after its
-/// guests and agents have stopped.
+/// guests, load balancers and agents have stopped.
 pub fn destroy_all(tag: &str) -> Result<(), NetError> {
     let alone = node::parse_tag(&Config { tag: tag.to_string(), node: None })?;
     let namespaces: Vec<(String, Tag)> =

@@ -7,7 +7,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use driver::{NetworkId, PortId};
+use driver::{BalancerId, NetworkId, PortId};
 
 /// The bridge in each network's namespace.
 pub(crate) const BRIDGE: &str = "br0";
@@ -131,15 +131,20 @@ impl Tag {
         format!("{}{router}", self.router_prefix())
     }
 
+    /// The namespace of a load balancer.
+    pub(crate) fn balancer(&self, id: BalancerId) -> String {
+        format!("{}{id}", self.prefix("msb"))
+    }
+
     /// Whether this agent created the namespace with this name.
     #[cfg(test)]
     pub(crate) fn owns(&self, namespace: &str) -> bool {
-        namespace.starts_with(&self.network_prefix()) || namespace.starts_with(&self.router_prefix())
+        [self.network_prefix(), self.router_prefix(), self.prefix("msb")].iter().any(|it| namespace.starts_with(it))
     }
 
     /// The owner of the namespace with this name, if it belongs to `cell`.
     pub(crate) fn owner_of(cell: &str, namespace: &str) -> Option<Tag> {
-        let (kind, rest) = namespace.split_once('-').filter(|(kind, _)| matches!(*kind, "ms" | "msr"))?;
+        let (kind, rest) = namespace.split_once('-').filter(|(kind, _)| matches!(*kind, "ms" | "msr" | "msb"))?;
         let rest = rest.strip_prefix(cell)?;
         let node = rest.strip_prefix('.').and_then(|rest| Some(rest.split_once('.')?.0));
         let tag = Tag::parse(cell, node)?;
@@ -224,6 +229,16 @@ impl Tag {
 /// The tap of a port.
 pub(crate) fn tap(port: PortId) -> String {
     format!("t{}", hash14(&[port.as_uuid().as_bytes()]))
+}
+
+/// The end of a load balancer's port in the balancer's namespace. The other end has the name of a tap.
+pub(crate) fn balancer_nic(port: PortId) -> String {
+    format!("b{}", hash14(&[port.as_uuid().as_bytes()]))
+}
+
+/// Whether a device has such a name.
+pub(crate) fn is_balancer_nic(name: &str) -> bool {
+    name.len() == 15 && name.starts_with('b')
 }
 
 /// The end of a router interface in the network's namespace, enslaved to the bridge.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use driver::connection::PortConnection;
 use driver::stats::NicStats;
+use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, balancer_instance};
 use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
+use node_balancer::Balancers;
 use parking_lot::Mutex;
 use world::World;
 
@@ -15,9 +17,11 @@ use crate::paths::Paths;
 use crate::sys::off_thread;
 use crate::{Config, FoundNetwork, NetError, NodeNet, bridges};
 
-/// The networks of a node, and the taps that its hypervisor passes to guests. Every method is idempotent.
+/// The networks and load balancers of a node, and the taps that its hypervisor passes to guests. Every method is
+/// idempotent.
 pub struct NodeNetwork {
     node: Arc<NodeNet>,
+    balancers: Balancers,
     /// The node's WireGuard public key, or why there is none.
     key: Arc<Mutex<Result<String, String>>>,
     watcher: Mutex<Option<Arc<dyn Watcher>>>,
@@ -32,12 +36,12 @@ impl NodeNetwork {
     pub const DESCRIPTION: &str = "a namespace for each network, a filtered tap for each port";
 
     /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
-    pub fn open(world: &World, config: &Config) -> Result<NodeNetwork, NetError> {
+    pub fn open(world: &World, config: &Config, balancers: Balancers) -> Result<NodeNetwork, NetError> {
         let node = NodeNet::open(config)?;
         let key = Arc::new(Mutex::new(node.public_key().map_err(|error| error.to_string())));
         let bridges = Arc::new(Mutex::new(bridges::list()?));
         let (watcher, paths) = Default::default();
-        Ok(NodeNetwork { node: Arc::new(node), key, watcher, world: world.clone(), paths, bridges })
+        Ok(NodeNetwork { node: Arc::new(node), balancers, key, watcher, world: world.clone(), paths, bridges })
     }
 
     /// Notifies `watcher` when the host's bridges change.
@@ -76,15 +80,22 @@ impl NodeNetwork {
             Ok(key) => facts.insert("wireguard".into(), key.clone()),
             Err(reason) => facts.insert("wireguard_missing".into(), reason.clone()),
         };
+        facts.extend([match self.balancers.probe() {
+            Ok(()) => (balancer_instance::FACT.to_owned(), "HAProxy and nftables".to_owned()),
+            Err(error) => (balancer_instance::MISSING_FACT.to_owned(), error.to_string()),
+        }]);
         let bridges: Vec<String> = self.bridges.lock().iter().cloned().collect();
         facts.insert("bridges".into(), bridges.join(","));
         facts.extend(self.paths.describe().map(|problems| ("paths".to_owned(), problems)));
     }
 
-    /// Registers `watcher` for changes of the facts, and for data that guests post to their metadata service.
+    /// Registers `watcher` for changes of the facts and of balancers' health, and for data that guests post to their
+    /// metadata service.
     pub fn watch(&self, watcher: &Arc<dyn Watcher>) {
         *self.watcher.lock() = Some(Arc::clone(watcher));
         self.node.watch(watcher);
+        let for_balancers = Arc::clone(watcher);
+        self.balancers.watch(Arc::new(move |balancer| for_balancers.balancer_health_changed(balancer)));
         self.watch_bridges(watcher);
         self.paths.watch(&self.world, &self.node, watcher);
     }
@@ -111,6 +122,14 @@ impl NodeNetwork {
         self.on("measure taps", move |node| Ok(node.traffic(&nics))).await
     }
 
+    /// Removes all load balancers of this node. The next agent restores those in its log.
+    pub async fn stop_balancers(&self) -> Result<(), DriverError> {
+        for balancer in self.balancers.list()? {
+            self.ensure_no_balancer(balancer).await?;
+        }
+        Ok(())
+    }
+
     /// The existing networks and their taps.
     pub async fn networks(&self) -> Result<Vec<FoundNetwork>, DriverError> {
         self.on("list networks", NodeNet::found).await
@@ -129,6 +148,28 @@ impl Network for NodeNetwork {
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.paths.unregister(network);
         self.on("remove a network", move |node| node.remove(network)).await
+    }
+
+    async fn ensure_balancer(&self, instance: &BalancerInstance) -> Result<(), DriverError> {
+        let wanted = instance.clone();
+        let namespace = self.on("plug a load balancer", move |node| node.plug_balancer(&wanted)).await?;
+        self.balancers.ensure(&instance.spec, &namespace).await?;
+        // Last, because the previous configuration serves until the engine has accepted the new one.
+        let wanted = instance.clone();
+        self.on("unplug former ports", move |node| node.unplug_former_balancer_ports(&wanted)).await
+    }
+
+    async fn ensure_no_balancer(&self, balancer: BalancerId) -> Result<(), DriverError> {
+        self.balancers.remove(balancer).await?;
+        self.on("unplug a load balancer", move |node| node.unplug_balancer(balancer)).await
+    }
+
+    fn balancer_health(&self, balancer: BalancerId) -> Option<BalancerHealth> {
+        self.balancers.health(balancer)
+    }
+
+    async fn balancer_stats(&self, balancer: BalancerId) -> Result<BalancerStats, DriverError> {
+        self.balancers.stats(balancer).await
     }
 
     async fn connections(&self, nics: &[Nic]) -> Result<Vec<PortConnection>, DriverError> {

@@ -1,5 +1,6 @@
 //! The I/O shell: applies a plan in an order that is safe to interrupt at any point.
 
+mod balancers;
 mod connections;
 mod remote;
 mod taps;
@@ -24,7 +25,7 @@ use crate::rtnetlink::{self, RouteFilter, Vxlan};
 use crate::rules::members::Members;
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
 use crate::zone::Zones;
-use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, tunnel};
+use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, shaping, tunnel};
 
 /// The host's resolver configuration.
 const RESOLVERS: &str = "/etc/resolv.conf";
@@ -188,7 +189,9 @@ impl NodeNet {
         self.ensure_overlay(&mut network.fdb, plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)?;
         host::ensure(&self.tag, &namespace, plan)?;
-        self.serve(network, plan, &namespace)
+        self.serve(network, plan, &namespace)?;
+        // Last, so that a kernel that cannot shape traffic still serves the other ports.
+        shaping::ensure(&namespace, plan, &found)
     }
 
     fn serve(&self, network: &mut Network, plan: &Plan<'_>, namespace: &str) -> Result<(), NetError> {
@@ -276,6 +279,7 @@ pub(crate) fn answers(plan: &Plan<'_>) -> Answers {
             project: port.state.project.clone(),
             lease: Lease::of(plan, port),
             leased: dhcpv6::leased(plan, port.state),
+            dhcpv6_options: port.state.dhcpv6_options.clone(),
             metadata: Tree::new(&port.state.metadata),
         };
         (port.index, Arc::new(answers))

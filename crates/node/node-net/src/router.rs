@@ -14,6 +14,7 @@ mod blocks;
 mod claims;
 pub(crate) mod connections;
 mod floating;
+mod forwarding;
 mod interfaces;
 pub(crate) mod neighbours;
 mod outside;

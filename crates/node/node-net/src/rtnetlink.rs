@@ -30,6 +30,8 @@ pub(crate) type Links = BTreeMap<String, Link>;
 /// A device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Link {
+    /// Its ifindex, which a later device of the same name does not have.
+    pub(crate) index: u32,
     pub(crate) mac: Option<Mac>,
     pub(crate) mtu: u32,
     pub(crate) up: bool,

@@ -8,7 +8,7 @@
 //! rules and the receiver's ingress rules.
 //!
 //! Replies pass by conntrack state. Packets in a connection's original direction are checked every time, so removing a
-//! rule also stops its connections, while other connections continue.
+//! rule also stops its connections, while other connections continue. A [`stateless`] port's rules see every packet.
 //!
 //! The whole text is one transaction: it replaces both tables or changes nothing. Devices are matched by name, so rules
 //! can be installed before their devices, and always are.
@@ -27,6 +27,7 @@ mod discovery;
 mod filter;
 pub(crate) mod members;
 mod remote;
+mod stateless;
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

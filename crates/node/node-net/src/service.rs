@@ -60,6 +60,7 @@ pub(crate) struct PortAnswers {
     pub(crate) lease: Option<Lease>,
     /// The addresses that DHCPv6 assigns.
     pub(crate) leased: Vec<Ipv6Addr>,
+    pub(crate) dhcpv6_options: Vec<driver::Dhcpv6Option>,
     pub(crate) metadata: Tree,
 }
 
@@ -273,7 +274,8 @@ async fn answer_dhcpv6(socket: AsyncFd<socket2::Socket>, current: Arc<CurrentAns
         let (mark, received) = next_request(&socket, &mut buffer).await;
         let (answers, Some(port)) = (current.get(), current.port(mark)) else { continue };
         let settings = answers.settings.as_ref();
-        let answer = settings.and_then(|settings| settings.answer(&port.leased, &buffer[..received.length]));
+        let answer = settings
+            .and_then(|settings| settings.answer(&port.leased, &port.dhcpv6_options, &buffer[..received.length]));
         // The request's mark confines the reply to the requesting tap.
         let send = |answer: Vec<u8>| {
             socket.get_ref().set_mark(mark)?;

@@ -5,10 +5,13 @@
 
 mod access;
 mod across;
+mod balancers;
 mod colocated;
 mod filter;
 mod floating;
+mod forwarding;
 mod frames;
+mod groups;
 mod incremental;
 mod killed;
 mod lab;
@@ -16,6 +19,7 @@ mod lifecycle;
 mod migration;
 mod outside;
 mod physical;
+mod qos;
 mod reach;
 mod routers;
 mod rtnetlink;

@@ -34,3 +34,33 @@ world::uuid_id! {
     /// One period in which a guest is frozen or paused, so that its disks can be copied.
     pub struct QuiesceId;
 }
+
+world::uuid_id! {
+    /// A load balancer, as in the API.
+    pub struct BalancerId;
+}
+
+world::uuid_id! {
+    /// A listener of a load balancer, as in the API.
+    pub struct ListenerId;
+}
+
+world::uuid_id! {
+    /// A pool of a load balancer, as in the API.
+    pub struct PoolId;
+}
+
+world::uuid_id! {
+    /// A member of a load balancer's pool, as in the API.
+    pub struct MemberId;
+}
+
+world::uuid_id! {
+    /// An L7 policy, as in the API.
+    pub struct PolicyId;
+}
+
+world::uuid_id! {
+    /// An L7 rule, as in the API.
+    pub struct RuleId;
+}

@@ -12,9 +12,11 @@
 //! - [`volume`]: a disk that outlives the guests it is attached to; [`local_disk`]: ephemeral and swap disks.
 //!   [`backup`]: the streamed backup of a volume.
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
-//!   server does not grow with the number of servers.
+//!   server does not grow with the number of servers. [`dhcpv6`]: a port's extra DHCPv6 options.
+//! - [`qos`]: the shaping and marking of a port's traffic. [`forwarding`]: forwarded ports of floating IPs.
 //! - [`underlay`], [`router`], [`router_nodes`], [`location`]: connectivity between this node and others. [`packed`]: the
 //!   compact form of updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
+//! - [`balancer`]: a load balancer's configuration, health and statistics; [`balancer_instance`]: its placement on a node.
 //! - [`inventory`]: the resources found on a node. [`commands`]: the commands that its agent supports.
 //!   [`health`]: its ability to start guests.
 //!
@@ -22,11 +24,15 @@
 
 pub mod assignment;
 pub mod backup;
+pub mod balancer;
+pub mod balancer_instance;
 pub mod commands;
 pub mod connection;
 pub mod cpu_layout;
 pub mod cpu_model;
+pub mod dhcpv6;
 mod documents;
+pub mod forwarding;
 pub mod group;
 pub mod guest;
 pub mod hardware;
@@ -43,6 +49,7 @@ pub mod packed;
 pub mod pci;
 pub mod pool;
 pub mod port;
+pub mod qos;
 pub mod reconfigure;
 pub mod router;
 pub mod router_nodes;
@@ -59,6 +66,8 @@ use std::sync::Arc;
 
 pub use assignment::{Assignment, PartClaim};
 pub use backup::{BackupJob, CaptureId, PackHash};
+pub use balancer::{BalancerHealth, BalancerId, BalancerSpec, BalancerStats};
+pub use dhcpv6::Dhcpv6Option;
 pub use documents::Documents;
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};

@@ -9,10 +9,12 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::VersionedState;
+use crate::dhcpv6::Dhcpv6Option;
 use crate::documents::Documents;
 use crate::guest::GuestSpec;
 use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
+use crate::qos::PortQos;
 use crate::router::FloatingAddress;
 use crate::rule::Rule;
 
@@ -43,12 +45,18 @@ pub struct PortState {
     pub secured: bool,
     /// Its security group rules.
     pub rules: Vec<Rule>,
+    /// Whether its rules apply to every packet, including replies.
+    pub stateless: bool,
     /// The documents that the metadata service serves to this port: path (without the leading slash) and content.
     pub metadata: Documents,
     /// Extra DHCP options; they override the node's own.
     pub dhcp_options: Vec<DhcpOption>,
+    /// Extra DHCPv6 options; they override the node's own.
+    pub dhcpv6_options: Vec<Dhcpv6Option>,
     /// Its floating IPs.
     pub floating: Vec<FloatingAddress>,
+    /// The rules of its QoS policy. Boxed, since most ports have none.
+    pub qos: Option<Box<PortQos>>,
 }
 
 /// Addresses that a port may use in addition to its own.
@@ -181,10 +189,13 @@ impl From<&VersionedState<PortState>> for message::PortState {
             project: value.project.clone(),
             secured: value.secured,
             rules: value.rules.iter().map(Into::into).collect(),
+            stateless: value.stateless,
             metadata: value.metadata.iter().map(document).collect(),
             packed_metadata: Bytes::new(),
             dhcp_options: value.dhcp_options.iter().map(option).collect(),
+            dhcpv6_options: value.dhcpv6_options.iter().map(Into::into).collect(),
             floating: value.floating.iter().map(Into::into).collect(),
+            qos: value.qos.as_deref().map(Into::into),
         }
     }
 }
@@ -216,12 +227,15 @@ impl PortState {
             project: port.project,
             secured: port.secured,
             rules: all(port.rules)?,
+            stateless: port.stateless,
             metadata: match port.packed_metadata.is_empty() {
                 true => Documents::new(port.metadata.iter().map(|file| (&file.path, &file.content)), guest),
                 false => Documents::from_packed(&port.packed_metadata, guest)?,
             },
             dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
+            dhcpv6_options: all(port.dhcpv6_options)?,
             floating: all(port.floating)?,
+            qos: port.qos.map(PortQos::try_from).transpose()?.map(Box::new),
         };
         Ok(VersionedState::new(port.revision, value))
     }

@@ -10,8 +10,9 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::VersionedState;
+use crate::forwarding::PortForwarding;
 use crate::ids::NetworkId;
-use crate::message::{DecodeError, Result, bytes, id, optional, parse, parse_all, text, texts, to_u16};
+use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 
 /// A router without its interfaces, which are part of its networks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +59,8 @@ pub struct Gateway {
     /// Floating IPs of ports that are unbound or on nodes without external connectivity. The gateway node translates
     /// them.
     pub floating: Vec<FloatingAddress>,
+    /// The port forwardings of floating IPs. The gateway node translates them.
+    pub forwardings: Vec<PortForwarding>,
 }
 
 /// A floating IP associated with one fixed IP of a port.
@@ -154,6 +157,7 @@ impl From<&Gateway> for message::Gateway {
             gateway_node: gateway.gateway_node.unwrap_or_default().into(),
             mtu: gateway.mtu.into(),
             floating: gateway.floating.iter().map(Into::into).collect(),
+            forwardings: gateway.forwardings.iter().map(Into::into).collect(),
         }
     }
 }
@@ -171,6 +175,7 @@ impl TryFrom<message::Gateway> for Gateway {
             gateway_node: node_index(gateway.gateway_node)?,
             mtu: to_u16(gateway.mtu)?,
             floating: gateway.floating.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
+            forwardings: all(gateway.forwardings)?,
         })
     }
 }

@@ -30,8 +30,8 @@ pub enum Protocol {
     Number(u8),
 }
 
-/// A stateful rule that allows traffic on a port. Traffic that no rule allows is dropped; replies to allowed traffic
-/// pass.
+/// A rule that allows traffic on a port. Traffic that no rule allows is dropped; replies to allowed traffic pass, unless
+/// the port is stateless.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rule {
     /// Its direction.
@@ -51,7 +51,7 @@ pub enum Remote {
     Any,
     /// An address in this range.
     Prefix(IpNet),
-    /// An address of a member of this group. A group unknown to the node has no members.
+    /// An address of a member of this security group, or of this address group. A group unknown to the node has no members.
     Group(GroupId),
 }
 

@@ -58,6 +58,11 @@ impl Limits {
         Limits { memory_bytes: (memory_mib + overhead_mib) << 20, threads: 128 + vcpus, vcpus }
     }
 
+    /// The limits of a program other than QEMU, with the CPU weight of one vCPU.
+    pub fn of_program(memory_mib: u64, threads: u64) -> Limits {
+        Limits { memory_bytes: memory_mib << 20, threads, vcpus: 1 }
+    }
+
     /// The same with an allowance for devices.
     #[must_use]
     pub fn plus(mut self, threads: u64, memory_mib: u64) -> Limits {
@@ -127,6 +132,20 @@ impl Cgroups {
             (true, _) => "none".into(),
             (false, true) => names(have),
             (false, false) => format!("{}; without {}", names(have), names(lack)),
+        }
+    }
+
+    /// Whether this node has any hierarchy.
+    pub fn is_available(&self) -> bool {
+        self.roots().next().is_some()
+    }
+
+    /// The ids of the processes in the guest's groups.
+    pub fn processes(&self, guest: GuestId) -> std::io::Result<Vec<u32>> {
+        let Some(root) = self.roots().next() else { return Ok(Vec::new()) };
+        match std::fs::read_to_string(self.group(root, guest).join("cgroup.procs")) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            text => Ok(text?.lines().filter_map(|line| line.parse().ok()).collect()),
         }
     }
 

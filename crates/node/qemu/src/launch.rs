@@ -55,7 +55,7 @@ impl Launch<'_> {
         self.start(bytes, None)
     }
 
-    /// The same for a tool in a sandbox. It cannot enter cgroups.
+    /// The same for a program in a sandbox, which must allow writes to the files of `groups`.
     pub fn spawn_sandboxed(self, ruleset: Ruleset) -> std::io::Result<Process> {
         self.start(None, Some(ruleset))
     }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, Run};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitId, WaitIdOptions};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -57,13 +58,19 @@ pub enum Exit {
 }
 
 impl Process {
-    pub(crate) fn open(pid: u32) -> std::io::Result<Process> {
+    /// The process that has this id now.
+    pub fn open(pid: u32) -> std::io::Result<Process> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
         Ok(Process { pidfd: Arc::new(rustix::process::pidfd_open(id, PidfdFlags::empty())?), pid })
     }
 
+    /// Its id, which the kernel may reuse after it has ended.
+    pub fn id(&self) -> u32 {
+        self.pid
+    }
+
     /// A copy of one of its descriptors; `None` if that is closed. Needs the permission to trace it.
-    pub(crate) fn duplicate(&self, number: RawFd) -> std::io::Result<Option<OwnedFd>> {
+    pub fn duplicate(&self, number: RawFd) -> std::io::Result<Option<OwnedFd>> {
         match rustix::process::pidfd_getfd(self.pidfd.as_fd(), number, PidfdGetfdFlags::empty()) {
             Err(rustix::io::Errno::BADF) => Ok(None),
             copy => Ok(Some(copy?)),
@@ -88,13 +95,25 @@ impl Process {
 
     /// Sends SIGKILL, unless it has ended.
     pub fn kill(&self) -> std::io::Result<()> {
-        match rustix::process::pidfd_send_signal(self.pidfd.as_fd(), Signal::KILL) {
+        self.signal(Signal::KILL)
+    }
+
+    /// Sends a signal, unless it has ended.
+    pub fn signal(&self, signal: Signal) -> std::io::Result<()> {
+        match rustix::process::pidfd_send_signal(self.pidfd.as_fd(), signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// The same for its whole process group, if it leads one. The caller must have just seen it running.
+    /// Whether it has ended, or does within this many seconds. Blocks.
+    pub fn ends_within(&self, seconds: u16) -> bool {
+        let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
+        let mut watched = [PollFd::new(&self.pidfd, PollFlags::IN)];
+        rustix::io::retry_on_intr(|| rustix::event::poll(&mut watched, Some(&timeout))).is_ok_and(|ready| ready > 0)
+    }
+
+    /// Sends SIGKILL to its whole process group, if it leads one. The caller must have just seen it running.
     pub fn kill_group(&self) -> std::io::Result<()> {
         let group = i32::try_from(self.pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
         match rustix::process::kill_process_group(group, Signal::KILL) {

@@ -69,12 +69,15 @@ pub(crate) fn network(error: NetError) -> Fault {
         | NetError::DefaultGroup(_) => Fault::bad_request(message),
         NetError::Forbidden(_) | NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::forbidden(message),
         NetError::InUse { .. }
+        | NetError::Group(_)
         | NetError::Changed { .. }
         | NetError::MacInUse(_)
         | NetError::NoAddress(_)
         | NetError::NoSubnetFor { .. }
         | NetError::GatewayInUse { .. }
         | NetError::RuleExists(_)
+        | NetError::QosRuleExists(_)
+        | NetError::DefaultQosPolicyExists(_)
         | NetError::PolicyExists => Fault::conflict(message),
         NetError::AmbiguousNetwork => {
             Fault::conflict("Multiple possible networks found, use a Network ID to be more specific.")

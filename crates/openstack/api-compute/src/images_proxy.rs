@@ -86,7 +86,7 @@ fn detailed(cx: &RequestCx, image: &Image) -> Value {
     out["minDisk"] = json!(image.min_disk_gib);
     out["minRam"] = json!(image.min_ram_mib);
     out["metadata"] = json!(image.properties);
-    out["OS-EXT-IMG-SIZE:size"] = json!(image.content().map(|content| content.size_bytes));
+    out["OS-EXT-IMG-SIZE:size"] = json!(image.content().map_or(0, |content| content.size_bytes));
     if let Some(server) = image.properties.get(SERVER) {
         let links = common::links(&cx.platform.public_url, &format!("servers/{server}"));
         out["server"] = json!({ "id": server, "links": links });
@@ -108,6 +108,8 @@ impl Parameters for ListParameters {
         Param::new("changes-since", "The earliest time of the last change."),
         LIMIT,
         MARKER,
+        Param::ignored("offset", "Nova does not pass it to the image service either."),
+        Param::ignored("page_size", "It only sizes Nova's own requests to the image service."),
     ];
 }
 

@@ -26,6 +26,7 @@ mod metadata;
 mod networks_proxy;
 mod presence;
 mod quotas;
+mod refused;
 mod security_groups;
 mod servers;
 mod services;
@@ -135,4 +136,5 @@ pub fn routes() -> Routes<Arc<Compute>> {
         .merge(floating_proxy::routes())
         .merge(volumes_proxy::routes())
         .merge(security_groups::routes())
+        .refusing("", refused::ALL)
 }

@@ -79,6 +79,8 @@ fn shown_rule(reader: &Reader<'_>, group: &SecurityGroup, rule: &SecurityRule) -
     let (range, remote) = match rule.remote {
         Remote::Any => (json!({ "cidr": if rule.ipv6 { "::/0" } else { "0.0.0.0/0" } }), json!({})),
         Remote::Prefix(prefix) => (json!({ "cidr": prefix.to_string() }), json!({})),
+        // This API has no attribute for address groups.
+        Remote::AddressGroup(_) => (json!({}), json!({})),
         Remote::Group(id) => {
             let remote = reader.get::<SecurityGroup>(&id)?.map(|(remote, _)| remote.standard);
             let named = |it: networks::Standard| json!({ "name": it.name, "tenant_id": it.project.as_str() });
@@ -200,7 +202,8 @@ async fn update(
     Body(SecurityGroupBody { name, description, .. }): Body<One<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
-    let update = |plan: &mut plan::Plan<'_>| group::update(plan, id, Some(name.clone()), Some(description.clone()));
+    let update =
+        |plan: &mut plan::Plan<'_>| group::update(plan, id, Some(name.clone()), Some(description.clone()), None);
     respond(&cloud, &cloud.networks.decide(&requester, update).await.map_err(to_fault)?).await
 }
 

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use ::servers::Server;
 use ::volumes::Attachment;
 use api::{Dialect, Repeat, ReplayPath, Routes};
-use http::StatusCode;
 use store::Record;
 
 use crate::Compute;
@@ -65,11 +64,8 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .delete("/servers/{id}/os-interface/{port}", interfaces::detach)
         .get("/servers/{id}/os-security-groups", parts::security_groups)
         .get("/servers/{id}/os-volume_attachments", volumes::list)
-        .post(
-            "/servers/{id}/os-volume_attachments",
-            volumes::attach,
-            Repeat::creates(Attachment::TABLE, StatusCode::OK),
-        )
+        .post("/servers/{id}/os-volume_attachments", volumes::attach, Repeat::creates_custom(Attachment::TABLE))
+        .replay("/servers/{id}/os-volume_attachments", volumes::replay)
         .get("/servers/{id}/os-volume_attachments/{volume}", volumes::show)
         .put("/servers/{id}/os-volume_attachments/{volume}", volumes::update)
         .delete("/servers/{id}/os-volume_attachments/{volume}", volumes::detach)

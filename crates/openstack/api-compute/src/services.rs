@@ -174,8 +174,8 @@ api::body! {
     struct ServiceUpdate {
         "status" => placing: Option<OneOf<ServiceStatus>> = since(2, 53),
         "disabled_reason" => reason: OrNull<Text<1, 255>>,
-        /// Not supported yet.
-        "forced_down" => forced_down: Option<LenientBool>,
+        /// Must be false.
+        "forced_down" => forced_down: Option<LenientBool> = since(2, 11),
         /// Required.
         "host" => host: Option<Text<1, 255>> = until(2, 53),
         /// Required; must be `nova-compute`.
@@ -202,7 +202,7 @@ async fn update(
 async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, request: ServiceUpdate) -> Result<Json<Value>, Fault> {
     let found = cloud.view.read(|reader| nodes::by_id(reader, id)).await??;
     let node = found.ok_or_else(|| Fault::not_found(format!("Service {id} could not be found.")))?;
-    if request.forced_down.is_some() {
+    if request.forced_down == Some(true) {
         return Err(fault::not_yet("force a service down"));
     }
     let disabled = match (request.placing, request.reason) {
@@ -210,6 +210,11 @@ async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, request: ServiceUpdate
         (Some(ServiceStatus::Enabled), None) => None,
         (Some(ServiceStatus::Enabled), Some(_)) => {
             return Err(Fault::bad_request("Specifying disabled_reason when status is enabled is not allowed."));
+        }
+        // No service is ever forced down.
+        (None, None) if request.forced_down.is_some() => {
+            let status = presence(cloud).remove(&node.name);
+            return Ok(Json(json!({ "service": shown(cloud, &node, status.as_ref(), cx.microversion) })));
         }
         (None, _) => {
             return Err(Fault::bad_request(
@@ -224,20 +229,27 @@ async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, request: ServiceUpdate
 
 async fn by_verb(cloud: &Compute, cx: &RequestCx, verb: &str, request: ServiceUpdate) -> Result<Json<Value>, Fault> {
     let missing = |name: &str| Fault::bad_request(format!("'{name}' is a required property"));
+    let is_force = verb == "force-down" && cx.microversion.at_least(2, 11);
     let disabled = match verb {
         "enable" => None,
         "disable" => Some(String::new()),
         "disable-log-reason" => Some(request.reason.ok_or_else(|| missing("disabled_reason"))?),
-        "force-down" if cx.microversion.at_least(2, 11) => return Err(fault::not_yet("force a service down")),
+        _ if is_force => None,
         _ => return Err(Fault::not_found("Unknown action")),
     };
     let host = request.host.ok_or_else(|| missing("host"))?;
     let binary = request.binary.ok_or_else(|| missing("binary"))?;
-    if request.forced_down.is_some() {
-        return Err(Fault::bad_request("Additional properties are not allowed ('forced_down' was unexpected)"));
+    if request.forced_down == Some(true) {
+        return Err(fault::not_yet("force a service down"));
     }
     if binary != BINARY {
         return Err(Fault::not_found(format!("Could not find binary {binary} on host {host}.")));
+    }
+    if is_force {
+        request.forced_down.ok_or_else(|| missing("forced_down"))?;
+        let found = cloud.view.read(|reader| reader.get::<Node>(&host)).await??;
+        found.ok_or_else(|| Fault::not_found(format!("Could not find binary {binary} on host {host}.")))?;
+        return Ok(Json(json!({ "service": { "host": host, "binary": BINARY, "forced_down": false } })));
     }
     let node = set(cloud, cx, &host, disabled.as_deref()).await?;
     let mut out = json!({

@@ -6,6 +6,7 @@ mod credentials;
 mod declared;
 mod deleted;
 mod failures;
+mod fidelity;
 mod floating;
 mod interfaces;
 mod legacy;

@@ -28,6 +28,7 @@ struct Cloud {
     router: Router,
     view: Arc<View>,
     routes: Vec<Route>,
+    identity: Arc<Identity>,
 }
 
 struct TestResponse {
@@ -52,10 +53,10 @@ async fn cloud() -> Cloud {
     let compute = Routes::new(Dialect::Nova).get("/servers", async |_: api::Caller| "{}");
     let site = Site::new(&platform)
         .nest("/identity", crate::discovery(), Arc::clone(&identity))
-        .nest("/identity/v3", crate::routes(), identity)
+        .nest("/identity/v3", crate::routes(), Arc::clone(&identity))
         .nest("/compute/v2.1", compute, ());
     let (router, routes) = site.build();
-    Cloud { store, router, routes, view: shared_view }
+    Cloud { store, router, routes, view: shared_view, identity }
 }
 
 fn login(user: &str, password: &str, project: &str) -> Value {

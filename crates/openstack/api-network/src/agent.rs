@@ -183,7 +183,7 @@ pub(crate) async fn of_router(
 }
 
 async fn answer(
-    Networking { networks, directory, statuses }: &Networking,
+    Networking { networks, directory, statuses, .. }: &Networking,
     cx: &RequestCx,
     caller: &Caller,
     (path, RawQuery(query)): (&str, RawQuery),
@@ -203,7 +203,7 @@ async fn answer(
 
 /// `GET /agents/{id}`
 pub(crate) async fn show(
-    State(Networking { networks, directory, statuses }): State<Networking>,
+    State(Networking { networks, directory, statuses, .. }): State<Networking>,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,

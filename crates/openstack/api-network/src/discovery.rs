@@ -1,7 +1,9 @@
 //! API discovery: version, resources and extensions.
 
 use api::{Fault, Json, Path, RequestCx};
-use networks::{AddressScope, FloatingIp, Network, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
+use networks::{
+    AddressGroup, AddressScope, FloatingIp, Network, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool,
+};
 use serde_json::{Value, json};
 
 use crate::agent::Agent;
@@ -44,7 +46,7 @@ const fn about<T: ApiObject>() -> About {
     About { names: [T::ONE, T::MANY, T::PATH], extensions: T::EXTENSIONS }
 }
 
-const RESOURCES: [About; 14] = [
+const RESOURCES: &[About] = &[
     about::<Network>(),
     about::<Subnet>(),
     about::<SubnetPool>(),
@@ -52,8 +54,10 @@ const RESOURCES: [About; 14] = [
     about::<Port>(),
     about::<Router>(),
     about::<FloatingIp>(),
+    about::<networks::QosPolicy>(),
     about::<SecurityGroup>(),
     about::<Rule>(),
+    about::<AddressGroup>(),
     about::<Agent>(),
     about::<Zone>(),
     about::<Availability>(),

@@ -84,6 +84,11 @@ impl<K: BodyType<Out: Send> + BulkBody + 'static> Items for OneOrMany<K> {
 
 /// The routes of a collection, except for its list.
 pub(crate) fn routes<R: Editable>() -> Routes<Networking> {
+    routes_without_delete::<R>().delete(&format!("/v2.0/{}/{{id}}", R::PATH), delete::<R>)
+}
+
+/// The same, for a resource with its own handler for `DELETE`.
+pub(crate) fn routes_without_delete<R: Editable>() -> Routes<Networking> {
     let all = format!("/v2.0/{}", R::PATH);
     let one = format!("{all}/{{id}}");
     Routes::new(Dialect::Neutron)
@@ -91,7 +96,6 @@ pub(crate) fn routes<R: Editable>() -> Routes<Networking> {
         .replay(&all, common::replay_create::<R>)
         .get(&one, common::show::<R>)
         .put(&one, update::<R>)
-        .delete(&one, delete::<R>)
 }
 
 async fn commit<T>(cloud: &Networks, requester: &Requester, planner: Planner<'_, T>) -> Result<T, Fault> {
@@ -144,7 +148,7 @@ async fn update<R: Editable>(
 }
 
 /// `DELETE /{collection}/{id}`
-async fn delete<R: Editable>(
+pub(crate) async fn delete<R: Editable>(
     ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest,
 ) -> Result<StatusCode, Fault> {
     let requester = R::authorize(&caller, if_match)?;

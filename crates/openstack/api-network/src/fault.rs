@@ -2,7 +2,7 @@
 
 use api::Fault;
 use http::StatusCode;
-use networks::{NetError, NetResourceKind, PoolError, Provider, RoutingError};
+use networks::{GroupError, NetError, NetResourceKind, PoolError, Provider, RoutingError};
 
 /// The Neutron fault for an error.
 pub(crate) fn fault(error: NetError) -> Fault {
@@ -16,7 +16,7 @@ pub(crate) fn fault(error: NetError) -> Fault {
             Fault::new(StatusCode::PRECONDITION_FAILED, text).kind("RevisionNumberConstraintFailed")
         }
         NetError::InUse { kind, .. } => Fault::conflict(text).kind(in_use(kind)),
-        NetError::AddressInUse(_) => Fault::conflict(text).kind("IpAddressInUse"),
+        NetError::AddressInUse(_) => Fault::conflict(text).kind("IpAddressAlreadyAllocated"),
         NetError::MacInUse(_) => Fault::conflict(text).kind("MacAddressInUse"),
         NetError::NoAddress(_) => Fault::conflict(text).kind("IpAddressGenerationFailure"),
         NetError::NoSubnetFor { .. } => Fault::conflict(text).kind("IpAddressGenerationFailureNoMatchingSubnet"),
@@ -25,8 +25,13 @@ pub(crate) fn fault(error: NetError) -> Fault {
         NetError::GatewayInUse { .. } => Fault::conflict(text).kind("GatewayIpInUse"),
         NetError::RuleExists(_) => Fault::conflict(text).kind("SecurityGroupRuleExists"),
         NetError::PolicyExists => Fault::conflict(text).kind("DuplicateRbacPolicy"),
+        NetError::QosRuleExists(_) => Fault::conflict(text).kind("QoSRulesConflict"),
+        NetError::DefaultQosPolicyExists(_) => Fault::conflict(text).kind("QoSPolicyDefaultAlreadyExists"),
         NetError::DefaultGroup(_) => Fault::conflict(text).kind("SecurityGroupConflict"),
         NetError::PortSecurity(_) => Fault::conflict(text).kind("PortSecurityPortHasSecurityGroup"),
+        NetError::Group(GroupError::MixedStatefulness { .. }) => Fault::conflict(text).kind("SecurityGroupConflict"),
+        NetError::Group(GroupError::AddressesExist { .. }) => Fault::bad_request(text).kind("AddressesAlreadyExist"),
+        NetError::Group(GroupError::AddressesMissing { .. }) => Fault::not_found(text).kind("AddressesNotFound"),
         NetError::Pool(error) => pool(&error, text),
         NetError::Routing(error) => routing(&error, text),
         NetError::AmbiguousNetwork => Fault::conflict(text).kind("NetworkAmbiguous"),
@@ -48,10 +53,17 @@ fn routing(error: &RoutingError, text: String) -> Fault {
         RoutingError::SegmentInUse(Provider { vlan: Some(_), .. }) => (Fault::conflict, "VlanIdInUse"),
         RoutingError::Route { .. } => (Fault::bad_request, "InvalidRoutes"),
         RoutingError::TooManyRoutes(_) => (Fault::bad_request, "RoutesExhausted"),
+        RoutingError::NoInterface(_) => (Fault::not_found, "RouterInterfaceNotFound"),
+        RoutingError::NoInterfaceInSubnet(_) => (Fault::not_found, "RouterInterfaceNotFoundForSubnet"),
+        RoutingError::SubnetMismatch { .. } => (Fault::bad_request, "SubnetMismatchForPort"),
         RoutingError::InterfaceNeededByRoute(_) => (Fault::conflict, "RouterInterfaceInUseByRoute"),
         RoutingError::NoRouter { .. } => (Fault::not_found, "ExternalGatewayForFloatingIPNotFound"),
-        RoutingError::HasFloatingIp { .. } => (Fault::conflict, "FloatingIPPortAlreadyAssociated"),
+        RoutingError::HasFloatingIp { .. } | RoutingError::Associated(_) => {
+            (Fault::conflict, "FloatingIPPortAlreadyAssociated")
+        }
         RoutingError::NotAssociated(_) => (Fault::conflict, "Conflict"),
+        RoutingError::HasForwardings(_) => (Fault::conflict, "FipInUseByPortForwarding"),
+        RoutingError::PortHasFloatingIp { .. } => (Fault::conflict, "PortHasBindingFloatingIP"),
         RoutingError::GatewayNeeded(_) => (Fault::conflict, "RouterExternalGatewayInUseByFloatingIp"),
         RoutingError::InterfaceNeededByFloatingIp(_) => (Fault::conflict, "RouterInterfaceInUseByFloatingIP"),
         RoutingError::Bad(_) => (Fault::bad_request, "BadRequest"),
@@ -91,10 +103,14 @@ pub(crate) fn not_found(kind: NetResourceKind) -> &'static str {
         NetResourceKind::Port => "PortNotFound",
         NetResourceKind::SecurityGroup => "SecurityGroupNotFound",
         NetResourceKind::SecurityRule => "SecurityGroupRuleNotFound",
+        NetResourceKind::AddressGroup => "AddressGroupNotFound",
         NetResourceKind::Router => "RouterNotFound",
         NetResourceKind::FloatingIp => "FloatingIPNotFound",
         NetResourceKind::SubnetPool => "SubnetPoolNotFound",
         NetResourceKind::AddressScope => "AddressScopeNotFound",
+        NetResourceKind::PortForwarding => "PortForwardingNotFound",
+        NetResourceKind::QosPolicy => "QosPolicyNotFound",
+        NetResourceKind::QosRule => "QosRuleNotFound",
         NetResourceKind::Zone => "AvailabilityZoneNotFound",
         NetResourceKind::Agent => "AgentNotFound",
         NetResourceKind::Policy => "RbacPolicyNotFound",
@@ -109,11 +125,15 @@ fn in_use(kind: NetResourceKind) -> &'static str {
         NetResourceKind::Port => "PortInUse",
         NetResourceKind::SecurityGroup => "SecurityGroupInUse",
         NetResourceKind::SecurityRule => "SecurityGroupRuleInUse",
+        NetResourceKind::AddressGroup => "AddressGroupInUse",
         NetResourceKind::Router => "RouterInUse",
         NetResourceKind::Policy => "RbacPolicyInUse",
         NetResourceKind::SubnetPool => "SubnetPoolInUse",
         NetResourceKind::AddressScope => "AddressScopeInUse",
+        NetResourceKind::QosPolicy => "QosPolicyInUse",
         NetResourceKind::FloatingIp
+        | NetResourceKind::PortForwarding
+        | NetResourceKind::QosRule
         | NetResourceKind::Zone
         | NetResourceKind::Agent
         | NetResourceKind::ServiceProvider => "InUse",

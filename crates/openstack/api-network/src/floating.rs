@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::edit::Editable;
 use crate::fault::fault;
+use crate::forwarding;
 use crate::kinds::{Id, Ip, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::port::status;
@@ -21,11 +22,34 @@ impl ApiObject for FloatingIp {
     const ONE: &'static str = "floatingip";
     const MANY: &'static str = "floatingips";
     const PATH: &'static str = "floatingips";
-    const EXTENSIONS: &'static [Extension] = &[(
-        "fip-port-details",
-        "Floating IP Port Details Extension",
-        "Floating IPs include details of their associated port",
-    )];
+    const EXTENSIONS: &'static [Extension] = &[
+        (
+            "fip-port-details",
+            "Floating IP Port Details Extension",
+            "Floating IPs include details of their associated port",
+        ),
+        ("floating-ip-port-forwarding", "Floating IP Port Forwarding", "Forwards TCP and UDP ports of floating IPs"),
+        (
+            "floating-ip-port-forwarding-description",
+            "Floating IP Port Forwarding description",
+            "Port forwardings have descriptions",
+        ),
+        (
+            "floating-ip-port-forwarding-port-ranges",
+            "Floating IP Port Forwarding port ranges",
+            "Forwards ranges of ports",
+        ),
+        (
+            "expose-port-forwarding-in-fip",
+            "Port forwardings in floating IPs",
+            "Floating IPs list their port forwardings",
+        ),
+        (
+            "floating-ip-port-forwarding-detail",
+            "Floating IP Port Forwarding detail",
+            "Floating IPs list the ids and internal ports of their port forwardings",
+        ),
+    ];
     const FIELDS: &'static [&'static [Field<FloatingIp>]] = &[
         fields![
             "id" => |it| it.id.to_string(),
@@ -33,7 +57,8 @@ impl ApiObject for FloatingIp {
             "floating_network_id" => |it| it.network.to_string(),
             "port_id" => |it| it.target.as_ref().map(|target| target.port.to_string()),
             "fixed_ip_address" => |it| it.target.as_ref().map(|target| target.fixed.to_string()),
-            "router_id" => |it| it.target.as_ref().map(|target| target.router.to_string()),
+            "router_id" => |it| it.router().map(|router| router.to_string()),
+            "port_forwardings" => |it| it.forwardings.iter().map(forwarding::summary).collect::<Vec<_>>(),
             "status" => |it, context| status_word(context.statuses.is_floating_ip_active(context.reader, it)?),
             "dns_name" => |it| it.dns_name,
             "dns_domain" => |it| it.dns_domain,
@@ -100,7 +125,7 @@ api::body! {
 api::body! {
     /// Changes to a floating IP.
     pub(crate) struct FloatingIpUpdate in "floatingip" {
-        /// The port to associate it with; null disassociates it.
+        /// The port to associate it with; null, or an update without any attribute, disassociates it.
         "port_id" => port: Nullable<Id<PortId>>,
         /// The port's fixed IP, if it has several.
         "fixed_ip_address" => fixed: OrNull<Ip>,
@@ -145,7 +170,9 @@ impl Editable for FloatingIp {
 
     fn parse_change(changed: FloatingIpUpdate) -> Result<Change, Fault> {
         let association = target(changed.port.flatten(), changed.fixed)?;
-        Ok(Change { description: changed.description, target: changed.port.is_some().then_some(association) })
+        // As in Neutron, an empty update disassociates it.
+        let sets_port = changed.port.is_some() || changed.description.is_none();
+        Ok(Change { description: changed.description, target: sets_port.then_some(association) })
     }
 
     fn create(plan: &mut Plan<'_>, all: &[NewFloatingIp]) -> Result<Vec<FloatingIp>, NetError> {

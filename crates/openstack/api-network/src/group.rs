@@ -3,7 +3,7 @@
 use api::body::LenientBool;
 use api::{Caller, Fault, Json, OneOrMany, RequestCx};
 use axum::extract::{RawQuery, State};
-use networks::group as decide;
+use networks::group::{self as decide, NewGroup};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
 use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester, SecurityGroup, sharing};
@@ -23,7 +23,8 @@ impl ApiObject for SecurityGroup {
     const MANY: &'static str = "security_groups";
     const PATH: &'static str = "security-groups";
     const EXTENSIONS: &'static [Extension] = &[
-        ("security-group", "security-group", "Stateful filters on ports"),
+        ("security-group", "security-group", "Filters on ports"),
+        ("stateful-security-group", "Stateful security group", "Security groups may be stateless"),
         (
             "security-groups-normalized-cidr",
             "Normalized CIDR field for security group rules",
@@ -37,7 +38,7 @@ impl ApiObject for SecurityGroup {
                 let rules = Rule::all_of(it).map(|rule| rule.object(context, &[]));
                 rules.collect::<Result<Vec<_>, _>>()?
             },
-            "stateful" => |_| true,
+            "stateful" => |it| !it.is_stateless,
             "shared" => |it, context| it.is_shared_with(context.reader, &context.requester.project),
         ],
         &standard(),
@@ -89,7 +90,7 @@ api::body! {
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        /// Only true is supported.
+        /// false: replies need their own rules.
         "stateful" => stateful: Option<LenientBool>,
     }
 }
@@ -99,44 +100,41 @@ api::body! {
     pub(crate) struct SecurityGroupUpdate in "security_group" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
-        /// Only true is supported.
+        /// It can change only while no port has the group.
         "stateful" => stateful: Option<LenientBool>,
-    }
-}
-
-fn check_stateful(requested: Option<bool>) -> Result<(), Fault> {
-    match requested {
-        None | Some(true) => Ok(()),
-        Some(false) => Err(Fault::not_implemented("This cloud supports only stateful security groups.")),
     }
 }
 
 impl Editable for SecurityGroup {
     type Id = GroupId;
     type CreateBody = OneOrMany<SecurityGroupCreate>;
-    type New = (String, String, Option<ProjectId>);
+    type New = NewGroup;
     type UpdateBody = SecurityGroupUpdate;
-    type Change = (Option<String>, Option<String>);
+    type Change = (Option<String>, Option<String>, Option<bool>);
 
     fn parse_new(new: SecurityGroupCreate, _: &Requester, _: &Networks) -> Result<Self::New, Fault> {
-        check_stateful(new.stateful)?;
-        let project = owner(new.project, new.tenant)?;
-        Ok((new.name.unwrap_or_default(), new.description.unwrap_or_default(), project))
-    }
-
-    fn parse_change(changed: SecurityGroupUpdate) -> Result<Self::Change, Fault> {
-        check_stateful(changed.stateful)?;
-        Ok((changed.name, changed.description))
-    }
-
-    fn create(plan: &mut Plan<'_>, all: &[Self::New]) -> Result<Vec<SecurityGroup>, NetError> {
-        plan.each(all, |plan, (name, description, project)| {
-            decide::create(plan, name.clone(), description.clone(), project.clone())
+        Ok(NewGroup {
+            name: new.name.unwrap_or_default(),
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            is_stateless: new.stateful == Some(false),
         })
     }
 
-    fn update(plan: &mut Plan<'_>, id: GroupId, (name, description): Self::Change) -> Result<SecurityGroup, NetError> {
-        decide::update(plan, id, name, description)
+    fn parse_change(changed: SecurityGroupUpdate) -> Result<Self::Change, Fault> {
+        Ok((changed.name, changed.description, changed.stateful.map(|stateful| !stateful)))
+    }
+
+    fn create(plan: &mut Plan<'_>, all: &[Self::New]) -> Result<Vec<SecurityGroup>, NetError> {
+        plan.each(all, |plan, new| decide::create_from(plan, new.clone()))
+    }
+
+    fn update(
+        plan: &mut Plan<'_>,
+        id: GroupId,
+        (name, description, is_stateless): Self::Change,
+    ) -> Result<SecurityGroup, NetError> {
+        decide::update(plan, id, name, description, is_stateless)
     }
 
     fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {

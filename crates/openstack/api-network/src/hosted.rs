@@ -45,7 +45,11 @@ pub(crate) async fn routers(
             for (interface, _) in plan::ports(reader, PortTerm::Interfaces(network))? {
                 match interface.holder {
                     Holder::Router(router) => _ = ids.insert(router),
-                    Holder::Free { .. } | Holder::Server { .. } | Holder::Gateway(_) | Holder::Floating(_) => {}
+                    Holder::Free { .. }
+                    | Holder::Server { .. }
+                    | Holder::Gateway(_)
+                    | Holder::Floating(_)
+                    | Holder::Balancer { .. } => {}
                 }
             }
         }

@@ -7,6 +7,7 @@
 //! Unsupported extensions are not advertised and their paths return 404. A request that sets one of their attributes is
 //! rejected, never ignored.
 
+mod address_group;
 mod agent;
 mod availability;
 mod common;
@@ -14,17 +15,22 @@ mod discovery;
 mod edit;
 mod fault;
 mod floating;
+mod forwarding;
 mod gateway;
 mod group;
 mod hosted;
 mod if_match;
 mod kinds;
 mod list;
+mod nested;
 mod network;
 mod policy;
 mod pool;
 mod port;
+mod port_delete;
 mod provider;
+mod qos;
+mod qos_rule;
 mod quota;
 mod resource;
 mod router;
@@ -44,7 +50,9 @@ use axum::extract::FromRef;
 use names::Directory;
 use network_status::Statuses;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
+use servers::Servers;
 use store::{CommitHook, Hookable};
+use telemetry::Ring;
 
 use crate::availability::Availability;
 use crate::rule::Rule;
@@ -60,11 +68,19 @@ pub struct Networking {
     pub directory: Arc<Directory>,
     /// The statuses of ports, routers and floating IPs.
     pub statuses: Statuses,
+    /// Servers, whose NICs are detached when their ports are deleted.
+    pub servers: Servers,
+    /// The buffer for trace spans.
+    pub ring: Arc<Ring>,
 }
 
 impl Hookable for Networking {
     fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Networking {
-        Networking { networks: self.networks.with_commit_hook(commit_hook), ..self.clone() }
+        Networking {
+            networks: self.networks.with_commit_hook(commit_hook),
+            servers: self.servers.with_commit_hook(commit_hook),
+            ..self.clone()
+        }
     }
 }
 
@@ -94,7 +110,8 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/address-scopes", common::list::<AddressScope>)
         .merge(edit::routes::<AddressScope>())
         .get("/v2.0/ports", common::list::<Port>)
-        .merge(edit::routes::<Port>())
+        .merge(edit::routes_without_delete::<Port>())
+        .delete("/v2.0/ports/{id}", port_delete::delete)
         .get("/v2.0/security-groups", group::list::<SecurityGroup>)
         .merge(edit::routes::<SecurityGroup>())
         .get("/v2.0/security-group-rules", group::list::<Rule>)
@@ -102,6 +119,7 @@ pub fn routes() -> Routes<Networking> {
         .replay("/v2.0/security-group-rules", rule::replay_create)
         .get("/v2.0/security-group-rules/{id}", common::show::<Rule>)
         .delete("/v2.0/security-group-rules/{id}", rule::delete)
+        .merge(address_group::routes())
         .get("/v2.0/routers", common::list::<Router>)
         .merge(edit::routes::<Router>())
         .put("/v2.0/routers/{id}/add_router_interface", router::add_interface)
@@ -110,6 +128,9 @@ pub fn routes() -> Routes<Networking> {
         .put("/v2.0/routers/{id}/remove_extraroutes", router::remove_routes)
         .get("/v2.0/floatingips", common::list::<FloatingIp>)
         .merge(edit::routes::<FloatingIp>())
+        .merge(nested::routes::<forwarding::Forwarding>())
+        .merge(qos::routes())
+        .merge(qos_rule::routes())
         .get("/v2.0/networks/{id}/dhcp-agents", agent::of_network)
         .get("/v2.0/routers/{id}/l3-agents", agent::of_router)
         .get("/v2.0/agents", agent::list)

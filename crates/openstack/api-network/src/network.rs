@@ -1,16 +1,16 @@
 //! Networks.
 
-use api::body::{Count, LenientBool, OrEmpty, OrNull, Text, UnsupportedMember};
+use api::body::{Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::schema::parse_bool;
 use api::{Fault, OneOrMany};
 use networks::network::{self as decide, Change, NewNetwork};
 use networks::plan::Plan;
-use networks::{NetError, Network, NetworkId, Networks, Requester, keys, plan, sharing};
+use networks::{NetError, Network, NetworkId, Networks, QosPolicyId, Requester, keys, plan, sharing};
 use serde_json::Value;
 
 use crate::common;
 use crate::edit::Editable;
-use crate::kinds::{Label, Project, owner};
+use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::provider::{self, Segment};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -34,6 +34,7 @@ impl ApiObject for Network {
             "mtu" => |it| it.mtu,
             "port_security_enabled" => |it| it.port_security,
             "dns_domain" => |it| it.dns_domain,
+            "qos_policy_id" => |it| it.qos_policy.map(|id| id.to_string()),
             "router:external" => |it| it.external,
             "is_default" => |it| it.is_default,
             "availability_zone_hints" => |it| it.zone_hints,
@@ -98,7 +99,8 @@ api::body! {
         /// The provider attributes as a one-element list. Administrators only.
         "segments" => segments: OrEmpty<Segment>,
         "vlan_transparent" => _vlan_transparent: UnsupportedMember,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// The QoS policy of its ports. Default: the default policy of its project.
+        "qos_policy_id" => qos_policy: OrNull<Id<QosPolicyId>>,
         /// The DNS domain of its ports, such as `example.org.`
         "dns_domain" => dns_domain: Option<Label>,
         /// Whether it is the default external network. Administrators only.
@@ -128,7 +130,8 @@ api::body! {
         "provider:segmentation_id" => _segmentation_id: UnsupportedMember,
         "segments" => _segments: UnsupportedMember,
         "vlan_transparent" => _vlan_transparent: UnsupportedMember,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// The QoS policy of its ports; null removes it.
+        "qos_policy_id" => qos_policy: Nullable<Id<QosPolicyId>>,
         /// The DNS domain of its ports, such as `example.org.`
         "dns_domain" => dns_domain: Option<Label>,
         /// Whether it is the default external network. Administrators only.
@@ -173,6 +176,7 @@ impl Editable for Network {
             external: new.external.unwrap_or(defaults.external),
             is_default: new.is_default.unwrap_or(defaults.is_default),
             provider,
+            qos_policy: new.qos_policy,
         })
     }
 
@@ -187,6 +191,7 @@ impl Editable for Network {
             dns_domain: changed.dns_domain,
             external: changed.external,
             is_default: changed.is_default,
+            qos_policy: changed.qos_policy,
         })
     }
 

@@ -8,7 +8,7 @@ use axum::extract::State;
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
 use networks::policy::{self as decide, NewPolicy, Object, Target};
-use networks::{GroupId, NetError, NetResourceKind, Network, NetworkId, Policy, PolicyId};
+use networks::{AddressGroupId, GroupId, NetError, NetResourceKind, Network, NetworkId, Policy, PolicyId};
 use serde_json::Value;
 
 use crate::Networking;
@@ -22,7 +22,7 @@ use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 const SHARED: &str = "access_as_shared";
 const EXTERNAL: &str = "access_as_external";
 /// Object types that Neutron can share but this cloud cannot.
-const OTHERS: [&str; 5] = ["address_group", "address_scope", "bgpvpn", "qos_policy", "subnetpool"];
+const OTHERS: &[&str] = &["address_scope", "bgpvpn", "qos_policy", "subnetpool"];
 
 impl ApiObject for Policy {
     const ONE: &'static str = "rbac_policy";
@@ -30,6 +30,7 @@ impl ApiObject for Policy {
     const PATH: &'static str = "rbac-policies";
     const EXTENSIONS: &'static [Extension] = &[
         ("rbac-policies", "RBAC Policies", "Networks may be shared with individual projects"),
+        ("rbac-address-group", "Add address_group type to RBAC", "Address groups may be shared"),
         ("rbac-security-groups", "Add security_group type to network RBAC", "Security groups may be shared"),
     ];
     const FIELDS: &'static [&'static [Field<Policy>]] = &[
@@ -38,6 +39,7 @@ impl ApiObject for Policy {
             "object_type" => |it| match it.object {
                 Object::Network(_) => "network",
                 Object::SecurityGroup(_) => "security_group",
+                Object::AddressGroup(_) => "address_group",
             },
             "object_id" => |it| it.object.to_string(),
             "action" => |_| SHARED,
@@ -117,7 +119,7 @@ impl TextFormat for ProjectOrAll {
 api::body! {
     /// A policy to create.
     pub(crate) struct PolicyCreate in "rbac_policy" {
-        /// `network` or `security_group`.
+        /// `network`, `security_group` or `address_group`.
         "object_type" => object_type: Text<1, 255>,
         "object_id" => object: Id<NetworkId>,
         /// `access_as_shared`.
@@ -142,6 +144,7 @@ fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
     let object = match new.object_type.trim().to_ascii_lowercase().as_str() {
         "network" => Object::Network(new.object),
         "security_group" => Object::SecurityGroup(GroupId::from_uuid(*new.object.as_uuid())),
+        "address_group" => Object::AddressGroup(AddressGroupId::from_uuid(*new.object.as_uuid())),
         other if OTHERS.contains(&other) => {
             return Err(Fault::not_implemented(format!(
                 "This cloud does not support sharing objects of the type {other}."

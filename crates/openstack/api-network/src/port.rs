@@ -1,6 +1,7 @@
 //! Ports.
 
 use std::collections::BTreeMap;
+use std::iter::repeat;
 
 use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::{Fault, OneOrMany};
@@ -9,7 +10,8 @@ use networks::keys::{self, PortTerm};
 use networks::plan::Plan;
 use networks::port::{self as decide, Change, DhcpChange, IpRequest, NewPort};
 use networks::{
-    AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, Requester, SubnetId,
+    AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, QosPolicyId, Requester,
+    SubnetId,
 };
 use serde_json::{Value, json};
 
@@ -49,9 +51,15 @@ impl ApiObject for Port {
                 it.allowed_pairs.iter().map(pair).collect::<Vec<_>>()
             },
             "port_security_enabled" => |it| it.port_security,
+            "qos_policy_id" => |it| it.qos_policy.map(|id| id.to_string()),
+            "qos_network_policy_id" => |it, context| {
+                let network = context.reader.shared::<Network>(&it.network)?;
+                network.and_then(|(network, _)| network.qos_policy).map(|id| id.to_string())
+            },
             "extra_dhcp_opts" => |it| {
-                let option = |(name, value)| json!({ "opt_name": name, "opt_value": value, "ip_version": 4 });
-                it.dhcp.options.iter().map(option).collect::<Vec<_>>()
+                let option = |((name, value), version)| json!({ "opt_name": name, "opt_value": value, "ip_version": version });
+                let v6 = it.dhcp.options_v6.iter().zip(repeat(6));
+                it.dhcp.options.iter().zip(repeat(4)).chain(v6).map(option).collect::<Vec<_>>()
             },
             "dns_name" => |it| it.dhcp.host_name,
             "dns_domain" => |it| it.dhcp.domain,
@@ -153,7 +161,7 @@ api::body! {
         /// Its dnsmasq name, or its number.
         "opt_name" => name: Text<1, 64>,
         "opt_value" => value: OrNull<Text<1, 255>>,
-        /// Only 4 is supported.
+        /// 4 or 6. Default: 4.
         "ip_version" => ip_version: OrNull<Count<4, 6>>,
     }
 }
@@ -188,7 +196,8 @@ api::body! {
         "binding:profile" => profile: OrNull<ByName<Any, 255>>,
         /// Extra DHCP options for the guest.
         "extra_dhcp_opts" => dhcp_options: OrEmpty<ExtraDhcpOption>,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// Its own QoS policy, which replaces its network's.
+        "qos_policy_id" => qos_policy: OrNull<Id<QosPolicyId>>,
         "propagate_uplink_status" => _uplink_status: UnsupportedMember,
         "numa_affinity_policy" => _numa: UnsupportedMember,
         "device_profile" => _device_profile: UnsupportedMember,
@@ -226,7 +235,8 @@ api::body! {
         "binding:profile" => profile: Nullable<ByName<Any, 255>>,
         /// Extra DHCP options to set, or to remove with null. Others are unchanged.
         "extra_dhcp_opts" => dhcp_options: OrEmpty<ExtraDhcpOption>,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// Its own QoS policy; null removes it.
+        "qos_policy_id" => qos_policy: Nullable<Id<QosPolicyId>>,
         "propagate_uplink_status" => _uplink_status: UnsupportedMember,
         "numa_affinity_policy" => _numa: UnsupportedMember,
         "device_profile" => _device_profile: UnsupportedMember,
@@ -261,13 +271,20 @@ fn dhcp(
     domain: Option<String>,
     options: Option<Vec<ExtraDhcpOption>>,
 ) -> Result<DhcpChange, Fault> {
-    let options = options.unwrap_or_default();
-    if options.iter().any(|option| option.ip_version.is_some_and(|version| version != 4)) {
-        return Err(Fault::not_implemented("This cloud supports extra_dhcp_opts of ip_version 4 only."));
-    }
-    let options = options.into_iter().map(|option| (option.name, option.value)).collect();
     let host_name = dns_name.map(|name| name.to_ascii_lowercase());
-    Ok(DhcpChange { host_name, domain, options, server_name: None })
+    let mut change = DhcpChange { host_name, domain, ..DhcpChange::default() };
+    for option in options.unwrap_or_default() {
+        let of_version = match option.ip_version {
+            None | Some(4) => &mut change.options,
+            Some(6) => &mut change.options_v6,
+            Some(other) => {
+                let text = format!("Invalid input for ip_version. Reason: '{other}' is not in [4, 6].");
+                return Err(Fault::bad_request(text));
+            }
+        };
+        of_version.insert(option.name, option.value);
+    }
+    Ok(change)
 }
 
 /// A profile in its stored form. An empty profile is stored as an empty string.
@@ -312,6 +329,7 @@ impl Editable for Port {
             requested_node: new.node.flatten().unwrap_or_default(),
             binding_profile: profile(new.profile),
             is_direct: is_direct(new.vnic_type.as_deref())?.unwrap_or(false),
+            qos_policy: new.qos_policy,
             tags: new.tags.unwrap_or_default().into_iter().collect(),
         })
     }
@@ -332,6 +350,7 @@ impl Editable for Port {
             requested_node: changed.node.map(Option::unwrap_or_default),
             binding_profile: changed.profile.map(profile),
             is_direct: is_direct(changed.vnic_type.as_deref())?,
+            qos_policy: changed.qos_policy,
         })
     }
 

@@ -4,6 +4,7 @@ use network_status::Statuses;
 use networks::{NetError, OwnedResource, Requester};
 use serde_json::{Map, Value, json};
 use store::Reader;
+use world::ids::uuid::Uuid;
 
 use crate::agent::Agent;
 use crate::list::{Query, Source};
@@ -17,12 +18,14 @@ pub(crate) struct RenderContext<'a> {
     pub(crate) requester: &'a Requester,
     /// The agents of nodes, if the request needs them.
     pub(crate) agents: &'a [Agent],
+    /// The parent in the request's path, for a [nested](crate::nested) collection.
+    pub(crate) parent: Option<Uuid>,
     pub(crate) statuses: &'a Statuses,
 }
 
 impl<'a> RenderContext<'a> {
     pub(crate) fn new(reader: &'a Reader<'a>, requester: &'a Requester, statuses: &'a Statuses) -> RenderContext<'a> {
-        RenderContext { reader, requester, agents: &[], statuses }
+        RenderContext { reader, requester, agents: &[], parent: None, statuses }
     }
 }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use api::body::{Any, BodyItems, Count, OrNull, Text, UnsupportedMember};
+use api::body::{Any, BodyItems, Count, OrNull, Text};
 use api::{Body, Caller, Fault, Json, OneOrMany};
 use axum::extract::State;
 use http::StatusCode;
@@ -13,7 +13,8 @@ use networks::group::{self as decide, NewRule};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
 use networks::{
-    GroupId, NetError, NetResourceKind, Remote, Requester, RuleDirection, RuleId, SecurityGroup, SecurityRule,
+    AddressGroupId, GroupId, NetError, NetResourceKind, Remote, Requester, RuleDirection, RuleId, SecurityGroup,
+    SecurityRule,
 };
 use serde_json::{Value, json};
 use store::{Reader, Record};
@@ -48,14 +49,14 @@ impl Rule {
     fn prefix(&self) -> Option<String> {
         match self.rule.remote {
             Remote::Prefix(prefix) => Some(prefix.to_string()),
-            Remote::Any | Remote::Group(_) => None,
+            Remote::Any | Remote::Group(_) | Remote::AddressGroup(_) => None,
         }
     }
 
     fn remote_group(&self) -> Option<String> {
         match self.rule.remote {
             Remote::Group(id) => Some(id.to_string()),
-            Remote::Any | Remote::Prefix(_) => None,
+            Remote::Any | Remote::Prefix(_) | Remote::AddressGroup(_) => None,
         }
     }
 }
@@ -80,10 +81,13 @@ impl ApiObject for Rule {
         "remote_ip_prefix" => |it| it.prefix(),
         "normalized_cidr" => |it| match it.rule.remote.normalized() {
             Remote::Prefix(prefix) => Some(prefix.to_string()),
-            Remote::Any | Remote::Group(_) => None,
+            Remote::Any | Remote::Group(_) | Remote::AddressGroup(_) => None,
         },
         "remote_group_id" => |it| it.remote_group(),
-        "remote_address_group_id" => |_| Value::Null,
+        "remote_address_group_id" => |it| match it.rule.remote {
+            Remote::AddressGroup(id) => Some(id.to_string()),
+            Remote::Any | Remote::Prefix(_) | Remote::Group(_) => None,
+        },
         "description" => |it| it.rule.description,
         "created_at" => |it| api::time::rfc3339(it.rule.created),
         "updated_at" => |it| api::time::rfc3339(it.rule.updated),
@@ -181,7 +185,7 @@ api::body! {
         "port_range_max" => port_max: OrNull<Count<0, 65_535>>,
         "remote_ip_prefix" => remote_prefix: OrNull<Range>,
         "remote_group_id" => remote_group: OrNull<Text<0, 255>>,
-        "remote_address_group_id" => _address_group: UnsupportedMember,
+        "remote_address_group_id" => address_group: OrNull<Text<0, 255>>,
         "description" => description: Option<Label>,
         "project_id" => _project: Option<Project>,
         /// The old name of `project_id`.
@@ -203,12 +207,14 @@ fn described(new: RuleCreate) -> Result<NewRule, Fault> {
     };
     // A malformed id is reported as not found.
     let group = new.remote_group.map(|text| id_of::<GroupId>(&text, NetResourceKind::SecurityGroup)).transpose()?;
-    let remote = match (new.remote_prefix, group) {
-        (None, None) => Remote::Any,
-        (Some(AnyRange { range, .. }), None) => Remote::Prefix(range),
-        (None, Some(group)) => Remote::Group(group),
-        (Some(_), Some(_)) => {
-            let text = "Only one of remote_ip_prefix and remote_group_id may be provided.";
+    let addresses = new.address_group.map(|text| id_of::<AddressGroupId>(&text, NetResourceKind::AddressGroup));
+    let remote = match (new.remote_prefix, group, addresses.transpose()?) {
+        (None, None, None) => Remote::Any,
+        (Some(AnyRange { range, .. }), None, None) => Remote::Prefix(range),
+        (None, Some(group), None) => Remote::Group(group),
+        (None, None, Some(addresses)) => Remote::AddressGroup(addresses),
+        (Some(_), Some(_), _) | (_, _, Some(_)) => {
+            let text = "Only one of remote_ip_prefix, remote_group_id and remote_address_group_id may be provided.";
             return Err(Fault::bad_request(text).kind("SecurityGroupMultipleRemoteEntites"));
         }
     };

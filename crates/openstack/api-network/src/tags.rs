@@ -51,7 +51,12 @@ impl<R: Resource> Taggable for R {
 }
 
 pub(crate) fn routes<R: Taggable>() -> Routes<Networking> {
-    let all = format!("/v2.0/{}/{{id}}/tags", R::PATH);
+    routes_under::<R>(R::PATH)
+}
+
+/// The routes under another path than that of the resource's collection.
+pub(crate) fn routes_under<R: Taggable>(collection: &str) -> Routes<Networking> {
+    let all = format!("/v2.0/{collection}/{{id}}/tags");
     let one = format!("{all}/{{tag}}");
     Routes::new(api::Dialect::Neutron)
         .get(&all, list::<R>)

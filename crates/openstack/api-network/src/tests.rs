@@ -5,8 +5,10 @@ mod clients;
 mod cost;
 mod dns;
 mod external;
+mod groups;
 mod policies;
 mod pools;
+mod qos;
 mod revisions;
 
 use std::sync::Arc;
@@ -80,7 +82,9 @@ async fn site() -> Site {
     let cloud = Networks::new(&world, view);
     let directory = Directory::new();
     let statuses = network_status::Statuses::new(&directory, &config::Settings::defaults());
-    let all = crate::Networking { networks: cloud.clone(), directory: Arc::clone(&directory), statuses };
+    let servers = servers::Servers::new(cloud.view(), &dispatch::Owners::new(Vec::new));
+    let ring = telemetry::Ring::new(&world, "test");
+    let all = crate::Networking { networks: cloud.clone(), directory: Arc::clone(&directory), statuses, servers, ring };
     let platform = Platform {
         world: world.clone(),
         auth: Arc::new(Tokens),
@@ -204,7 +208,17 @@ async fn tenant_creates_and_deletes_all_resources() {
     let interfaces = site.ok(ME, &format!("GET ports?device_id={router}"), Value::Null).await;
     assert_eq!(interfaces["ports"][0]["device_owner"], "network:router_interface");
     assert_eq!(site.refused(ME, &format!("DELETE routers/{router}"), Value::Null).await, "409 RouterInUse");
-    site.ok(ME, &format!("PUT routers/{router}/remove_router_interface"), body).await;
+    let remove = format!("PUT routers/{router}/remove_router_interface");
+    let mismatch = json!({ "port_id": added["port_id"], "subnet_id": router });
+    assert_eq!(site.refused(ME, &remove, mismatch).await, "400 SubnetMismatchForPort");
+    site.ok(ME, &remove, body.clone()).await;
+    for (request, refusal) in [
+        (body, "404 RouterInterfaceNotFoundForSubnet"),
+        (json!({ "port_id": added["port_id"] }), "404 RouterInterfaceNotFound"),
+        (json!({ "subnet_id": router }), "404 SubnetNotFound"),
+    ] {
+        assert_eq!(site.refused(ME, &remove, request).await, refusal);
+    }
     site.ok(ME, &format!("DELETE routers/{router}"), Value::Null).await;
     site.ok(ME, &format!("DELETE networks/{network}"), Value::Null).await;
     let gone = site.refused(ME, &format!("GET subnets/{}", subnet["id"].as_str().unwrap()), Value::Null).await;
@@ -433,7 +447,7 @@ async fn discovery_needs_no_token_and_extensions_are_found_by_alias() {
     for extension in all["extensions"].as_array().unwrap() {
         site.ok(ME, &format!("GET extensions/{}", extension["alias"].as_str().unwrap()), Value::Null).await;
     }
-    for absent in ["external-gateway-multihoming", "floating-ip-port-forwarding"] {
+    for absent in ["external-gateway-multihoming", "qos-fip"] {
         assert_eq!(site.call(ME, &format!("GET extensions/{absent}"), Value::Null).await.0, 404);
     }
 }
@@ -489,6 +503,11 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         "object_type": "network", "object_id": network, "action": "access_as_shared", "target_tenant": target,
     } })
     };
+    let policy = site.ok(ADMIN, "POST qos/policies", json!({ "policy": {} })).await["policy"]["id"].clone();
+    let of_policy = |collection: &str| format!("qos/policies/{}/{collection}", policy.as_str().unwrap());
+    let limit = json!({ "bandwidth_limit_rule": { "max_kbps": 1000 } });
+    let mark = json!({ "dscp_marking_rule": { "dscp_mark": 26 } });
+    let (forwardings, forwarding) = site.forwarding_request().await;
     let cases = [
         case(ME, "networks", json!({ "network": { "name": "n" } }), "/network/id"),
         case(ME, "networks", json!({ "networks": [{ "name": "a" }, { "name": "b" }] }), "/networks/0/id"),
@@ -511,9 +530,19 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         case(ADMIN, &format!("agents/{network}/l3-routers"), json!({ "router_id": network }), ""),
         case(ME, "floatingips", json!({ "floatingip": { "floating_network_id": network } }), ""),
         case(ME, &format!("floatingips/{network}/tags"), json!({ "tags": ["red"] }), ""),
+        case(ME, &forwardings, forwarding, "/port_forwarding/id"),
+        case(ADMIN, "qos/policies", json!({ "policy": { "name": "gold" } }), "/policy/id"),
+        case(ADMIN, &of_policy("bandwidth_limit_rules"), limit, "/bandwidth_limit_rule/id"),
+        case(ADMIN, &of_policy("dscp_marking_rules"), mark, "/dscp_marking_rule/id"),
+        case(ADMIN, &of_policy("minimum_bandwidth_rules"), json!({}), ""),
+        case(ADMIN, &of_policy("minimum_packet_rate_rules"), json!({}), ""),
+        case(ADMIN, &of_policy("packet_rate_limit_rules"), json!({}), ""),
+        case(ADMIN, &of_policy("tags"), json!({ "tags": ["red"] }), "/tags/0"),
+        case(ADMIN, &format!("policies/{network}/tags"), json!({ "tags": ["red"] }), ""),
         case(ME, "rbac-policies", shared("p2"), "/rbac_policy/id"),
         case(ADMIN, "rbac-policies", shared("*"), "/rbac_policy/id"),
         case(ME, "subnetpools", json!({ "subnetpool": { "name": "p", "prefixes": ["10.0.0.0/8"] } }), "/subnetpool/id"),
+        case(ME, "address-groups", json!({ "address_group": { "addresses": ["10.0.0.0/8"] } }), "/address_group/id"),
         case(ME, "address-scopes", json!({ "address_scope": { "ip_version": 4 } }), "/address_scope/id"),
         case(ME, &format!("subnetpools/{network}/tags"), json!({ "tags": ["red"] }), ""),
     ];
@@ -622,7 +651,7 @@ async fn dhcp_options_of_a_port_are_set_changed_and_removed() {
         (json!([option("colour", json!("r".repeat(250)))]), "400 InvalidInput"),
         (json!([option("mtu", json!("much"))]), "400 InvalidInput"),
         (json!([option("domain-name", json!("x".repeat(250)))]), "400 InvalidInput"),
-        (json!([{ "opt_name": "mtu", "opt_value": "1400", "ip_version": 6 }]), "501 HTTPNotImplemented"),
+        (json!([{ "opt_name": "mtu", "opt_value": "1400", "ip_version": 6 }]), "400 InvalidInput"),
         (json!([{ "opt_value": "1400" }]), "400 HTTPBadRequest"),
     ] {
         assert_eq!(site.refused(ME, &line, set(options.clone())).await, refusal, "{options}");

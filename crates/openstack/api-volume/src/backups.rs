@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::body::{IgnoredMembers, LenientBool, OrBlank, OrNull, Text};
+use api::body::{IgnoredMembers, LenientBool, Nullable, OrBlank, OrNull, Text};
 use api::{Body, Dialect, Fault, IdempotentId, Json, One, Path, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
@@ -94,8 +94,8 @@ async fn create(
 api::body! {
     /// The attributes of a backup to change.
     struct BackupUpdate in "backup" {
-        "name" => name: OrNull<Label>,
-        "description" => description: OrNull<Label>,
+        "name" => name: Nullable<Label>,
+        "description" => description: Nullable<Label>,
         /// All of its metadata.
         "metadata" => metadata: OrNull<Metadata> = since(3, 43),
     }
@@ -111,8 +111,8 @@ async fn update(
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 9)?;
     let change = Change {
-        name: changed.name,
-        description: changed.description.map(Some),
+        name: changed.name.map(Option::unwrap_or_default),
+        description: changed.description,
         metadata: changed.metadata,
         ..Change::default()
     };

@@ -42,10 +42,20 @@ fn shown(volume_type: &VolumeType) -> Value {
         "key_size": spec.bits,
         "control_location": CONTROL_LOCATION,
         "deleted": false,
-        "created_at": null,
+        // The time of its creation is not stored, and may not be null.
         "updated_at": null,
         "deleted_at": null,
     })
+}
+
+/// The response to a change: the settings, and for a creation also the ids.
+fn changed(volume_type: &VolumeType, is_new: bool) -> Json<Value> {
+    let mut shown = shown(volume_type);
+    if let Some(members) = shown.as_object_mut() {
+        let is_setting = |name: &str| ["provider", "cipher", "key_size", "control_location"].contains(&name);
+        members.retain(|name, _| is_setting(name) || (is_new && name.ends_with("_id")));
+    }
+    Json(json!({ "encryption": shown }))
 }
 
 /// `GET /types/{id}/encryption`
@@ -115,12 +125,12 @@ async fn create(
         volume_type.encryption = Some(wanted.merge(None)?);
         Ok(())
     };
-    Ok(Json(json!({ "encryption": shown(&change(&cloud, &caller, &id, set).await?) })))
+    Ok(changed(&change(&cloud, &caller, &id, set).await?, true))
 }
 
 /// Replays `POST /types/{id}/encryption` for a repeated request.
 async fn replay(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    Ok(Json(json!({ "encryption": shown(&find_type(&cloud, &caller, &id).await?) })))
+    Ok(changed(&find_type(&cloud, &caller, &id).await?, true))
 }
 
 /// `PUT /types/{id}/encryption/{key}`
@@ -135,7 +145,7 @@ async fn update(
         volume_type.encryption = Some(wanted.merge(Some(current))?);
         Ok(())
     };
-    Ok(Json(json!({ "encryption": shown(&change(&cloud, &caller, &id, set).await?) })))
+    Ok(changed(&change(&cloud, &caller, &id, set).await?, false))
 }
 
 /// `DELETE /types/{id}/encryption/{key}`

@@ -36,6 +36,7 @@ mod qos;
 mod query;
 mod quotas;
 mod records;
+mod refused;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -138,4 +139,5 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
         .merge(transfers::routes(at))
         .merge(messages::routes(at))
         .merge(unsupported::routes(at))
+        .refusing(at, refused::ALL)
 }

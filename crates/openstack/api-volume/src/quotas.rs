@@ -314,7 +314,12 @@ async fn update_class(
     }
     let all = cloud.volumes.read(resources).await??;
     cloud.volumes.set_limits(None, &limits.changes(&all)?).await.map_err(fault::volume)?;
-    class_set(&cloud, &class).await
+    let Json(mut shown) = class_set(&cloud, &class).await?;
+    // Cinder names the class only when it is read.
+    if let Some(set) = shown["quota_class_set"].as_object_mut() {
+        set.remove("id");
+    }
+    Ok(Json(shown))
 }
 
 /// The query parameters of `GET /limits`.

@@ -1,6 +1,6 @@
 //! Creating, showing, updating and deleting a volume.
 
-use api::body::{IgnoredMembers, OrBlank, OrNull, Text, UnsupportedMember};
+use api::body::{IgnoredMembers, Nullable, OrBlank, OrNull, Text, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
@@ -26,6 +26,8 @@ api::body! {
         "display_description" => display_description: OrNull<Label>,
         /// The id or the name of the source image; without one the volume is empty.
         "imageRef" => image: OrBlank<Text<0, 255>>,
+        /// The same as `imageRef`.
+        "image_id" => image_id: OrBlank<Text<0, 255>>,
         "availability_zone" => zone: OrBlank<Text<0, 255>>,
         /// The name or the id of its type.
         "volume_type" => volume_type: OrBlank<Text<0, 255>>,
@@ -62,12 +64,12 @@ api::body! {
 api::body! {
     /// The attributes of a volume to change.
     pub(crate) struct VolumeUpdate in "volume" {
-        "name" => name: OrNull<Label>,
-        "description" => description: OrNull<Label>,
+        "name" => name: Nullable<Label>,
+        "description" => description: Nullable<Label>,
         /// The older name of `name`.
-        "display_name" => display_name: OrNull<Label>,
+        "display_name" => display_name: Nullable<Label>,
         /// The older name of `description`.
-        "display_description" => display_description: OrNull<Label>,
+        "display_description" => display_description: Nullable<Label>,
         /// All of its metadata.
         "metadata" => metadata: OrNull<Metadata>,
     }
@@ -118,7 +120,7 @@ pub(crate) async fn create(
         (ResourceKind::Backups, request.backup),
     ];
     let copied: Vec<_> = copied.into_iter().filter_map(|(resource_kind, id)| Some((resource_kind, id?))).collect();
-    let created = match (copied.as_slice(), request.image) {
+    let created = match (copied.as_slice(), request.image_id.or(request.image)) {
         ([], image) => {
             let gib = gib.ok_or_else(|| Fault::bad_request("Invalid volume: 'size' must be specified."))?;
             let new = NewVolume { name, description, gib, image, zone, volume_type, metadata, hints };
@@ -157,8 +159,8 @@ pub(crate) async fn update(
     Body(changed): Body<One<VolumeUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     let change = Change {
-        name: changed.name.or(changed.display_name),
-        description: changed.description.or(changed.display_description).map(Some),
+        name: changed.name.or(changed.display_name).map(Option::unwrap_or_default),
+        description: changed.description.or(changed.display_description),
         metadata: changed.metadata,
         ..Change::default()
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::body::{IgnoredMembers, LenientBool, OrNull, Text};
+use api::body::{IgnoredMembers, LenientBool, Nullable, OrNull, Text};
 use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
@@ -77,12 +77,12 @@ async fn create(
 api::body! {
     /// The attributes of a snapshot to change.
     struct SnapshotUpdate in "snapshot" {
-        "name" => name: OrNull<Label>,
-        "description" => description: OrNull<Label>,
+        "name" => name: Nullable<Label>,
+        "description" => description: Nullable<Label>,
         /// The older name of `name`.
-        "display_name" => display_name: OrNull<Label>,
+        "display_name" => display_name: Nullable<Label>,
         /// The older name of `description`.
-        "display_description" => display_description: OrNull<Label>,
+        "display_description" => display_description: Nullable<Label>,
     }
 }
 
@@ -95,8 +95,8 @@ async fn update(
     Body(changed): Body<One<SnapshotUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     let change = Change {
-        name: changed.name.or(changed.display_name),
-        description: changed.description.or(changed.display_description).map(Some),
+        name: changed.name.or(changed.display_name).map(Option::unwrap_or_default),
+        description: changed.description.or(changed.display_description),
         ..Change::default()
     };
     update_attributes::<SnapshotCollection>(&cloud, &cx, &caller, &id, change).await

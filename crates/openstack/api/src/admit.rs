@@ -62,6 +62,7 @@ fn class_of(dialect: Dialect, method: &Method, route: &str, flow: &Flow) -> Clas
             ends_with(&["/servers"]) || (!is_administrator && route.contains("/servers/") && ends_with(&["/action"]))
         }
         Dialect::Cinder => ends_with(&["/volumes", "/snapshots", "/backups"]),
+        Dialect::Octavia => true,
         Dialect::Keystone | Dialect::Neutron | Dialect::Glance | Dialect::Placement => false,
     };
     if is_transfer(dialect, route) {

@@ -17,7 +17,7 @@ use crate::fault::Fault;
 use crate::microversion::Microversion;
 use crate::repeat::{IdempotentId, ReplayInfo};
 use crate::request::RequestCx;
-use crate::schema::Schema;
+use crate::schema::{Schema, UNSUPPORTED};
 
 /// A query parameter or header.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +85,40 @@ pub struct Description {
     pub needs_token: bool,
     /// How much of it is implemented.
     pub support: Support,
+    /// Parameters, actions and members of its body that OpenStack accepts and it refuses, each with the reason.
+    pub refused: Vec<(&'static str, &'static str)>,
+}
+
+/// A route as `METHOD /path`, the parts of its requests that are refused, and the reason. A member of a body is named by
+/// its path, with dots.
+pub type Refused = (&'static str, &'static [&'static str], &'static str);
+
+impl Description {
+    /// All refused parts of a request with their reasons, including the unsupported members of its body.
+    pub fn refusals(&self) -> Vec<(String, &'static str)> {
+        let mut all: Vec<_> = self.refused.iter().map(|(name, why)| ((*name).to_owned(), *why)).collect();
+        add_unsupported(&self.body.map(Schema::to_json).unwrap_or_default(), "", &mut all);
+        all
+    }
+}
+
+/// Adds the unsupported members of the JSON `schema`, which describes the value at `path`.
+fn add_unsupported(schema: &Value, path: &str, all: &mut Vec<(String, &'static str)>) {
+    if schema["description"].as_str().is_some_and(|text| text.ends_with(UNSUPPORTED)) {
+        all.push((
+            path.trim_start_matches('.').to_owned(),
+            "Not supported. Null, false and empty values are accepted.",
+        ));
+    }
+    for (name, member) in schema["properties"].as_object().into_iter().flatten() {
+        add_unsupported(member, &format!("{path}.{name}"), all);
+    }
+    // Further alternatives are null, or the bulk form of the first.
+    for inner in [&schema["items"], &schema["anyOf"][0], &schema["oneOf"][0]] {
+        if inner.is_object() {
+            add_unsupported(inner, path, all);
+        }
+    }
 }
 
 /// How much of a route is implemented.
@@ -230,6 +264,13 @@ fn operation(route: &DescribedRoute) -> Value {
     if let Some(body) = about.body {
         let content = json!({ "application/json": { "schema": body.to_json() } });
         operation["requestBody"] = json!({ "required": true, "content": content });
+    }
+    let refusals = about.refusals();
+    if !refusals.is_empty() {
+        operation["x-refused"] = Value::Object(refusals.into_iter().map(|(name, why)| (name, json!(why))).collect());
+    }
+    if about.support == Support::Refused {
+        operation["x-support"] = json!("refused");
     }
     if about.needs_token {
         operation["security"] = json!([{ "token": [] }]);

@@ -155,7 +155,12 @@ fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault
     let Some(value) = headers.get(CONTENT_TYPE) else {
         return match dialect {
             Dialect::Placement => Err(Fault::bad_request("content-type header required when sending a request body")),
-            Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => Ok(()),
+            Dialect::Keystone
+            | Dialect::Nova
+            | Dialect::Neutron
+            | Dialect::Glance
+            | Dialect::Cinder
+            | Dialect::Octavia => Ok(()),
         };
     };
     let essence = value.to_str().unwrap_or("").split(';').next().unwrap_or("").trim();
@@ -167,9 +172,12 @@ fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault
     let message = format!("The media type {essence} is not supported, use application/json");
     match dialect {
         Dialect::Keystone => Err(Fault::bad_request(message)),
-        Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Placement | Dialect::Cinder => {
-            Err(Fault::bad_media_type(message))
-        }
+        Dialect::Nova
+        | Dialect::Neutron
+        | Dialect::Glance
+        | Dialect::Placement
+        | Dialect::Cinder
+        | Dialect::Octavia => Err(Fault::bad_media_type(message)),
     }
 }
 

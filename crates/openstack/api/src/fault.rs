@@ -31,6 +31,8 @@ pub enum Dialect {
     Placement,
     /// As Nova.
     Cinder,
+    /// `{"faultcode", "faultstring", "debuginfo"}`
+    Octavia,
 }
 
 impl Dialect {
@@ -43,6 +45,7 @@ impl Dialect {
             Dialect::Glance => &["image"],
             Dialect::Placement => &["placement"],
             Dialect::Cinder => &["block-storage", "volumev3"],
+            Dialect::Octavia => &["load-balancer"],
         }
     }
 }
@@ -69,9 +72,15 @@ impl ErrorFormat {
                 Some(_) => ErrorFormat::Json,
                 None => ErrorFormat::Plain,
             },
-            (Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Placement | Dialect::Cinder, _) => {
-                ErrorFormat::Json
-            }
+            (
+                Dialect::Keystone
+                | Dialect::Nova
+                | Dialect::Neutron
+                | Dialect::Placement
+                | Dialect::Cinder
+                | Dialect::Octavia,
+                _,
+            ) => ErrorFormat::Json,
         }
     }
 }

@@ -59,7 +59,12 @@ impl Negotiation {
         let Some(version) = Microversion::parse(requested) else {
             return Err(Fault::bad_request(match dialect {
                 Dialect::Placement => format!("invalid version string: {requested}"),
-                Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
+                Dialect::Keystone
+                | Dialect::Nova
+                | Dialect::Neutron
+                | Dialect::Glance
+                | Dialect::Cinder
+                | Dialect::Octavia => {
                     format!("API Version String {requested} is of invalid format. Must be of format MajorNum.MinorNum.")
                 }
             }));
@@ -113,7 +118,7 @@ impl Negotiation {
 fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, max: Microversion) -> Fault {
     let message = match dialect {
         Dialect::Placement => format!("Unacceptable version header: {requested}"),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
+        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder | Dialect::Octavia => {
             format!("Version {requested} is not supported by the API. Minimum is {min} and maximum is {max}.")
         }
     };
@@ -122,7 +127,9 @@ fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, ma
         Dialect::Placement => fault
             .member("min_version", Value::from(min.to_string()))
             .member("max_version", Value::from(max.to_string())),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => fault,
+        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder | Dialect::Octavia => {
+            fault
+        }
     }
 }
 
@@ -133,9 +140,12 @@ mod tests {
     fn check(dialect: Dialect, headers: &[(&'static str, &str)], expected: Result<(u16, u16), u16>) {
         let (service, min, max) = match dialect {
             Dialect::Placement => ("placement", Microversion(1, 0), Microversion(1, 39)),
-            Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
-                ("compute", Microversion(2, 1), Microversion(2, 104))
-            }
+            Dialect::Keystone
+            | Dialect::Nova
+            | Dialect::Neutron
+            | Dialect::Glance
+            | Dialect::Cinder
+            | Dialect::Octavia => ("compute", Microversion(2, 1), Microversion(2, 104)),
         };
         let mut map = HeaderMap::new();
         for (name, value) in headers {

@@ -48,6 +48,10 @@ impl Fault {
             Dialect::Neutron if status != StatusCode::UNAUTHORIZED => {
                 json!({ "type": self.kind_or(neutron_type(status)), "message": self.message, "detail": "" })
             }
+            Dialect::Octavia if status != StatusCode::UNAUTHORIZED => {
+                let side = if status.is_server_error() { "Server" } else { "Client" };
+                json!({ "faultcode": side, "faultstring": self.message, "debuginfo": null })
+            }
             Dialect::Placement if status != StatusCode::UNAUTHORIZED => {
                 let mut error = json!({
                     "status": code, "title": title, "detail": self.message, "request_id": cx.request_id,
@@ -62,7 +66,8 @@ impl Fault {
             | Dialect::Neutron
             | Dialect::Glance
             | Dialect::Placement
-            | Dialect::Cinder => {
+            | Dialect::Cinder
+            | Dialect::Octavia => {
                 json!({ "code": code, "title": title, "message": self.message })
             }
         };
@@ -75,12 +80,14 @@ impl Fault {
             }
             Dialect::Neutron if status != StatusCode::UNAUTHORIZED => json!({ "NeutronError": inner }),
             Dialect::Placement if status != StatusCode::UNAUTHORIZED => json!({ "errors": [inner] }),
+            Dialect::Octavia if status != StatusCode::UNAUTHORIZED => inner,
             Dialect::Keystone
             | Dialect::Nova
             | Dialect::Neutron
             | Dialect::Glance
             | Dialect::Placement
-            | Dialect::Cinder => {
+            | Dialect::Cinder
+            | Dialect::Octavia => {
                 json!({ "error": inner })
             }
         }

@@ -16,7 +16,7 @@ use http::header::CONTENT_TYPE;
 use store::Hookable;
 use tokio::sync::Semaphore;
 
-use crate::describe::{DescribedRoute, Description, Inputs, Param, Support, openapi};
+use crate::describe::{DescribedRoute, Description, Inputs, Param, Refused, Support, openapi};
 use crate::family::{Family, SiteOptions};
 use crate::fault::{Dialect, Fault};
 use crate::microversion::{Microversion, Negotiation};
@@ -148,6 +148,19 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     pub fn ignores(mut self, params: &'static [Param]) -> Routes<S> {
         if let Some(about) = self.about.last_mut() {
             about.params.extend(params);
+        }
+        self
+    }
+
+    /// Records the parts of requests that the routes so far refuse. Their paths begin with `prefix`.
+    #[must_use]
+    pub fn refusing(mut self, prefix: &str, all: &[Refused]) -> Routes<S> {
+        for (request, names, why) in all {
+            let (method, path) = request.split_once(' ').unwrap_or_default();
+            let path = format!("{prefix}{path}");
+            let at = self.entries.iter().position(|entry| entry.0.as_str() == method && entry.1 == path);
+            let at = at.expect("a refusal names a route of its API");
+            self.about[at].refused.extend(names.iter().map(|name| (*name, *why)));
         }
         self
     }

@@ -14,6 +14,9 @@ pub use words::{dashed, parse_bool, uuid, whole};
 /// The maximum length of a list whose schema declares none. Handlers may therefore compare a list's items in pairs.
 pub const ITEMS_MAX: usize = 1024;
 
+/// The description of a member with [`Schema::Unsupported`].
+pub(crate) const UNSUPPORTED: &str = "Not supported: refused unless it is null, false or empty.";
+
 /// The schema of a value.
 #[derive(Debug)]
 pub enum Schema {
@@ -146,9 +149,7 @@ impl Schema {
     pub fn to_json(&self) -> Value {
         match self {
             Schema::Any => json!({}),
-            Schema::Unsupported => {
-                json!({ "description": "Not supported: refused unless it is null, false or empty." })
-            }
+            Schema::Unsupported => json!({ "description": UNSUPPORTED }),
             Schema::Text(least, most, form) => text(*least, *most, *form),
             Schema::Uuid | Schema::DashedUuid => json!({ "type": "string", "format": "uuid" }),
             Schema::UuidOrNull => json!({ "type": ["string", "null"], "format": "uuid" }),

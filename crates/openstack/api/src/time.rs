@@ -35,6 +35,13 @@ pub fn iso_micro(wall: Wall) -> String {
     format(wall, MICROS)
 }
 
+/// `2026-11-22T12:00:00`, without a zone: Octavia.
+pub fn iso_seconds(wall: Wall) -> String {
+    let mut text = format(wall, SECONDS);
+    text.pop();
+    text
+}
+
 /// `Sun, 22 Nov 2026 12:00:00 GMT`: headers.
 pub fn http_date(wall: Wall) -> String {
     format(wall, HTTP)
@@ -70,6 +77,7 @@ mod tests {
         assert_eq!(rfc3339(wall), "2026-11-22T12:00:00Z");
         assert_eq!(rfc3339_micro(wall), "2026-11-22T12:00:00.000042Z");
         assert_eq!(iso_micro(wall), "2026-11-22T12:00:00.000042");
+        assert_eq!(iso_seconds(wall), "2026-11-22T12:00:00");
         assert_eq!(http_date(wall), "Sun, 22 Nov 2026 12:00:00 GMT");
         for text in ["2026-11-22T12:00:00.000042Z", "2026-11-22T12:00:00.000042", "2026-11-22 13:00:00.000042+01:00"] {
             assert_eq!(parse(text), Some(wall), "{text}");

@@ -1,8 +1,8 @@
 //! The cases, and their names.
 
 use super::{
-    Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RemovedNodeCase, RootDiskCase,
-    ScheduleCase, ServerBackupCase, StreamedCase, Wide,
+    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RemovedNodeCase,
+    RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, Wide,
 };
 
 /// A case to sweep.
@@ -121,6 +121,10 @@ pub enum Script {
     DeleteDuringPlug,
     /// A server is deleted during a NIC detach.
     DeleteDuringUnplug,
+    /// A port that was not created for its server is deleted.
+    DeletePort,
+    /// A server is deleted while such a port is deleted.
+    DeleteDuringDeletePort,
     /// A server is reconfigured or migrated.
     Change(Change),
     /// Stored data is replaced, migrated or damaged.
@@ -147,6 +151,8 @@ pub enum Script {
     ServerBackup(ServerBackupCase),
     /// A backup policy is due.
     Schedule(ScheduleCase),
+    /// A load balancer changes, or its node does.
+    Balancer(BalancerCase),
 }
 
 impl Script {
@@ -162,10 +168,11 @@ impl Script {
         let all = all.chain(NfsCase::ALL.map(Script::Nfs));
         let all = all.chain(RelocationCase::ALL.map(Script::Relocation));
         let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
+        let all = all.chain(BalancerCase::ALL.map(Script::Balancer));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
-    const PLAIN: [Script; 56] = [
+    const PLAIN: [Script; 58] = [
         Script::Boot,
         Script::BootWithoutCapacity,
         Script::Delete,
@@ -222,6 +229,8 @@ impl Script {
         Script::Unplug,
         Script::DeleteDuringPlug,
         Script::DeleteDuringUnplug,
+        Script::DeletePort,
+        Script::DeleteDuringDeletePort,
     ];
 
     /// Its name on the command line.
@@ -230,6 +239,7 @@ impl Script {
             Script::Change(change) => change.name(),
             Script::Data(data) => data.name(),
             Script::ManyVolumes(many) => many.name(),
+            Script::Balancer(case) => case.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),
@@ -296,6 +306,8 @@ impl Script {
             Script::Unplug => "unplug",
             Script::DeleteDuringPlug => "delete-during-plug",
             Script::DeleteDuringUnplug => "delete-during-unplug",
+            Script::DeletePort => "delete-port",
+            Script::DeleteDuringDeletePort => "delete-during-delete-port",
         }
     }
 }

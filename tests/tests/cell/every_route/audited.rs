@@ -9,7 +9,7 @@ use std::time::Duration;
 use cell_tests::{Answer, Cell, Client, Route, until};
 use serde_json::{Value, json};
 
-use super::fixture::with_ids;
+use super::fixture::{distinct_routes, with_ids};
 
 const SECRET: &str = "Pl4nted-s3cret";
 const WITHIN: Duration = Duration::from_secs(60);
@@ -33,6 +33,34 @@ const CREATES: &[(&str, &str, &str)] = &[
         r#"{"credential":{"user_id":"$users","type":"cert","blob":"$secret"}}"#,
         "/credential/id",
     ),
+    // The load balancer has its own subnet, since its port would block the deletion of the next one.
+    ("/network/v2.0/networks", r#"{"network":{"name":"balanced"}}"#, "/network/id"),
+    (
+        "/network/v2.0/subnets",
+        r#"{"subnet":{"network_id":"$networks","cidr":"10.7.0.0/24","ip_version":4}}"#,
+        "/subnet/id",
+    ),
+    ("/load-balancer/v2/lbaas/loadbalancers", r#"{"loadbalancer":{"vip_subnet_id":"$subnets"}}"#, "/loadbalancer/id"),
+    (
+        "/load-balancer/v2/lbaas/listeners",
+        r#"{"listener":{"loadbalancer_id":"$loadbalancers","protocol":"HTTP","protocol_port":80}}"#,
+        "/listener/id",
+    ),
+    (
+        "/load-balancer/v2/lbaas/pools",
+        r#"{"pool":{"listener_id":"$listeners","protocol":"HTTP","lb_algorithm":"SOURCE_IP"}}"#,
+        "/pool/id",
+    ),
+    (
+        "/load-balancer/v2/lbaas/healthmonitors",
+        r#"{"healthmonitor":{"pool_id":"$pools","type":"TCP","delay":5,"timeout":3,"max_retries":1}}"#,
+        "/healthmonitor/id",
+    ),
+    (
+        "/load-balancer/v2/lbaas/l7policies",
+        r#"{"l7policy":{"listener_id":"$listeners","action":"REJECT"}}"#,
+        "/l7policy/id",
+    ),
     ("/network/v2.0/networks", r#"{"network":{"name":"own"}}"#, "/network/id"),
     (
         "/network/v2.0/subnets",
@@ -47,6 +75,8 @@ const CREATES: &[(&str, &str, &str)] = &[
         r#"{"security_group_rule":{"security_group_id":"$security-groups","direction":"ingress"}}"#,
         "/security_group_rule/id",
     ),
+    ("/network/v2.0/address-groups", r#"{"address_group":{"name":"own"}}"#, "/address_group/id"),
+    ("/network/v2.0/qos/policies", r#"{"policy":{"name":"own"}}"#, "/policy/id"),
     ("/network/v2.0/address-scopes", r#"{"address_scope":{"name":"own","ip_version":4}}"#, "/address_scope/id"),
     ("/network/v2.0/subnetpools", r#"{"subnetpool":{"name":"own","prefixes":["10.8.0.0/16"]}}"#, "/subnetpool/id"),
     ("/image/v2/images", r#"{"name":"own","disk_format":"raw","container_format":"bare"}"#, "/id"),
@@ -70,6 +100,8 @@ const UNCHANGING: &[&str] = &[
     "DELETE /compute/v2.1/os-quota-sets/{project}",
     "DELETE /compute/v2.1/servers/{id}/os-server-password",
     "DELETE /identity/v3/domains/{domain_id}/config",
+    "DELETE /load-balancer/v2/lbaas/quotas/{project}",
+    "DELETE /load-balancer/v2/quotas/{project}",
     "DELETE /network/v2.0/quotas/{project}",
     "DELETE /placement/resource_providers/{id}/traits",
 ];
@@ -154,7 +186,7 @@ fn each_successful_change_is_audited_once() {
     cell_tests::Storage(admin.clone()).becomes("volume", &tour.ids["volumes"], "available");
     tour.ids.insert("servers".to_owned(), server);
 
-    let mut routes = cell.routes();
+    let mut routes = distinct_routes(&cell);
     routes.retain(|route| ["PUT", "PATCH", "DELETE"].contains(&route.method.as_str()));
     // The parts of a resource are deleted before it.
     routes.sort_by_key(|route| (route.method == "DELETE", std::cmp::Reverse(route.path.split('/').count())));

@@ -19,7 +19,13 @@ const PROJECT_OWNED: &[&str] = &[
     "ports",
     "security-groups",
     "security-group-rules",
+    "address-groups",
     "routers",
+    "loadbalancers",
+    "listeners",
+    "pools",
+    "healthmonitors",
+    "l7policies",
     "os-server-groups",
     "projects",
     "users",
@@ -37,7 +43,7 @@ impl Fixture {
     pub(super) fn open() -> Fixture {
         let cell = Cell::start(1);
         let admin = cell.admin();
-        let routes = cell.routes();
+        let routes = distinct_routes(&cell);
         assert!(routes.len() > 200, "the route table is too short: {}", routes.len());
         let resources = resources(&admin);
         Fixture { cell, routes, admin, resources }
@@ -109,6 +115,34 @@ impl Fixture {
     }
 }
 
+/// The cell's routes, without the second mount of the load balancer API.
+pub(super) fn distinct_routes(cell: &Cell) -> Vec<Route> {
+    cell.routes().into_iter().filter(|route| !route.path.starts_with("/load-balancer/v2.0/")).collect()
+}
+
+/// Creates a load balancer with one object of each type.
+fn balancer(admin: &Client, subnet: &str) -> [(&'static str, String); 7] {
+    let policy =
+        json!({ "action": "REJECT", "rules": [{ "type": "PATH", "compare_type": "EQUAL_TO", "value": "/a" }] });
+    let pool = json!({
+        "protocol": "HTTP", "lb_algorithm": "ROUND_ROBIN", "members": [{ "address": "10.9.0.9", "protocol_port": 80 }],
+        "healthmonitor": { "type": "TCP", "delay": 5, "timeout": 3, "max_retries": 1 },
+    });
+    let listener = json!({ "protocol": "HTTP", "protocol_port": 80, "default_pool": pool, "l7policies": [policy] });
+    let body = json!({ "loadbalancer": { "vip_subnet_id": subnet, "listeners": [listener] } });
+    let created = admin.post("/load-balancer/v2/lbaas/loadbalancers", &body).is(201);
+    let pointers = [
+        ("loadbalancers", ""),
+        ("listeners", "/listeners/0"),
+        ("l7policies", "/listeners/0/l7policies/0"),
+        ("rules", "/listeners/0/l7policies/0/rules/0"),
+        ("pools", "/pools/0"),
+        ("members", "/pools/0/members/0"),
+        ("healthmonitors", "/pools/0/healthmonitor"),
+    ];
+    pointers.map(|(collection, pointer)| (collection, created.text(&format!("/loadbalancer{pointer}/id"))))
+}
+
 /// Creates one resource of each type.
 fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
     let create = |path: &str, kind: &str, body: Value| {
@@ -132,7 +166,8 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
     let user = admin.get("/identity/v3/users?name=admin").is(200).text("/users/0/id");
     let role = admin.get("/identity/v3/roles?name=reader").is(200).text("/roles/0/id");
     let provider = admin.get("/placement/resource_providers").is(200).text("/resource_providers/0/uuid");
-    BTreeMap::from([
+    let objects = balancer(admin, &subnet);
+    let mut ids = BTreeMap::from([
         ("servers", server),
         ("images", image),
         ("networks", network),
@@ -140,6 +175,7 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
         ("ports", port),
         ("security-groups", group),
         ("security-group-rules", rule),
+        ("address-groups", create("/network/v2.0/address-groups", "address_group", json!({ "name": "own" }))),
         ("routers", router),
         ("os-server-groups", server_group),
         ("os-keypairs", "own".to_owned()),
@@ -154,7 +190,9 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
         ("roles", role),
         ("domains", "default".to_owned()),
         ("resource_providers", provider),
-    ])
+    ]);
+    ids.extend(objects);
+    ids
 }
 
 fn create_keypair(admin: &Client) {

@@ -56,6 +56,7 @@ fn check_format(route: &Route, answer: &RawResponse) -> Result<(), &'static str>
             inner.is_some_and(|inner| numbered(inner, "code", answer.status))
         }
         "Neutron" => is_text(&body["NeutronError"]["type"]) && is_text(&body["NeutronError"]["message"]),
+        "Octavia" => is_text(&body["faultcode"]) && is_text(&body["faultstring"]),
         "Placement" => {
             let error = &body["errors"][0];
             numbered(&serde_json::json!({ "code": error["status"], "message": error["detail"] }), "code", answer.status)

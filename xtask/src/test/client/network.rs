@@ -129,8 +129,16 @@ fn groups(os: &mut Openstack) -> anyhow::Result<()> {
     os.lists("security group rule list web", &json!({ "IP Range": "10.0.0.0/8", "Port Range": "80:90" }))?;
     os.done(&format!("security group rule delete {}", text(&rule, "/id")?))?;
     no_row(&os.json("security group rule list web")?, &json!({ "Port Range": "80:90" }))?;
-    os.done("security group set web --name www")?;
+    let office = os.shows("address group create office --address 192.0.2.7/24", &json!({ "name": "office" }))?;
+    os.done("address group set office --address 2001:db8::/48")?;
+    os.done("address group unset office --address 192.0.2.0/24")?;
+    os.shows("address group show office", &json!({ "addresses": ["2001:db8::/48"] }))?;
+    os.shows(&format!("{create} --remote-address-group office"), &json!({ "remote_address_group_id": office["id"] }))?;
+    os.refused("address group delete office", "409")?;
+    os.done("security group set web --name www --stateless")?;
+    os.shows("security group show www", &json!({ "stateful": false }))?;
     os.done("security group delete www")?;
+    os.done("address group delete office")?;
     os.refused("security group show www", "No SecurityGroup found for www")
 }
 

@@ -24,7 +24,7 @@ const NAMED: &str = "OPENSTACK_EXPORTER";
 const SERVERS: usize = 3;
 /// Its compute client requests the latest microversion, in which even Nova lacks fields that the exporter reads.
 const COMPUTE_VERSION: &str = "2.35";
-/// The exporter's names of services that a cell does not have.
+/// The exporter's names of services that are not scraped. A cell has few of them, and no amphorae for its load balancers.
 const ABSENT: [&str; 9] = [
     "volume",
     "object-store",

@@ -12,7 +12,7 @@ use store::{Entry, Key, KeyRange, Reader, Record, View};
 pub(super) type StoreEntry = (Key, Entry);
 
 /// The tables whose keys are ids.
-pub(super) const BY_ID: [&str; 17] = [
+pub(super) const BY_ID: [&str; 22] = [
     "srv/server/",
     "srv/deleted/",
     "srv/group/",
@@ -22,8 +22,13 @@ pub(super) const BY_ID: [&str; 17] = [
     "net/",
     "subnet/",
     "sg/",
+    "address-group/",
     "router/",
     "floatingip/",
+    "net-qos/",
+    "lb/balancer/",
+    "lb/members/",
+    "lb/health/",
     "vol/attachment/",
     "vol/volume/",
     "vol/type/",

@@ -504,7 +504,7 @@ pub struct Audit {
 pub struct Trace {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The server's name or id, or the id of a request (`req-…`).
+    /// The name or id of a server or a load balancer, or the id of a request (`req-…`).
     pub subject: String,
 }
 

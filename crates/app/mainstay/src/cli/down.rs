@@ -88,6 +88,7 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
                 }
             });
             failed.extend(join_all(ended).await.into_iter().filter_map(Result::err));
+            failed.extend(driver.stop_balancers().await.err());
             failed.extend(driver.stop_exports().await.err());
         }
         ensure!(failed.is_empty(), "not all guests have stopped: {}", failed[0]);

@@ -184,6 +184,13 @@ impl Process {
         Servers::new(&self.view, &self.owners()).scheduled_by(scheduler)
     }
 
+    /// The service that accepts requests about load balancers.
+    fn balancers(&self) -> balancer_workflows::Balancers {
+        let Membership { peers, directory, .. } = &self.base.membership;
+        balancer_workflows::Balancers::new(&self.view, self.networks.picks(), &self.owners())
+            .connected(peers, directory)
+    }
+
     /// The service that accepts migrations, drains and fences.
     fn migrations(&self) -> Migrations {
         Migrations::new(&self.view, &self.owners())
@@ -442,6 +449,9 @@ fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Ro
         peers: Arc::clone(&process.base.membership.peers),
     };
     let routes = routes.add_service(nodes::confirmation::service(sessions.confirmations()));
+    let (ring, owners) = (&process.base.ring, process.owners());
+    let reports = balancer_workflows::report_service(ring, &context.view, &context.coordinator, &owners);
+    let routes = routes.add_service(reports).add_service(balancer_workflows::stats_service(sessions, &consoles.peers));
     let vault = process.base.plan.home.vault();
     let routes = routes.add_service(servers::firmware_state::service(&context.world, &context.view, &vault));
     routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
@@ -494,6 +504,8 @@ fn start_coordinator(
     workflows.extend(migration::workflows(&context, &fencer));
     let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
     let Membership { peers, directory, .. } = membership;
+    let balancing = balancer_workflows::Context::new(sessions, directory, settings, &context.picks);
+    workflows.extend(balancer_workflows::workflows(&balancing));
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     coordinator.report_to(&process.base.report);
@@ -508,6 +520,7 @@ fn start_coordinator(
     servers::reconcile::start(view, ring, peers, sessions);
     servers::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
     backup_schedule::start(ring, view, &process.base.plan.name, &process.owners());
+    balancer_workflows::start(ring, view, &balancing, &process.base.plan.name, &process.owners());
     fence_programs(process).report_problems(view, &process.base.health);
     fence_programs(process).watch(process.migrations(), ring, directory, settings);
     Ok(coordinator)

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cloud, cloud, named, params};
+use super::{Cloud, cloud, configured, named, os_world, params};
 use crate::login::{DomainRef, ScopeRequest};
+use crate::privilege;
 use crate::record::{Actor, Domain, Extra, Implication, Role, Target};
 
 async fn domain(cloud: &Cloud, name: &str) -> Target {
@@ -42,6 +43,33 @@ async fn admin_of_a_domain_counts_as_its_manager() {
     assert_eq!(cloud.roles(&token).await.unwrap(), "admin manager member reader");
     cloud.identity.revoke_grant(&system).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "manager member reader");
+}
+
+#[tokio::test]
+async fn operator_adds_grantable_roles_but_no_admin_rights() {
+    let plain = cloud().await;
+    let extended = configured(&os_world(), &[("identity.domain_grantable_roles", "heat_stack_user, clerk")]).await;
+    for (cloud, expected) in [(plain, "member"), (extended, "heat_stack_user member")] {
+        let admin = cloud.role("admin").await;
+        for name in ["heat_stack_user", "clerk", "other"] {
+            let role = Role {
+                id: name.replace('_', "").parse().unwrap(),
+                name: name.to_owned(),
+                immutable: None,
+                ..admin.clone()
+            };
+            cloud.identity.create_role(role).await.unwrap();
+        }
+        cloud.identity.imply("clerk", admin.id.as_str()).await.unwrap();
+        let (managed, mut grantable) = (cloud.identity.managed_roles(), Vec::new());
+        for name in ["admin", "clerk", "heat_stack_user", "member", "other"] {
+            let role = cloud.role(name).await;
+            if cloud.identity.query(|reader| Ok(privilege::is_managed(reader, &role, &managed)?)).await.unwrap() {
+                grantable.push(name);
+            }
+        }
+        assert_eq!(grantable.join(" "), expected);
+    }
 }
 
 /// The implied roles, by name.

@@ -13,7 +13,7 @@ pub type NodeName = Arc<str>;
 pub enum Topic {
     /// The locations of a network's ports, and the indexes of its nodes in its routers.
     Network(NetworkId),
-    /// The members of a security group.
+    /// The members of a security group, or the ranges of an address group.
     Group(GroupId),
 }
 

@@ -44,7 +44,7 @@ struct TrackedNetwork {
 struct TrackedGroup {
     /// Its bound ports.
     ports: BTreeSet<PortId>,
-    /// The number of ports that contribute each address.
+    /// The number of ports that contribute each address; 1 in an address group.
     members: BTreeMap<IpNet, u32>,
     history: History<IpNet>,
 }
@@ -158,6 +158,23 @@ impl Topics {
                     self.groups.remove(group);
                 }
             }
+        }
+    }
+
+    /// Replaces the ranges of an address group.
+    pub(super) fn set_addresses(&mut self, group: GroupId, ranges: &BTreeSet<IpNet>, out: &mut ChangeSet) {
+        let tracked = self.groups.entry(group).or_insert_with(|| TrackedGroup::new(out.revision));
+        let before: BTreeSet<IpNet> = tracked.members.keys().copied().collect();
+        tracked.members = ranges.iter().map(|range| (*range, 1)).collect();
+        for range in before.symmetric_difference(ranges) {
+            tracked.history.record(out.revision, *range, ranges.len());
+        }
+        if ranges.is_empty() {
+            self.groups.remove(&group);
+        }
+        if before != *ranges {
+            self.recent.insert(Topic::Group(group));
+            out.topic(Topic::Group(group), Urgency::Prompt);
         }
     }
 

@@ -22,6 +22,8 @@ pub(super) struct Profile {
     /// The ranges of its allowed address pairs.
     pairs: Vec<IpNet>,
     pub(super) is_enabled: bool,
+    /// Whether it is a load balancer's, which sends traffic as soon as it is bound.
+    pub(super) is_urgent: bool,
     /// The router whose interface it is.
     pub(super) router: Option<RouterId>,
     /// The router whose gateway port it is.
@@ -80,8 +82,9 @@ impl Profiles {
         let (router, gateway_of) = match port.holder {
             Holder::Router(router) => (Some(router), None),
             Holder::Gateway(router) => (None, Some(router)),
-            Holder::Free { .. } | Holder::Server { .. } | Holder::Floating(_) => (None, None),
+            Holder::Free { .. } | Holder::Server { .. } | Holder::Floating(_) | Holder::Balancer { .. } => (None, None),
         };
+        let is_urgent = port.balancer().is_some();
         let profile = Profile {
             network: port.network,
             groups: port.groups,
@@ -89,6 +92,7 @@ impl Profiles {
             domain: plain_domain(&port.dhcp.domain).unwrap_or_default(),
             pairs: port.allowed_pairs.iter().map(|pair| pair.address.trunc()).collect(),
             is_enabled: port.admin_state_up,
+            is_urgent,
             router,
             gateway_of,
         };

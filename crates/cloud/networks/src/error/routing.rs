@@ -22,6 +22,20 @@ pub enum RoutingError {
     /// Too many routes.
     #[error("A router may have at most {max} routes, not {0}.", max = ROUTES_MAX)]
     TooManyRoutes(usize),
+    /// The port is not an interface of the router.
+    #[error("The port {0} is not an interface of the router.")]
+    NoInterface(String),
+    /// The router has no interface in the subnet.
+    #[error("The router has no interface in the subnet {0}.")]
+    NoInterfaceInSubnet(String),
+    /// The interface has no address in the subnet that the request also names.
+    #[error("The port {port} has no address in the subnet {subnet}. Name only one of the two.")]
+    SubnetMismatch {
+        /// The port.
+        port: String,
+        /// The subnet.
+        subnet: String,
+    },
     /// A static route uses the interface.
     #[error("The router needs its interface in the subnet {0} for its routes.")]
     InterfaceNeededByRoute(String),
@@ -47,6 +61,22 @@ pub enum RoutingError {
     /// The floating IP is not associated with the server that it should be removed from.
     #[error("The floating IP {0} is not associated with this server.")]
     NotAssociated(IpAddr),
+    /// The floating IP has port forwardings.
+    #[error("The floating IP {0} has port forwardings. Delete them first.")]
+    HasForwardings(Ipv4Addr),
+    /// The floating IP of a new port forwarding is associated with a port.
+    #[error("The floating IP {0} is associated with a port, so it cannot forward ports. Disassociate it first.")]
+    Associated(Ipv4Addr),
+    /// The internal port of a port forwarding has a floating IP.
+    #[error(
+        "The port {port} has the floating IP {floating}, so no ports can be forwarded to it. Disassociate it first."
+    )]
+    PortHasFloatingIp {
+        /// The port.
+        port: String,
+        /// Its floating IP.
+        floating: Ipv4Addr,
+    },
     /// Floating IPs need the gateway.
     #[error("The router {0} needs its gateway for floating IPs.")]
     GatewayNeeded(String),

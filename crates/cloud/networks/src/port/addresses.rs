@@ -86,6 +86,15 @@ impl<'a> AddressAllocator<'a> {
     /// The addresses in `list`, plus the SLAAC addresses, which the guest forms regardless of its port. An empty list
     /// means no addresses.
     pub(super) fn all(&mut self, plan: &mut Plan<'_>, list: &[IpRequest]) -> Result<Vec<FixedIp>, NetError> {
+        let mut found = self.only(plan, list)?;
+        if !found.is_empty() {
+            self.add_derived(&mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// The addresses in `list`, for an interface that forms none by itself.
+    pub(super) fn only(&mut self, plan: &mut Plan<'_>, list: &[IpRequest]) -> Result<Vec<FixedIp>, NetError> {
         check_count(list.len())?;
         let mut found: Vec<FixedIp> = Vec::new();
         // Explicit addresses are reserved before any are chosen automatically.
@@ -106,9 +115,6 @@ impl<'a> AddressAllocator<'a> {
             };
             let address = address.ok_or_else(|| NetError::NoAddress(format!("subnet {id}")))?;
             add(&mut found, FixedIp { subnet: id, address })?;
-        }
-        if !found.is_empty() {
-            self.add_derived(&mut found)?;
         }
         Ok(found)
     }

@@ -2,15 +2,70 @@
 
 use std::collections::BTreeMap;
 
+use node_spec::Dhcpv6Option;
 use node_spec::port::DhcpOption;
 
 use crate::domain;
 use crate::error::NetError;
-use crate::record::dhcp::{Dhcp, wire_option};
+use crate::record::dhcp::Dhcp;
 
-/// Maximum octets of a port's options, including those that are never sent. Simple guests accept only 576-octet
-/// replies, which must also hold the node's own options.
-const DHCP_OCTETS_MAX: usize = 200;
+/// The code of an option and the length of its value; `None`: it is never sent. An error says why it cannot be set.
+type ParsedOption = Result<Option<(u16, usize)>, String>;
+
+/// The rules for the extra options of one IP version.
+struct OptionRules {
+    parse: fn(&str, &str) -> ParsedOption,
+    /// The octets of an option's code and length.
+    header_octets: usize,
+    /// Maximum octets of a port's options, including those that are never sent. Replies must also hold the node's own.
+    octets_max: usize,
+}
+
+/// Simple guests accept only 576-octet replies.
+const DHCPV4: OptionRules = OptionRules { parse: parse_v4, header_octets: 2, octets_max: 200 };
+/// Replies fit the smallest MTU of IPv6.
+const DHCPV6: OptionRules = OptionRules { parse: parse_v6, header_octets: 4, octets_max: 500 };
+
+fn parse_v4(name: &str, value: &str) -> ParsedOption {
+    Ok(DhcpOption::parse(name, value)?.map(|option| (option.code.into(), option.value.len())))
+}
+
+fn parse_v6(name: &str, value: &str) -> ParsedOption {
+    match Dhcpv6Option::parse(name, value)? {
+        Some(option) => Ok(Some((option.code, option.value.len()))),
+        None if parse_v4(name, value) == Ok(None) => Ok(None),
+        None => Err(format!("'{name}' is an option of ip_version 4 only")),
+    }
+}
+
+impl OptionRules {
+    fn apply(
+        &self,
+        options: &mut BTreeMap<String, String>,
+        changes: BTreeMap<String, Option<String>>,
+    ) -> Result<(), String> {
+        let sent = |name: &str, value: &str| (self.parse)(name, value).ok().flatten();
+        for (name, value) in changes {
+            let Some(value) = value else {
+                options.remove(&name);
+                continue;
+            };
+            if let Some((code, _)) = (self.parse)(&name, &value)? {
+                // An option may be given by name or number, and is sent only once.
+                options.retain(|name, value| sent(name, value).is_none_or(|(other, _)| other != code));
+            }
+            options.insert(name, value);
+        }
+        let octets = |(name, value): (&String, &String)| {
+            self.header_octets + sent(name, value).map_or(name.len() + value.len(), |(_, length)| length)
+        };
+        let (octets, most) = (options.iter().map(octets).sum::<usize>(), self.octets_max);
+        if octets > most {
+            return Err(format!("they take {octets} octets, but guests are only sure to accept {most}"));
+        }
+        Ok(())
+    }
+}
 
 /// Changes to [`Dhcp`].
 #[derive(Clone, Debug, Default)]
@@ -23,34 +78,16 @@ pub struct DhcpChange {
     pub domain: Option<String>,
     /// Options to set or remove. Others are unchanged.
     pub options: BTreeMap<String, Option<String>>,
+    /// The same for DHCPv6.
+    pub options_v6: BTreeMap<String, Option<String>>,
 }
 
 impl Dhcp {
     /// The settings after applying `change`.
     pub(crate) fn changed(mut self, change: DhcpChange) -> Result<Dhcp, NetError> {
         let invalid = |reason: String| NetError::Invalid(format!("Invalid input for extra_dhcp_opts: {reason}."));
-        for (name, value) in change.options {
-            match value {
-                Some(value) => {
-                    if let Some(set) = DhcpOption::parse(&name, &value).map_err(invalid)? {
-                        // An option may be given by name or number, and is sent only once.
-                        self.options
-                            .retain(|name, value| wire_option(name, value).is_none_or(|it| it.code != set.code));
-                    }
-                    self.options.insert(name, value);
-                }
-                None => drop(self.options.remove(&name)),
-            }
-        }
-        let octets = |(name, value): (&String, &String)| {
-            2 + wire_option(name, value).map_or(name.len() + value.len(), |option| option.value.len())
-        };
-        let octets: usize = self.options.iter().map(octets).sum();
-        if octets > DHCP_OCTETS_MAX {
-            return Err(invalid(format!(
-                "they take {octets} octets, but guests are only sure to accept {DHCP_OCTETS_MAX}"
-            )));
-        }
+        DHCPV4.apply(&mut self.options, change.options).map_err(invalid)?;
+        DHCPV6.apply(&mut self.options_v6, change.options_v6).map_err(invalid)?;
         if let Some(host_name) = change.host_name {
             domain::check_host_name(&host_name)?;
             (self.host_name, self.is_of_server) = (host_name, false);

@@ -22,8 +22,10 @@ pub(super) fn check(reader: &Reader<'_>, port: &Port, network: &Network) -> Resu
         "cannot have security groups, because its traffic bypasses the host: remove them"
     } else if !port.allowed_pairs.is_empty() {
         "cannot have allowed_address_pairs: disable its port security to allow other MAC addresses"
-    } else if !port.dhcp.options.is_empty() {
+    } else if !port.dhcp.options.is_empty() || !port.dhcp.options_v6.is_empty() {
         "cannot have extra_dhcp_opts, because it gets no DHCP"
+    } else if port.qos_policy.or(network.qos_policy).is_some() {
+        "cannot obey a QoS policy, because its traffic bypasses the host: remove that of the port or its network"
     } else if !port.admin_state_up {
         "cannot be disabled with admin_state_up"
     } else {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use node_spec::Dhcpv6Option;
 use node_spec::port::DhcpOption;
 
 /// The DHCP and DNS settings of a port.
@@ -17,18 +18,20 @@ pub struct Dhcp {
     /// Extra options as given: names (or numbers as text) and values. Unknown names are stored but never sent, as in
     /// Neutron.
     pub options: BTreeMap<String, String>,
+    /// The same for DHCPv6.
+    pub options_v6: BTreeMap<String, String>,
 }
 
 impl Dhcp {
-    /// The options sent to the guest.
+    /// The options sent to the guest. They were validated when they were set.
     pub(super) fn options(&self) -> impl Iterator<Item = DhcpOption> {
-        self.options.iter().filter_map(|(name, value)| wire_option(name, value))
+        self.options.iter().filter_map(|(name, value)| DhcpOption::parse(name, value).ok().flatten())
     }
-}
 
-/// The option sent to a guest for this entry, which was validated when it was set.
-pub(crate) fn wire_option(name: &str, value: &str) -> Option<DhcpOption> {
-    DhcpOption::parse(name, value).ok().flatten()
+    /// The DHCPv6 options sent to the guest.
+    pub(super) fn options_v6(&self) -> impl Iterator<Item = Dhcpv6Option> {
+        self.options_v6.iter().filter_map(|(name, value)| Dhcpv6Option::parse(name, value).ok().flatten())
+    }
 }
 
 /// A domain in lower case without a trailing dot. `None` if it is empty.

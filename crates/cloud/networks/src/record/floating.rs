@@ -2,15 +2,16 @@
 
 use std::net::Ipv4Addr;
 
+use node_spec::forwarding::{PortMapping, Transport};
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
-use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId};
+use crate::name::{FloatingIpId, ForwardingId, NetworkId, PortId, ProjectId, RouterId};
 use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
 
-/// The association of a floating IP.
+/// The destination of an association or of a port forwarding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The port.
@@ -21,6 +22,19 @@ pub struct Target {
     pub fixed: Ipv4Addr,
     /// The router that translates it.
     pub router: RouterId,
+}
+
+/// Forwards TCP or UDP ports of a floating IP to a fixed IP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PortForwarding {
+    /// Its id.
+    pub id: ForwardingId,
+    /// The internal port and its address.
+    pub target: Target,
+    /// The protocol, and the external and internal ports.
+    pub ports: PortMapping,
+    /// Description.
+    pub description: String,
 }
 
 /// An external address that can be associated with a port.
@@ -38,10 +52,58 @@ pub struct FloatingIp {
     pub address: Ipv4Addr,
     /// Its association.
     pub target: Option<Target>,
+    /// Its port forwardings, oldest first. They share one router, and exclude an association.
+    pub forwardings: Vec<PortForwarding>,
     /// The DNS name of the address.
     pub dns_name: String,
     /// The domain of that name.
     pub dns_domain: String,
+}
+
+impl FloatingIp {
+    /// The router that translates its association or its port forwardings.
+    pub fn router(&self) -> Option<RouterId> {
+        self.target.as_ref().map(|target| target.router).or_else(|| self.forwarding_router())
+    }
+
+    /// The router that translates its port forwardings.
+    pub fn forwarding_router(&self) -> Option<RouterId> {
+        self.forwardings.first().map(|forwarding| forwarding.target.router)
+    }
+}
+
+fn target_out(target: &Target) -> pb::FloatingTarget {
+    pb::FloatingTarget {
+        port: bits(target.port.as_uuid()),
+        project: target.project.to_string(),
+        fixed_address: target.fixed.to_string(),
+        router: bits(target.router.as_uuid()),
+    }
+}
+
+fn forwarding_out(forwarding: &PortForwarding) -> pb::PortForwarding {
+    let PortMapping { protocol, external, internal } = forwarding.ports;
+    pb::PortForwarding {
+        id: bits(forwarding.id.as_uuid()),
+        target: Some(target_out(&forwarding.target)),
+        udp: protocol == Transport::Udp,
+        external_first: external.first().into(),
+        external_last: external.last().into(),
+        internal_first: internal.first().into(),
+        internal_last: internal.last().into(),
+        description: forwarding.description.clone(),
+    }
+}
+
+fn forwarding_in(stored: pb::PortForwarding) -> Result<PortForwarding, String> {
+    let external = (stored.external_first, stored.external_last);
+    let ports = PortMapping::decode(stored.udp, external, (stored.internal_first, stored.internal_last));
+    Ok(PortForwarding {
+        id: ForwardingId::from_uuid(uuid(&stored.id)?),
+        target: target_in(stored.target.ok_or("a port forwarding has no target")?)?,
+        ports: ports.map_err(|error| error.to_string())?,
+        description: stored.description,
+    })
 }
 
 fn target_in(stored: pb::FloatingTarget) -> Result<Target, String> {
@@ -58,7 +120,7 @@ impl Record for FloatingIp {
     const ABOUT: About<FloatingIp> = About::new("floating IP", WrittenBy::Both, quota_limit(Resource::FloatingIp))
         .with_events(events("floatingip"))
         .counted(|it| {
-            let router_uses = it.target.iter().map(|target| (keys::floating_use(target.router), 1));
+            let router_uses = it.router().map(|router| (keys::floating_use(router), 1));
             [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
         });
     type Stored = pb::FloatingIp;
@@ -68,19 +130,14 @@ impl Record for FloatingIp {
     }
 
     fn to_stored(&self) -> pb::FloatingIp {
-        let target = |it: &Target| pb::FloatingTarget {
-            port: bits(it.port.as_uuid()),
-            project: it.project.to_string(),
-            fixed_address: it.fixed.to_string(),
-            router: bits(it.router.as_uuid()),
-        };
         pb::FloatingIp {
             id: bits(self.id.as_uuid()),
             standard: standard_out(&self.standard),
             network: bits(self.network.as_uuid()),
             port: bits(self.port.as_uuid()),
             address: self.address.to_string(),
-            target: self.target.as_ref().map(target),
+            target: self.target.as_ref().map(target_out),
+            forwardings: self.forwardings.iter().map(forwarding_out).collect(),
             dns_name: self.dns_name.clone(),
             dns_domain: self.dns_domain.clone(),
         }
@@ -94,6 +151,7 @@ impl Record for FloatingIp {
             port: PortId::from_uuid(uuid(&stored.port)?),
             address: parsed(&stored.address)?,
             target: stored.target.map(target_in).transpose()?,
+            forwardings: stored.forwardings.into_iter().map(forwarding_in).collect::<Result<_, _>>()?,
             dns_name: stored.dns_name,
             dns_domain: stored.dns_domain,
         })

@@ -8,7 +8,7 @@ use store::{About, Record, WrittenBy};
 use world::Wall;
 
 use crate::kind::Resource;
-use crate::name::{GroupId, RuleId};
+use crate::name::{AddressGroupId, GroupId, RuleId};
 use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// A rule's direction, from the guest's point of view.
@@ -23,6 +23,8 @@ pub enum Remote {
     Prefix(IpNet),
     /// The members of a group.
     Group(GroupId),
+    /// The ranges of an address group.
+    AddressGroup(AddressGroupId),
 }
 
 impl Remote {
@@ -30,7 +32,7 @@ impl Remote {
     pub fn normalized(self) -> Remote {
         match self {
             Remote::Prefix(prefix) => Remote::Prefix(prefix.trunc()),
-            Remote::Any | Remote::Group(_) => self,
+            Remote::Any | Remote::Group(_) | Remote::AddressGroup(_) => self,
         }
     }
 }
@@ -73,6 +75,8 @@ pub struct SecurityGroup {
     pub standard: Standard,
     /// Whether its project's ports get it by default.
     pub is_default: bool,
+    /// Whether replies need their own rules. It changes only while no port has the group.
+    pub is_stateless: bool,
     /// Its rules.
     pub rules: Vec<SecurityRule>,
 }
@@ -93,6 +97,7 @@ fn rule_out(rule: &SecurityRule) -> pb::SecurityRule {
             Remote::Any => None,
             Remote::Prefix(prefix) => Some(pb::security_rule::Remote::RemotePrefix(prefix.to_string())),
             Remote::Group(id) => Some(pb::security_rule::Remote::RemoteGroup(bits(id.as_uuid()))),
+            Remote::AddressGroup(id) => Some(pb::security_rule::Remote::RemoteAddressGroup(bits(id.as_uuid()))),
         },
         description: rule.description.clone(),
         created_us: rule.created.as_micros(),
@@ -119,6 +124,9 @@ fn rule_in(stored: pb::SecurityRule) -> Result<SecurityRule, String> {
             None => Remote::Any,
             Some(pb::security_rule::Remote::RemotePrefix(prefix)) => Remote::Prefix(parsed::<IpNet>(&prefix)?),
             Some(pb::security_rule::Remote::RemoteGroup(id)) => Remote::Group(GroupId::from_uuid(uuid(&id)?)),
+            Some(pb::security_rule::Remote::RemoteAddressGroup(id)) => {
+                Remote::AddressGroup(AddressGroupId::from_uuid(uuid(&id)?))
+            }
         },
         description: stored.description,
         created: Wall::from_micros(stored.created_us),
@@ -149,6 +157,7 @@ impl Record for SecurityGroup {
             id: bits(self.id.as_uuid()),
             standard: standard_out(&self.standard),
             is_default: self.is_default,
+            stateless: self.is_stateless,
             rules: self.rules.iter().map(rule_out).collect(),
         }
     }
@@ -158,6 +167,7 @@ impl Record for SecurityGroup {
             id: GroupId::from_uuid(uuid(&stored.id)?),
             standard: standard_in(stored.standard)?,
             is_default: stored.is_default,
+            is_stateless: stored.stateless,
             rules: stored.rules.into_iter().map(rule_in).collect::<Result<_, _>>()?,
         })
     }

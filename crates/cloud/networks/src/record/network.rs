@@ -7,8 +7,10 @@ use store::{About, Record, WrittenBy};
 
 use super::subnet::Subnet;
 use crate::kind::Resource;
-use crate::name::NetworkId;
-use crate::standard::{Standard, bits, events, optional, quota_limit, standard_in, standard_out, text, uuid};
+use crate::name::{NetworkId, QosPolicyId};
+use crate::standard::{
+    Standard, bits, events, optional, optional_id, quota_limit, standard_in, standard_out, text, uuid,
+};
 
 /// A layer 2 network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub struct Network {
     pub is_default: bool,
     /// Its provider segment. `None` for an overlay network.
     pub provider: Option<Provider>,
+    /// The QoS policy of its ports that have none.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 impl Network {
@@ -73,6 +77,7 @@ impl Record for Network {
             external: self.external,
             is_default: self.is_default,
             provider: self.provider.as_ref().map(Provider::to_stored),
+            qos_policy: self.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
         }
     }
 
@@ -90,6 +95,7 @@ impl Record for Network {
             external: stored.external,
             is_default: stored.is_default,
             provider: stored.provider.map(Provider::from_stored).transpose()?,
+            qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),
         })
     }
 

@@ -10,7 +10,7 @@ use world::ids::uuid::Uuid;
 
 use super::network::Network;
 use crate::kind::Resource;
-use crate::name::{GroupId, NetworkId, PolicyId, ProjectId};
+use crate::name::{AddressGroupId, GroupId, NetworkId, PolicyId, ProjectId};
 use crate::standard::{bits, parsed, uuid};
 
 /// The shared object.
@@ -20,6 +20,8 @@ pub enum Object {
     Network(NetworkId),
     /// A security group.
     SecurityGroup(GroupId),
+    /// An address group.
+    AddressGroup(AddressGroupId),
 }
 
 impl fmt::Display for Object {
@@ -27,6 +29,7 @@ impl fmt::Display for Object {
         match self {
             Object::Network(id) => id.fmt(f),
             Object::SecurityGroup(id) => id.fmt(f),
+            Object::AddressGroup(id) => id.fmt(f),
         }
     }
 }
@@ -127,6 +130,7 @@ impl Record for Policy {
             object: Some(match self.object {
                 Object::Network(id) => pb::policy::Object::Network(bits(id.as_uuid())),
                 Object::SecurityGroup(id) => pb::policy::Object::SecurityGroup(bits(id.as_uuid())),
+                Object::AddressGroup(id) => pb::policy::Object::AddressGroup(bits(id.as_uuid())),
             }),
             target: match &self.target {
                 Target::All => String::new(),
@@ -143,6 +147,9 @@ impl Record for Policy {
             object: match stored.object {
                 Some(pb::policy::Object::Network(id)) => Object::Network(NetworkId::from_uuid(uuid(&id)?)),
                 Some(pb::policy::Object::SecurityGroup(id)) => Object::SecurityGroup(GroupId::from_uuid(uuid(&id)?)),
+                Some(pb::policy::Object::AddressGroup(id)) => {
+                    Object::AddressGroup(AddressGroupId::from_uuid(uuid(&id)?))
+                }
                 None => return Err("its object type is unknown to this release".to_owned()),
             },
             target: if stored.target.is_empty() { Target::All } else { Target::Project(parsed(&stored.target)?) },

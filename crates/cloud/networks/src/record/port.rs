@@ -4,14 +4,16 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ipnet::IpNet;
-use node_spec::{Documents, GuestId, PortState, Rule};
+use node_spec::{BalancerId, Documents, GuestId, PortState, Rule};
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use super::dhcp::{Dhcp, host_name_of, plain_domain};
 use crate::kind::Resource;
-use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, RouterId, SubnetId};
-use crate::standard::{Standard, bits, events, optional, parsed, quota_limit, standard_in, standard_out, text, uuid};
+use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, QosPolicyId, RouterId, SubnetId};
+use crate::standard::{
+    Standard, bits, events, optional, optional_id, parsed, quota_limit, standard_in, standard_out, text, uuid,
+};
 
 /// The `device_owner` prefix of a server's port. The availability zone follows.
 pub(crate) const COMPUTE: &str = "compute:";
@@ -22,6 +24,8 @@ pub(crate) const ROUTER_INTERFACE: &str = "network:router_interface";
 const ROUTER_GATEWAY: &str = "network:router_gateway";
 /// The `device_owner` of a floating IP's port.
 const FLOATING_IP: &str = "network:floatingip";
+/// The `device_owner` of a load balancer's port.
+const BALANCER: &str = "Octavia";
 
 /// An address of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +53,17 @@ impl AllowedPair {
         let normalized = |pair: &AllowedPair| (pair.address.trunc(), pair.mac.unwrap_or(own));
         normalized(self) == normalized(other)
     }
+}
+
+/// The purpose of a load balancer's port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BalancerPortRole {
+    /// It has the VIP, and is deleted with the load balancer.
+    CreatedVip,
+    /// It has the VIP, and was created by a user.
+    AdoptedVip,
+    /// It connects to the members on its subnet, and is not charged to the project's quota.
+    Members,
 }
 
 /// The device that a port is attached to.
@@ -80,6 +95,15 @@ pub enum Holder {
     Gateway(RouterId),
     /// A floating IP, whose address the port holds.
     Floating(FloatingIpId),
+    /// A load balancer.
+    Balancer {
+        /// The load balancer's id.
+        balancer: BalancerId,
+        /// The node that the port is bound to.
+        node: Option<String>,
+        /// The port's purpose.
+        role: BalancerPortRole,
+    },
 }
 
 impl Holder {
@@ -87,7 +111,7 @@ impl Holder {
     pub fn is_external(&self) -> bool {
         match self {
             Holder::Gateway(_) | Holder::Floating(_) => true,
-            Holder::Free { .. } | Holder::Server { .. } | Holder::Router(_) => false,
+            Holder::Free { .. } | Holder::Server { .. } | Holder::Router(_) | Holder::Balancer { .. } => false,
         }
     }
 
@@ -99,6 +123,7 @@ impl Holder {
             Holder::Router(_) => ROUTER_INTERFACE.to_owned(),
             Holder::Gateway(_) => ROUTER_GATEWAY.to_owned(),
             Holder::Floating(_) => FLOATING_IP.to_owned(),
+            Holder::Balancer { .. } => BALANCER.to_owned(),
         }
     }
 }
@@ -126,12 +151,14 @@ pub struct Port {
     pub port_security: bool,
     /// Its DHCP and DNS settings.
     pub dhcp: Dhcp,
-    /// The node set by an administrator. Informational only: nodes act only on ports of servers.
+    /// The node set by an administrator. Informational only: nodes act only on bound ports.
     pub requested_node: String,
     /// The binding profile set by an administrator: a JSON object, or empty. Informational only.
     pub binding_profile: String,
     /// Whether its NIC is an SR-IOV virtual function (`binding:vnic_type` is `direct`).
     pub is_direct: bool,
+    /// Its own QoS policy, which replaces its network's.
+    pub qos_policy: Option<QosPolicyId>,
     /// The device that it is attached to.
     pub holder: Holder,
 }
@@ -147,7 +174,7 @@ impl Port {
     /// The node that it is bound to.
     pub fn node(&self) -> Option<&str> {
         match &self.holder {
-            Holder::Server { node, .. } => node.as_deref(),
+            Holder::Server { node, .. } | Holder::Balancer { node, .. } => node.as_deref(),
             Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => None,
         }
     }
@@ -161,7 +188,23 @@ impl Port {
     pub fn server(&self) -> Option<GuestId> {
         match &self.holder {
             Holder::Server { server, .. } => Some(*server),
-            Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => None,
+            Holder::Free { .. }
+            | Holder::Router(_)
+            | Holder::Gateway(_)
+            | Holder::Floating(_)
+            | Holder::Balancer { .. } => None,
+        }
+    }
+
+    /// The load balancer that it belongs to, and its purpose there.
+    pub fn balancer(&self) -> Option<(BalancerId, BalancerPortRole)> {
+        match &self.holder {
+            Holder::Balancer { balancer, role, .. } => Some((*balancer, *role)),
+            Holder::Free { .. }
+            | Holder::Server { .. }
+            | Holder::Router(_)
+            | Holder::Gateway(_)
+            | Holder::Floating(_) => None,
         }
     }
 
@@ -169,7 +212,11 @@ impl Port {
     pub fn nic(&self) -> u32 {
         match &self.holder {
             Holder::Server { nic, .. } => *nic,
-            Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => 0,
+            Holder::Free { .. }
+            | Holder::Router(_)
+            | Holder::Gateway(_)
+            | Holder::Floating(_)
+            | Holder::Balancer { .. } => 0,
         }
     }
 
@@ -180,6 +227,7 @@ impl Port {
             Holder::Server { server, .. } => server.to_string(),
             Holder::Router(router) | Holder::Gateway(router) => router.to_string(),
             Holder::Floating(ip) => ip.to_string(),
+            Holder::Balancer { balancer, .. } => balancer_device(*balancer),
         }
     }
 
@@ -215,9 +263,12 @@ impl Port {
             project: self.standard.project.to_string(),
             secured,
             rules,
+            stateless: false,
             metadata,
             dhcp_options: self.dhcp.options().collect(),
+            dhcpv6_options: self.dhcp.options_v6().collect(),
             floating: Vec::new(),
+            qos: None,
         }
     }
 
@@ -231,6 +282,11 @@ impl Port {
             None => format!("host-{}", self.mac.to_string().replace(':', "-")),
         }
     }
+}
+
+/// The `device_id` of a load balancer's ports.
+pub(crate) fn balancer_device(balancer: BalancerId) -> String {
+    format!("lb-{balancer}")
 }
 
 fn holder_out(holder: &Holder) -> pb::port::Holder {
@@ -248,6 +304,15 @@ fn holder_out(holder: &Holder) -> pb::port::Holder {
         Holder::Router(router) => pb::port::Holder::Router(pb::RouterHolder { router: bits(router.as_uuid()) }),
         Holder::Gateway(router) => pb::port::Holder::Gateway(pb::GatewayHolder { router: bits(router.as_uuid()) }),
         Holder::Floating(ip) => pb::port::Holder::Floating(pb::FloatingHolder { floating_ip: bits(ip.as_uuid()) }),
+        Holder::Balancer { balancer, node, role } => {
+            let role = match role {
+                BalancerPortRole::CreatedVip => pb::BalancerPortRole::CreatedVip,
+                BalancerPortRole::AdoptedVip => pb::BalancerPortRole::AdoptedVip,
+                BalancerPortRole::Members => pb::BalancerPortRole::Members,
+            };
+            let (balancer, node) = (bits(balancer.as_uuid()), node.clone().unwrap_or_default());
+            pb::port::Holder::Balancer(pb::BalancerHolder { balancer, node, role: role.into() })
+        }
     }
 }
 
@@ -269,6 +334,20 @@ fn holder_in(stored: Option<pb::port::Holder>) -> Result<Holder, String> {
         }
         pb::port::Holder::Floating(stored_holder) => {
             Ok(Holder::Floating(FloatingIpId::from_uuid(uuid(&stored_holder.floating_ip)?)))
+        }
+        pb::port::Holder::Balancer(stored_holder) => {
+            let role = match stored_holder.role() {
+                pb::BalancerPortRole::CreatedVip => BalancerPortRole::CreatedVip,
+                pb::BalancerPortRole::AdoptedVip => BalancerPortRole::AdoptedVip,
+                pb::BalancerPortRole::Members => BalancerPortRole::Members,
+                pb::BalancerPortRole::Unspecified => return Err("its role is unknown".into()),
+            };
+            let balancer = BalancerId::from_uuid(uuid(&stored_holder.balancer)?);
+            Ok(Holder::Balancer {
+                balancer,
+                node: (!stored_holder.node.is_empty()).then_some(stored_holder.node),
+                role,
+            })
         }
     }
 }
@@ -314,8 +393,10 @@ impl Record for Port {
             requested_node: self.requested_node.clone(),
             holder: Some(holder_out(&self.holder)),
             dhcp_options: self.dhcp.options.iter().map(option).collect(),
+            dhcpv6_options: self.dhcp.options_v6.iter().map(option).collect(),
             binding_profile: self.binding_profile.clone(),
             direct: self.is_direct,
+            qos_policy: self.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
         }
     }
 
@@ -344,10 +425,12 @@ impl Record for Port {
                 is_of_server: stored.host_name_of_server,
                 domain: stored.dns_domain,
                 options: stored.dhcp_options.into_iter().map(|option| (option.name, option.value)).collect(),
+                options_v6: stored.dhcpv6_options.into_iter().map(|option| (option.name, option.value)).collect(),
             },
             requested_node: stored.requested_node,
             binding_profile: stored.binding_profile,
             is_direct: stored.direct,
+            qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),
             holder: holder_in(stored.holder)?,
         })
     }

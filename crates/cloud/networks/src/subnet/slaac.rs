@@ -82,7 +82,8 @@ pub(super) fn remove_all(plan: &mut Plan<'_>, subnet: &Subnet) -> Result<(), Net
 /// The ports with addresses in a subnet. Fails if one of them blocks its deletion.
 fn users(plan: &Plan<'_>, subnet: &Subnet) -> Result<Vec<(Port, Revision)>, NetError> {
     let users = plan::ports(plan.reader, PortTerm::Subnet(subnet.id))?;
-    let blocks = |port: &Port| !subnet.derives_addresses() || matches!(port.holder, Holder::Router(_));
+    let blocks =
+        |port: &Port| !subnet.derives_addresses() || matches!(port.holder, Holder::Router(_) | Holder::Balancer { .. });
     if let Some((port, _)) = users.iter().find(|(port, _)| blocks(port)) {
         let by = format!("{} ports have addresses in it, including {}", users.len(), port.id);
         return Err(NetError::in_use(NetResourceKind::Subnet, &subnet.id, by));

@@ -3,20 +3,21 @@
 
 use auth::Caller;
 use dispatch::{AssignedOperation, OperationRequest};
-use networks::{Picks, Plan, PortId, PortRequest, Requester, ServerNeeds};
+use networks::{Picks, Plan, Port, PortId, PortRequest, Requester, ServerNeeds};
 use placement::Node;
 use proto::compute::state::v1::PortOperation;
+use proto::release::Format;
 use store::{Reader, Record};
 use telemetry::Cx;
 
-use crate::accept::access::changeable;
+use crate::accept::access::{changeable, project_of};
 use crate::accept::error::AcceptError;
 use crate::accept::update::check_size;
 use crate::accept::{Servers, note_action};
 use crate::boot::nics::NICS_MAX;
 use crate::fields::bytes;
 use crate::operation::{PORT_ATTACH, PORT_DETACH};
-use crate::server::{Nic, Server};
+use crate::server::{Nic, Server, Task, VmState};
 use crate::volume::accept::require_hotpluggable;
 
 /// A request to attach a NIC to a server.
@@ -82,7 +83,7 @@ impl Servers {
             server.updated = cx.world().wall();
             check_size(&server, before)?;
             txn.replace(server.key(), revision, server.encode());
-            self.on_port(cx, reader, &server, port, PORT_ATTACH)?.begin(cx, txn);
+            self.on_port(cx, reader, &server, port, PORT_ATTACH, false)?.begin(cx, txn);
             note_action(cx, caller, &server, "attach_interface", txn);
             Ok(port)
         })
@@ -95,7 +96,7 @@ impl Servers {
             let (mut server, revision) = changeable(reader, caller, server)?;
             let missing = || AcceptError::NotFound { kind: "Port", id: port.to_owned() };
             let id: PortId = port.parse().map_err(|_| missing())?;
-            let found = reader.get::<networks::Port>(&id)?;
+            let found = reader.get::<Port>(&id)?;
             let (found, _) = found.filter(|(port, _)| port.server() == Some(server.id.guest())).ok_or_else(missing)?;
             crate::pci::refuse_hotplug(&found).map_err(AcceptError::Invalid)?;
             if is_detaching(reader, id) {
@@ -105,7 +106,46 @@ impl Servers {
             require_hotpluggable("detach_interface", &server)?;
             backfill_ports(reader, &mut server)?;
             txn.replace(server.key(), revision, server.encode());
-            self.on_port(cx, reader, &server, id, PORT_DETACH)?.begin(cx, txn);
+            self.on_port(cx, reader, &server, id, PORT_DETACH, false)?.begin(cx, txn);
+            note_action(cx, caller, &server, "detach_interface", txn);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Accepts a request to delete a server's port, which first detaches its NIC. `expected` is the revision number that
+    /// the port must have. Starts nothing if the port has no server, or [`is_releasing`] already.
+    pub async fn delete_port(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: PortId,
+        expected: Option<u64>,
+    ) -> Result<(), AcceptError> {
+        let requester = Requester { project: project_of(caller)?, admin: caller.is_admin() };
+        self.decide(cx, |reader, txn| {
+            let (port, port_revision) = networks::plan::owned::<Port>(reader, &requester, &id)?;
+            let current = port.standard.revision;
+            if let Some(expected) = expected.filter(|expected| *expected != current) {
+                return Err(networks::NetError::Changed { expected, current }.into());
+            }
+            let Some(server) = port.server().filter(|_| !is_releasing(reader, id)) else { return Ok(()) };
+            let (mut server, revision) = changeable(reader, caller, &server.to_string())?;
+            // A coordinator of release 0.1.0 would only detach the port.
+            if !store_format::mark::has_format(reader, Format::V3) {
+                let text = "until `mainstay upgrade finish`, detach it with `openstack server remove port` first";
+                return Err(AcceptError::Conflict(text.to_owned()));
+            }
+            crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
+            require_idle(reader, id)?;
+            // No node has the NICs of a shelved server.
+            if server.state != VmState::Shelved || server.task.is_some() || port.node().is_some() {
+                require_hotpluggable("detach_interface", &server)?;
+            }
+            backfill_ports(reader, &mut server)?;
+            txn.unchanged(port.key(), port_revision);
+            txn.replace(server.key(), revision, server.encode());
+            self.on_port(cx, reader, &server, id, PORT_DETACH, true)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_interface", txn);
             Ok(())
         })
@@ -119,8 +159,9 @@ impl Servers {
         server: &Server,
         port: PortId,
         kind: &'static str,
+        deletes_port: bool,
     ) -> Result<AssignedOperation, AcceptError> {
-        let input = PortOperation { server: bytes(server.id.as_uuid()) };
+        let input = PortOperation { server: bytes(server.id.as_uuid()), deletes_port };
         Ok(OperationRequest::new(kind, port, &input).covering(&input.server).assign(cx, reader, &self.owners)?)
     }
 }
@@ -128,6 +169,15 @@ impl Servers {
 /// Whether `port` is being attached to its server.
 pub fn is_attaching(reader: &Reader<'_>, port: PortId) -> bool {
     coordinator::record::running(reader, &port.to_string()).is_some_and(|(operation, _)| operation.kind == PORT_ATTACH)
+}
+
+/// Whether an operation is about to release `port` from its server: a detach, or the server's deletion.
+pub fn is_releasing(reader: &Reader<'_>, port: PortId) -> bool {
+    let server = || {
+        let server = reader.get::<Port>(&port).ok()??.0.server()?;
+        Some(reader.get::<Server>(&server).ok()??.0)
+    };
+    is_detaching(reader, port) || server().is_some_and(|server| server.task == Some(Task::Deleting))
 }
 
 fn is_detaching(reader: &Reader<'_>, port: PortId) -> bool {

@@ -1,16 +1,19 @@
 //! Detaches a NIC from a server.
 //!
 //! `HotUnplug` (call): the guest gets a grace period to release the NIC. If it does not, the NIC stays attached and the
-//! action records why. `ReleasePort` (store): frees the port, or deletes it if it was created for the server.
+//! action records why. `ReleasePort` (store): frees the port, or deletes it if it was created for the server or
+//! the request was to delete it.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
+use prost::Message;
 use proto::agent::v1::Unplug;
 use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::PortOperation;
 use store::Txn;
 
-use super::{bound_port, release, subject};
+use super::{bound_port, delete, release, subject};
 use crate::fields::bytes;
 use crate::operation::PORT_DETACH;
 use crate::step::{self, Context};
@@ -52,7 +55,9 @@ impl Step<()> for ReleasePort {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let ((port, server), now) = (subject(cx)?, cx.cx.world().wall());
-        Ok(Advance::Done(cx.view.read(|reader| release(reader, port, server, now)).await??))
+        let input = PortOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
+        let finish = if input.deletes_port { delete } else { release };
+        Ok(Advance::Done(cx.view.read(|reader| finish(reader, port, server, now)).await??))
     }
 }
 

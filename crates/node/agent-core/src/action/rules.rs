@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    DriverError, GuestId, GuestSpec, MigrationState, NetworkId, Nic, Op, PortId, Volume, VolumeId, VolumeLocation,
+    BalancerPlacement, DriverError, GuestId, GuestSpec, MigrationState, NetworkId, Nic, Op, PortId, Volume, VolumeId,
+    VolumeLocation,
 };
 use proto::agent::state::v1 as stored;
 
+use crate::balancer_table::LoggedBalancer;
 use crate::ids::Subject;
 use crate::status::PowerState;
 
@@ -116,6 +118,10 @@ pub(crate) struct Context<'a> {
     pub(crate) power_state: PowerState,
     /// Whether it is a guest that exists on the node but not in the log.
     pub(crate) is_unknown_guest: bool,
+    /// The logged state of the load balancer.
+    pub(crate) balancer: Option<&'a LoggedBalancer>,
+    /// The last placement of the load balancer that was removed from this node.
+    pub(crate) removed_balancer: Option<BalancerPlacement>,
 }
 
 impl Context<'_> {

@@ -28,6 +28,8 @@ pub(crate) enum Event {
         has_booted: bool,
         resumes_guests: bool,
     },
+    /// A load balancer is applied again without a command.
+    Restoration,
     /// `false`: the disk was full.
     Logged(bool),
     Called(Result<(), DriverError>),
@@ -113,7 +115,9 @@ impl RawRecording {
 
     /// Whether it began with the start of the agent, so that it may have no caller.
     fn is_recovery(&self) -> bool {
-        self.events.first().is_some_and(|it| matches!(it.event, Event::Recovery { .. } | Event::PlacedElsewhere(_)))
+        self.events.first().is_some_and(|it| {
+            matches!(it.event, Event::Recovery { .. } | Event::PlacedElsewhere(_) | Event::Restoration)
+        })
     }
 }
 
@@ -177,6 +181,7 @@ impl Core {
             | Input::Reported(..)
             | Input::Served(_)
             | Input::PlacedElsewhere(_)
+            | Input::BalancerCurrent(..)
             | Input::Tick => {}
         }
     }
@@ -199,7 +204,10 @@ impl Core {
     pub(crate) fn record_recovery(&mut self, subject: SubjectId, observed: Option<ObservedState>) {
         self.open_recording(subject);
         self.record_placement(subject);
-        let (has_booted, resumes_guests) = (self.state.boot != self.boot, self.resume_after_boot);
+        let is_balancer = self.state.balancers.get(subject).is_some();
+        let has_booted =
+            if is_balancer { self.restorations.is_unconfirmed(subject) } else { self.state.boot != self.boot };
+        let resumes_guests = self.resume_after_boot;
         self.record_event(subject, Event::Recovery { observed, has_booted, resumes_guests });
     }
 
@@ -292,7 +300,7 @@ impl Core {
         }
     }
 
-    pub(super) fn open_recording(&mut self, subject: SubjectId) {
+    pub(crate) fn open_recording(&mut self, subject: SubjectId) {
         if self.recorder.open.contains_key(&subject) {
             return;
         }
@@ -316,6 +324,12 @@ impl Core {
             entries.push(guest.entry());
             entries.extend(self.network_entries(&guest.spec.nics));
         }
+        if let Some(balancer) = self.state.balancers.get(subject) {
+            entries.push(Entry::Balancer(balancer.clone()));
+            entries.extend(self.network_entries(&balancer.nics));
+        }
+        let removed = self.state.balancers.removed.get_key_value(&subject.as_balancer());
+        entries.extend(removed.map(|(id, ended)| Entry::BalancerRemoved(*id, *ended)));
         if let Some(begun) = self.state.unfinished.get(&subject) {
             entries.extend(self.state.operation_entry(begun.operation));
             entries.push(Entry::Begun(begun.clone()));

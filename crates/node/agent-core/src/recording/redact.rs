@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use proto::agent::state::v1::{self as stored, action_begun::Action, record::Entry as Stored};
-use proto::agent::v1::{GuestSpec, PortState, Volume, guest_spec::MigrationState, migration_step::Step};
+use proto::agent::v1::{
+    BalancerInstance, GuestSpec, PortState, Volume, guest_spec::MigrationState, migration_step::Step,
+};
 
 use crate::codec::encode_entry;
 use crate::entry::Entry;
@@ -15,6 +17,7 @@ pub fn redacted_record(entry: &Entry) -> Option<stored::Record> {
     match &mut entry {
         Stored::Begun(begun) => redact_begun(begun),
         Stored::Guest(guest) => guest.guest_spec.iter_mut().for_each(redact_guest),
+        Stored::Balancer(balancer) => balancer.applied.iter_mut().for_each(redact_balancer),
         Stored::PortState(port) => redact_port(port),
         // The formats of the first releases are never encoded.
         Stored::SignedCommand(_) | Stored::SigningKey(_) | Stored::Network(_) | Stored::Port(_) | Stored::Group(_) => {
@@ -34,6 +37,8 @@ pub fn redacted_record(entry: &Entry) -> Option<stored::Record> {
         | Stored::GroupState(_)
         | Stored::MemberUpdate(_)
         | Stored::RouterState(_)
+        | Stored::BalancerConfirmed(_)
+        | Stored::BalancerRemoved(_)
         | Stored::Format(_) => {}
     }
     Some(stored::Record { node: String::new(), entry: Some(entry) })
@@ -48,6 +53,7 @@ pub(super) fn redact_begun(begun: &mut stored::ActionBegun) {
             to.spec.iter_mut().for_each(redact_guest);
             to.root.iter_mut().for_each(redact_volume);
         }
+        Action::ApplyBalancer(instance) => redact_balancer(instance),
         Action::Attach(volume) => redact_volume(volume),
         Action::Copy(copy) => copy.volume.iter_mut().for_each(redact_volume),
         Action::Upload(upload) => upload.unallocated.iter_mut().for_each(redact_volume),
@@ -77,6 +83,7 @@ pub(super) fn redact_begun(begun: &mut stored::ActionBegun) {
         | Action::Erase(_)
         | Action::Plug(_)
         | Action::Unplug(_)
+        | Action::RemoveBalancer(_)
         | Action::Suspend(_) => {}
     }
 }
@@ -94,6 +101,12 @@ fn redact_guest(spec: &mut GuestSpec) {
     }
 }
 
+fn redact_balancer(instance: &mut BalancerInstance) {
+    let listeners = instance.spec.iter_mut().flat_map(|spec| &mut spec.listeners);
+    let rules = listeners.flat_map(|listener| &mut listener.policies).flat_map(|policy| &mut policy.rules);
+    rules.for_each(|rule| redact_text(&mut rule.value));
+}
+
 fn redact_volume(volume: &mut Volume) {
     if let Some(exporter) = &mut volume.exporter {
         redact_text(&mut exporter.key);
@@ -102,7 +115,7 @@ fn redact_volume(volume: &mut Volume) {
 
 fn redact_port(port: &mut PortState) {
     port.metadata.iter_mut().for_each(|file| redact_bytes(&mut file.content));
-    port.dhcp_options.iter_mut().for_each(|option| redact_bytes(&mut option.value));
+    port.dhcp_options.iter_mut().chain(&mut port.dhcpv6_options).for_each(|option| redact_bytes(&mut option.value));
 }
 
 fn redact_text(text: &mut String) {

@@ -154,6 +154,9 @@ impl ReplayedNode {
             Event::Recovery { observed, has_booted, resumes_guests } => {
                 core.resume_after_boot = resumes_guests;
                 core.boot = if has_booted { "next".to_owned() } else { String::new() };
+                if has_booted && core.state.balancers.get(subject).is_some() {
+                    core.restorations.unconfirmed.insert(subject.as_balancer());
+                }
                 match core.state.unfinished.get(&subject).cloned() {
                     Some(begun) => {
                         let found = BTreeMap::from_iter(observed.map(|observed| (guest, observed)));
@@ -161,6 +164,10 @@ impl ReplayedNode {
                     }
                     None => core.adopt(guest, observed, effects),
                 }
+            }
+            Event::Restoration => {
+                core.restorations.unconfirmed.clear();
+                core.restore_balancer(subject.as_balancer(), effects);
             }
             Event::Logged(is_durable) => {
                 let (id, _) = core.appends.iter().find(|(_, (_, then))| core.append_subject(then) == Some(subject))?;

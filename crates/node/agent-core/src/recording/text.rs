@@ -8,7 +8,7 @@ use std::time::Duration;
 use driver::{DriverError, GuestSpec, MigrationStep, ObservedState, Op, StopCause};
 
 use super::capture::{Decision, Event};
-use crate::action::{Action, BackupAction, GuestAction, PortAction, VolumeAction};
+use crate::action::{Action, BackupAction, BalancerAction, GuestAction, PortAction, VolumeAction};
 use crate::decide::{Conflicts, VolumeConflict};
 use crate::entry::Entry;
 use crate::status::{Answer, GuestStatus, Outcome, PowerState, Refusal};
@@ -23,6 +23,7 @@ pub(super) fn event(event: &Event) -> String {
             let after = if *has_booted { " after a host boot" } else { "" };
             format!("agent: started{after}; the guest is {}", observed(*found))
         }
+        Event::Restoration => "agent: restores the load balancer".to_owned(),
         Event::Logged(true) => "log: durable".to_owned(),
         Event::Logged(false) => "log: the disk is full".to_owned(),
         Event::Called(Ok(())) => "driver: done".to_owned(),
@@ -97,6 +98,9 @@ fn entry(entry: &Entry) -> Option<String> {
         | Entry::Router(_)
         | Entry::GroupGone(_)
         | Entry::Reported { .. }
+        | Entry::Balancer(_)
+        | Entry::BalancerConfirmed { .. }
+        | Entry::BalancerRemoved(..)
         | Entry::Guest { .. } => return None,
     })
 }
@@ -105,6 +109,11 @@ fn arguments(op: &Op) -> String {
     match op {
         Op::Network(network) => format!("network {}", network.spec.id),
         Op::NoNetwork(network) => format!("network {network}"),
+        Op::Balancer(instance) => {
+            let (id, epoch, ports) = (instance.id(), instance.placement.epoch, instance.nics.len());
+            format!("load balancer {id}, placement epoch {epoch}, generation {}, ports {ports}", instance.generation)
+        }
+        Op::NoBalancer(balancer) => format!("load balancer {balancer}"),
         Op::Prepare(spec) | Op::Reconfigure(spec, _) => guest(spec),
         Op::Run(spec, run) => format!("guest {}, run {}", spec.id, run.0),
         Op::Stop(guest, timeout) => format!("guest {guest}, {}", grace(*timeout)),
@@ -217,6 +226,8 @@ impl Action {
             Action::Migration(MigrationStep::RollBack { .. }) => "roll back migration",
             Action::Migration(MigrationStep::Clear { .. }) => "remove stale copy",
             Action::Migration(MigrationStep::Confirm) => "confirm resize",
+            Action::Balancer(BalancerAction::Apply(_)) => "apply load balancer",
+            Action::Balancer(BalancerAction::Remove(_)) => "remove load balancer",
         }
     }
 }

@@ -80,7 +80,14 @@ fn full_port() -> VersionedState<PortState> {
 /// A port without rare fields, with a document of this size.
 fn plain_port(document_bytes: usize) -> VersionedState<PortState> {
     let metadata = [("latest/x", vec![7_u8; document_bytes]), ("", Vec::new())].into_iter().collect();
-    let port = PortState { allowed_pairs: Vec::new(), metadata, ..(*port_with_foreign_pair().value).clone() };
+    let port = PortState {
+        allowed_pairs: Vec::new(),
+        dhcpv6_options: Vec::new(),
+        stateless: false,
+        qos: None,
+        metadata,
+        ..(*port_with_foreign_pair().value).clone()
+    };
     VersionedState::new(300, port)
 }
 
@@ -91,7 +98,22 @@ fn pair(address: &str, mac: Option<&str>) -> AllowedPair {
 fn port_with_foreign_pair() -> VersionedState<PortState> {
     let allowed_pairs = vec![pair("10.0.0.6/32", None), pair("fd00::/64", Some("02:00:00:00:00:07"))];
     let (domain, project) = ("example.net".into(), "p1".into());
-    VersionedState::new(9, PortState { allowed_pairs, domain, project, ..(*full_port().value).clone() })
+    VersionedState::new(
+        9,
+        PortState {
+            allowed_pairs,
+            domain,
+            project,
+            stateless: true,
+            qos: Some(Box::new(node_spec::qos::PortQos {
+                ingress: node_spec::qos::BandwidthLimit::new(1000, 80),
+                egress: None,
+                dscp: Some(0),
+            })),
+            dhcpv6_options: vec![driver::Dhcpv6Option { code: 1000, value: vec![0, 255] }],
+            ..(*full_port().value).clone()
+        },
+    )
 }
 
 fn full_group() -> VersionedState<GroupState> {
@@ -110,6 +132,11 @@ fn router() -> VersionedState<RouterState> {
         snat: true,
         gateway_node: Some(3),
         mtu: 1500,
+        forwardings: vec![node_spec::forwarding::PortForwarding {
+            address: "203.0.113.51".parse().unwrap(),
+            fixed: "10.0.0.51".parse().unwrap(),
+            ports: node_spec::forwarding::PortMapping::decode(true, (80, 82), (90, 92)).unwrap(),
+        }],
         floating: vec![FloatingAddress {
             address: "203.0.113.50".parse().unwrap(),
             fixed: "10.0.0.50".parse().unwrap(),
@@ -315,8 +342,11 @@ fn encoder_writes_every_field_of_action_and_port() {
         network: bytes(port.value.network.as_uuid()),
         revision: 300,
         dhcp_options: Vec::new(),
+        dhcpv6_options: Vec::new(),
+        stateless: false,
         foreign_pairs: Vec::new(),
         floating: Vec::new(),
+        qos: None,
         domain: "example.net".into(),
         project: "p1".into(),
         packed_metadata: bytes::Bytes::new(),
@@ -432,4 +462,11 @@ fn ports_of_first_releases_are_read() {
     let record = first::Record { node: "n".into(), entry: Some(first::record::Entry::Port(port)) };
     let read = crate::decode(record.encode_to_vec().into());
     assert_eq!(read, Ok(("n".to_owned(), Entry::Port(full_port()))));
+}
+
+#[test]
+fn qos_of_an_otherwise_plain_port_is_logged() {
+    let qos = Some(Box::new(node_spec::qos::PortQos { dscp: Some(26), ..Default::default() }));
+    let entry = Entry::Port(VersionedState::new(3, PortState { qos, ..(*plain_port(1).value).clone() }));
+    assert_eq!(crate::decode(crate::encode("n", &entry)), Ok(("n".to_owned(), entry)));
 }

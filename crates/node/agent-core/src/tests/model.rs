@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{
-    DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState, Op,
-    PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
+    BalancerId, BalancerInstance, DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId,
+    NetworkSpec, Nic, ObservedState, Op, PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
 };
 use node_spec::VersionedState;
 use world::ids::uuid::Uuid;
@@ -124,7 +124,10 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> VersionedState
         rules: Vec::new(),
         metadata: driver::Documents::default(),
         dhcp_options: Vec::new(),
+        dhcpv6_options: Vec::new(),
+        stateless: false,
         floating: Vec::new(),
+        qos: None,
     };
     VersionedState { revision, value: Arc::new(value) }
 }
@@ -175,6 +178,7 @@ pub(super) struct Machine {
     pub(super) nics: BTreeMap<PortId, (GuestId, NetworkId)>,
     /// The DHCP host names of each network's ports.
     pub(super) networks: BTreeMap<NetworkId, BTreeMap<PortId, String>>,
+    pub(super) balancers: BTreeMap<BalancerId, Arc<BalancerInstance>>,
     pub(super) started: BTreeSet<(GuestId, Run)>,
     pub(super) ran_twice: Vec<(GuestId, Run)>,
     pub(super) uploads: usize,
@@ -205,6 +209,12 @@ impl Machine {
                 assert!(self.nics.values().all(|(_, network)| network != id), "a removed network has no NIC");
                 self.networks.remove(id);
             }
+            Op::Balancer(instance) => {
+                let has = |nic: &Nic| self.networks.get(&nic.network).is_some_and(|it| it.contains_key(&nic.port));
+                assert!(instance.nics.iter().all(has), "networks and ports come first");
+                self.balancers.insert(instance.id(), Arc::clone(instance));
+            }
+            Op::NoBalancer(id) => drop(self.balancers.remove(id)),
             Op::Prepare(spec) => {
                 let plugged =
                     |nic: &Nic| self.networks.get(&nic.network).is_some_and(|ports| ports.contains_key(&nic.port));
@@ -490,7 +500,7 @@ impl World {
                 }
                 self.reports.push(report);
             }
-            Effect::Ready => {}
+            Effect::Ready | Effect::BalancersChanged => {}
             Effect::HandOver(..) => panic!("there is no other node"),
             Effect::WakeAt(when) => self.wake = Some(self.wake.map_or(when, |wake| wake.min(when))),
         }
@@ -561,6 +571,7 @@ impl World {
     pub(super) fn power_cut(&mut self) {
         self.machine.guests.values_mut().for_each(|observed| *observed = ObservedState::Stopped);
         self.machine.networks.clear();
+        self.machine.balancers.clear();
         self.boot.push('+');
         self.crash();
     }

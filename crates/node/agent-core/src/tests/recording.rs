@@ -165,6 +165,7 @@ fn recording_has_no_key_and_no_data_of_a_tenant() {
     let port = PortState {
         metadata: [("user_data", PLANTED)].into_iter().collect(),
         dhcp_options: vec![DhcpOption { code: 66, value: bytes() }],
+        dhcpv6_options: vec![driver::Dhcpv6Option { code: 59, value: bytes() }],
         ..(*port_at(11, 1, "").value).clone()
     };
     let ports = vec![VersionedState::new(1, port)];

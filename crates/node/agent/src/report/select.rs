@@ -86,6 +86,8 @@ impl Scope {
             self.networks.extend(begun.ports.iter().map(|port| port.value.network));
         } else if let Entry::Guest { spec, .. } = entry {
             self.networks.extend(spec.nics.iter().map(|nic| nic.network));
+        } else if let Entry::Balancer(balancer) = entry {
+            self.networks.extend(balancer.nics.iter().map(|nic| nic.network));
         }
     }
 
@@ -108,6 +110,8 @@ impl Scope {
                 (*guest).into()
             }
             Entry::Guest { spec, .. } => spec.id.into(),
+            Entry::Balancer(balancer) => balancer.id.into(),
+            Entry::BalancerConfirmed { balancer, .. } | Entry::BalancerRemoved(balancer, _) => (*balancer).into(),
             Entry::Port(port) => port.value.guest.into(),
             Entry::Network(network) => return self.networks.contains(&network.value.id),
             Entry::Router(router) => return router.value.networks.iter().any(|it| self.networks.contains(it)),

@@ -14,13 +14,15 @@ use parking_lot::Mutex;
 use pki::{Identity, Role};
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{
-    Build, GuestReport, GuestSpec, ImageRef, NetworkState, Nic, OperationRef, PerformRequest, PortState,
+    BalancerReport, Build, GuestReport, GuestSpec, ImageRef, NetworkState, Nic, OperationRef, PerformRequest, PortState,
 };
+use proto::coordinator::v1::balancer_report_service_server::{BalancerReportService, BalancerReportServiceServer};
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use proto::coordinator::v1::{
     KeepPasswordRequest, KeepPasswordResponse, OfferRequest, OfferResponse, ReportRequest, ReportResponse,
     SessionRequest, SessionResponse,
 };
+use proto::coordinator::v1::{ReportBalancersRequest, ReportBalancersResponse};
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::image::v1::{FetchRequest, FetchResponse, UploadRequest, UploadResponse};
 use rpc::{Channel, Limits, Peers, Server, Target, Wire};
@@ -244,6 +246,8 @@ struct Recording {
     streams: Vec<mpsc::Sender<Result<SessionResponse, Status>>>,
     reports: Vec<GuestReport>,
     offers: Vec<SessionRequest>,
+    balancers: BTreeMap<Bytes, BalancerReport>,
+    are_balancers_moved: bool,
     refuse: usize,
     content: &'static [u8],
     uploads: Vec<(Bytes, Vec<u8>)>,
@@ -252,6 +256,7 @@ struct Recording {
 impl FakeControlPlane {
     fn serve(control_plane: &Arc<FakeControlPlane>, ring: &Arc<Ring>) -> Server {
         let routes = tonic::service::Routes::new(NodesServiceServer::from_arc(Arc::clone(control_plane)))
+            .add_service(BalancerReportServiceServer::from_arc(Arc::clone(control_plane)))
             .add_service(BlobsServiceServer::from_arc(Arc::clone(control_plane)));
         Server::new(ring, &Metrics::default(), Limits::default(), routes)
     }
@@ -275,6 +280,16 @@ impl FakeControlPlane {
 
     pub(super) fn reports(&self) -> Vec<GuestReport> {
         self.0.lock().reports.clone()
+    }
+
+    /// The latest report on the only load balancer.
+    pub(super) fn balancer_report(&self) -> Option<BalancerReport> {
+        self.0.lock().balancers.values().next().cloned()
+    }
+
+    /// Makes every reported load balancer obsolete.
+    pub(super) fn move_balancers(&self) {
+        self.0.lock().are_balancers_moved = true;
     }
 
     /// The offers that nodes have sent since they connected.
@@ -337,6 +352,21 @@ impl NodesService for FakeControlPlane {
         _request: Request<KeepPasswordRequest>,
     ) -> Result<Response<KeepPasswordResponse>, Status> {
         Err(rpc::Error::not_now("this test posts no passwords").into())
+    }
+}
+
+#[tonic::async_trait]
+impl BalancerReportService for FakeControlPlane {
+    async fn report_balancers(
+        &self,
+        request: Request<ReportBalancersRequest>,
+    ) -> Result<Response<ReportBalancersResponse>, Status> {
+        let (request, mut recording) = (request.into_inner(), self.0.lock());
+        let ids: Vec<Bytes> = request.balancers.iter().map(|report| report.balancer.clone()).collect();
+        recording.balancers.retain(|id, _| !request.removed.contains(id));
+        recording.balancers.extend(ids.iter().cloned().zip(request.balancers));
+        let (current, obsolete) = if recording.are_balancers_moved { (Vec::new(), ids) } else { (ids, Vec::new()) };
+        Ok(Response::new(ReportBalancersResponse { current, obsolete, revision: 9 }))
     }
 }
 

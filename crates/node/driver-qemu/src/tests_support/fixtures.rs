@@ -86,7 +86,10 @@ pub(crate) fn network(guest: &GuestSpec) -> NetworkState {
             rules: Vec::new(),
             metadata: driver::Documents::default(),
             dhcp_options: Vec::new(),
+            dhcpv6_options: Vec::new(),
+            stateless: false,
             floating: Vec::new(),
+            qos: None,
         })]
         .into(),
         groups: BTreeMap::new(),

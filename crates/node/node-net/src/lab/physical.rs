@@ -75,6 +75,7 @@ pub fn gateway(topology: &mut Topology, address: &str, gateway_node: usize) {
         gateway_node: Some(node_index(gateway_node)),
         mtu: 1500,
         floating: Vec::new(),
+        forwardings: Vec::new(),
     });
 }
 

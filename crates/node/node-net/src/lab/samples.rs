@@ -83,7 +83,10 @@ pub fn port(number: u16, last: u8) -> PortState {
         rules: all(),
         metadata: [("openstack/latest/meta_data.json", format!("{{\"port\":{last}}}"))].into_iter().collect(),
         dhcp_options: Vec::new(),
+        dhcpv6_options: Vec::new(),
+        stateless: false,
         floating: Vec::new(),
+        qos: None,
     }
 }
 

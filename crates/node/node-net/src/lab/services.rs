@@ -35,7 +35,7 @@ impl PortServices {
     /// The response to a DHCPv6 message.
     pub fn dhcpv6(&self, request: &[u8]) -> Option<Vec<u8>> {
         let (answers, port) = (self.current.get(), self.current.port(self.mark)?);
-        answers.settings.as_ref()?.answer(&port.leased, request)
+        answers.settings.as_ref()?.answer(&port.leased, &port.dhcpv6_options, request)
     }
 
     /// The Ethernet frames that an ICMPv6 message solicits.

@@ -10,7 +10,7 @@ use super::NodeNet;
 use crate::error::NetError;
 use crate::plan::{Plan, PlannedPort};
 use crate::rtnetlink::{self, Change, Link, Setting};
-use crate::{devices, names, netns, sys};
+use crate::{devices, names, netns, shaping, sys};
 
 /// Retries for a tap that another process still has open. An exiting process releases it within this time.
 const TAP_TRIES: u32 = 20;
@@ -68,6 +68,7 @@ impl NodeNet {
     }
 
     fn enslave(&self, namespace: &str, port: &PlannedPort<'_>, mtu: u16) -> Result<(), NetError> {
+        shaping::plug(namespace, port.state)?;
         let change = devices::enslave(&port.tap, &Link::default(), mtu, &port.state.id.to_string());
         rtnetlink::apply(Some(namespace), change.as_slice())
     }
@@ -82,7 +83,8 @@ impl NodeNet {
         if !netns::path(&namespace).exists() || rtnetlink::link(Some(&namespace), &tap)?.is_none() {
             return Ok(());
         }
-        rtnetlink::apply(Some(&namespace), &[Change::DeleteLink(&tap)])
+        rtnetlink::apply(Some(&namespace), &[Change::DeleteLink(&tap)])?;
+        shaping::unplug(&namespace, &tap)
     }
 }
 

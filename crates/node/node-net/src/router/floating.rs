@@ -89,6 +89,6 @@ fn translating(name: String, floating: &Floating) -> Table {
     }
 }
 
-fn chain(name: &str, kind: &str, rules: impl Iterator<Item = String>) -> String {
+pub(super) fn chain(name: &str, kind: &str, rules: impl Iterator<Item = String>) -> String {
     format!("  chain {name} {{\n    type {kind};\n{}  }}\n", rules.collect::<String>())
 }

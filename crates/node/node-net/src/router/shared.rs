@@ -42,7 +42,7 @@ pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
         table.text += &snat_chain(outside, address);
         // Without redirects, the replies to the ports of an earlier node index are lost.
         let node_index = outside.node_index.unwrap_or_default().to_string();
-        table.translates.insert(address, if outside.has_redirects { RETAINING.to_owned() } else { node_index });
+        table.translates.insert((address, if outside.has_redirects { RETAINING.to_owned() } else { node_index }));
     }
     table
 }

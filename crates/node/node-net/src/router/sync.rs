@@ -13,7 +13,8 @@ use super::across::{self, Peer};
 use super::announcer::Scope;
 use super::tables::Tables;
 use super::{
-    Agent, Router, RouterRecord, SETTINGS, blocks, claims, floating, neighbours, outside, redirects, routes, shared,
+    Agent, Router, RouterRecord, SETTINGS, blocks, claims, floating, forwarding, neighbours, outside, redirects,
+    routes, shared,
 };
 use crate::error::NetError;
 use crate::locations::Counts;
@@ -103,6 +104,7 @@ pub(super) fn ensure(
     }
     tables.ensure(&shared::table(outside))?;
     tables.ensure(&floating::by_gateway_node(outside))?;
+    tables.ensure(&forwarding::table(outside))?;
     if is_direct {
         outside::ensure_mac(&router)?;
     }

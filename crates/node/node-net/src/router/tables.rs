@@ -28,14 +28,15 @@ pub(super) struct Table {
     pub(super) text: String,
     /// The external addresses that this node answers for because of it.
     pub(super) answers: BTreeSet<IpAddr>,
-    /// The external addresses that it translates to, each with a token that changes when connections must be reset.
-    pub(super) translates: BTreeMap<Ipv4Addr, String>,
+    /// The external addresses that it translates to, with a token for each translation. If a token disappears, the
+    /// connections of its address are reset.
+    pub(super) translates: BTreeSet<(Ipv4Addr, String)>,
 }
 
 impl Table {
     /// A table without external addresses.
     pub(super) fn new(name: &str, text: String) -> Table {
-        Table { name: name.to_owned(), text, answers: BTreeSet::new(), translates: BTreeMap::new() }
+        Table { name: name.to_owned(), text, answers: BTreeSet::new(), translates: BTreeSet::new() }
     }
 
     fn records(&self) -> BTreeSet<String> {

@@ -41,6 +41,12 @@ pub(crate) enum Change<'a> {
         mark: Option<u32>,
         table: u32,
     },
+    /// The same for packets from this address.
+    AddSourceRule {
+        source: IpAddr,
+        priority: u32,
+        table: u32,
+    },
     /// A permanent neighbour entry.
     Neighbour(Verb, &'a str, IpAddr, Mac),
     /// A permanent entry of a VXLAN device: sends frames for the MAC address to the endpoint.
@@ -90,6 +96,8 @@ pub(crate) enum LinkType<'a> {
     Vlan(u16),
     /// Without MAC learning.
     Vxlan(Vxlan),
+    /// Queues redirected packets, and returns them to their original path.
+    Ifb,
     WireGuard,
 }
 
@@ -157,6 +165,17 @@ impl Encoder<'_> {
                 (rule.header.family, rule.header.action) = (family(*ipv6), RuleAction::ToTable);
                 rule.attributes = vec![RuleAttribute::Priority(*priority), RuleAttribute::Table(*table)];
                 rule.attributes.extend(mark.map(RuleAttribute::FwMark));
+                Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule))
+            }
+            Change::AddSourceRule { source, priority, table } => {
+                let mut rule = RuleMessage::default();
+                (rule.header.family, rule.header.action) = (family(source.is_ipv6()), RuleAction::ToTable);
+                rule.header.src_len = IpNet::from(*source).prefix_len();
+                rule.attributes = vec![
+                    RuleAttribute::Priority(*priority),
+                    RuleAttribute::Table(*table),
+                    RuleAttribute::Source(*source),
+                ];
                 Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule))
             }
             Change::Neighbour(verb, name, address, mac) => {
@@ -228,6 +247,7 @@ impl Encoder<'_> {
                 let data = vec![InfoVxlan::Id(*id), address, InfoVxlan::Learning(false), InfoVxlan::Port(local.port())];
                 (InfoKind::Vxlan, InfoData::Vxlan(data))
             }
+            LinkType::Ifb => return Ok(vec![LinkInfo::Kind(InfoKind::Ifb)]),
             LinkType::WireGuard => return Ok(vec![LinkInfo::Kind(InfoKind::Wireguard)]),
         };
         Ok(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)])

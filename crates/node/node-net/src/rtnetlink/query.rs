@@ -104,6 +104,7 @@ fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
         let info = attributes.nested(libc::IFLA_LINKINFO);
         let (kind, data) = (info.text(libc::IFLA_INFO_KIND).unwrap_or_default(), info.nested(libc::IFLA_INFO_DATA));
         let link = Link {
+            index: header.index,
             mac: attributes.mac(libc::IFLA_ADDRESS),
             mtu: attributes.get(libc::IFLA_MTU, parse_u32).unwrap_or_default(),
             up: header.flags.contains(LinkFlags::Up),

@@ -56,6 +56,10 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
     push_line!(text, "  chain from_{tap} {{");
     push_line!(text, "    meta mark set {:#010x}", mark_of(port.index));
     limits(text);
+    if let Some(dscp) = port.state.qos.as_ref().and_then(|qos| qos.dscp) {
+        push_line!(text, "    ether type ip ip dscp set {dscp}");
+        push_line!(text, "    ether type ip6 ip6 dscp set {dscp}");
+    }
     let identities = if port.state.secured { identities(port) } else { Vec::new() };
     if let [own, others @ ..] = &*identities {
         if !others.is_empty() {

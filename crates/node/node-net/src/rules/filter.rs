@@ -6,10 +6,15 @@ use std::net::IpAddr;
 use driver::{Direction, Protocol, Remote, Rule};
 use ipnet::IpNet;
 
+use super::stateless::{self, is_stateless};
 use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, members};
 use crate::names::{BRIDGE, HOST_LINK, HOST_V4, HOST_V6, METADATA, METADATA_V6};
 use crate::plan::{INTERFACES, Index, PORTS, Plan, PlannedPort, REMOTE};
 use crate::tracked::MIGRATED_INBOUND;
+
+/// Neighbour and multicast listener discovery, which need no rule.
+const DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, mld-listener-query, \
+    mld-listener-report, mld-listener-done, mld2-listener-report }";
 
 pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "table inet mainstay {{");
@@ -17,7 +22,7 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     for port in plan.ports.iter().filter(|port| port.state.secured) {
         group_rules(text, port);
     }
-    arriving(text);
+    arriving(text, plan);
     forward(text, plan);
     input(text, plan);
     if plan.spec.host_access {
@@ -27,13 +32,15 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
 }
 
 /// A port's rules, one chain per direction. Egress returns so that the receiver's rules apply too; ingress gives the
-/// final verdict.
+/// final verdict, unless the port is stateless.
 fn group_rules(text: &mut String, port: &PlannedPort<'_>) {
-    for (name, direction, verdict) in
-        [("egress", Direction::Egress, "return"), ("ingress", Direction::Ingress, "accept")]
+    let admit = if is_stateless(port) { "return" } else { "accept" };
+    for (name, direction, verdict) in [("egress", Direction::Egress, "return"), ("ingress", Direction::Ingress, admit)]
     {
         push_line!(text, "  chain {name}_{} {{", port.tap);
-        push_line!(text, "    ct state invalid drop");
+        if !is_stateless(port) {
+            push_line!(text, "    ct state invalid drop");
+        }
         let rules = port.state.rules.iter().filter(|rule| rule.direction == direction);
         for matches in rules.filter_map(matches_of).collect::<BTreeSet<String>>() {
             push_line!(text, "    {matches} {verdict}");
@@ -84,29 +91,27 @@ fn protocol(rule: &Rule) -> Vec<String> {
 
 /// The bridge delivers LLDP frames to the tap device without applying any rule, and they may contain anything. All
 /// other guest traffic arrives through the bridge.
-fn arriving(text: &mut String) {
+fn arriving(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "arriving", "filter hook prerouting priority raw; policy drop");
+    stateless::skip_tracking(text, plan);
     push_line!(text, "    iifname {} accept", braces([BRIDGE, HOST_LINK, "lo"]));
     push_line!(text, "  }}");
 }
 
 fn forward(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "forwarding", "filter hook forward priority filter; policy drop");
+    stateless::check_packets(text, plan, DISCOVERY);
     push_line!(text, "    ct direction reply ct state established ct mark != {MIGRATED_INBOUND} accept");
     // Only another node vouches for these connections, so their replies to local ports need a rule.
     let to_others = braces([INTERFACES, REMOTE]);
     push_line!(text, "    ct mark {MIGRATED_INBOUND} ct direction reply meta mark & 0x0000ffff {to_others} accept");
-    push_line!(
-        text,
-        "    icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, mld-listener-query, \
-             mld-listener-report, mld-listener-done, mld2-listener-report }} accept"
-    );
+    push_line!(text, "    {DISCOVERY} accept");
     push_line!(text, "    ct state related accept");
     if plan.spec.host_access {
         push_line!(text, "    iifname {HOST_LINK} oifname {BRIDGE} goto from_host");
     }
     let verdict = |port: &PlannedPort<'_>, secured: String, open: &str| {
-        if port.state.secured { secured } else { open.to_string() }
+        if is_stateful(port) { secured } else { open.to_string() }
     };
     // Egress rules were applied on the sending node, and ingress rules will be applied on the receiving node.
     let others = [(INTERFACES, !plan.interfaces.is_empty()), (REMOTE, plan.spec.segment.is_some())];
@@ -131,11 +136,16 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     }
 }
 
+/// Whether the port's rules apply only to packets that conntrack state does not admit.
+fn is_stateful(port: &PlannedPort<'_>) -> bool {
+    port.state.secured && !port.state.stateless
+}
+
 /// Host traffic is routed, not bridged, so the receiving port is identified by its address.
 fn from_host(text: &mut String, plan: &Plan<'_>) {
     let mut receivers: BTreeMap<IpAddr, String> = BTreeMap::new();
     for port in &plan.ports {
-        let verdict = if port.state.secured { format!("goto ingress_{}", port.tap) } else { "accept".to_string() };
+        let verdict = if is_stateful(port) { format!("goto ingress_{}", port.tap) } else { "accept".to_string() };
         for address in &port.state.addresses {
             receivers.entry(address.addr()).or_insert_with(|| verdict.clone());
         }

@@ -1,4 +1,4 @@
-//! Members of the security groups that rules reference: one set per group and IP version, shared by all ports.
+//! Members of the security groups and address groups that rules reference: one set per group and IP version, shared by all ports.
 //!
 //! Membership changes whenever a port appears on any node, so sets change far more often than rules. They are updated
 //! per element, and rewritten only together with all rules.
@@ -51,7 +51,7 @@ impl Members {
             let added: Vec<IpNet> = has.difference(had).filter(|member| is_v6(member) == ipv6).collect();
             let mut set = SetEditor { group, ranges: &mut self.ranges, change: &mut change };
             if removed.iter().chain(&added).any(|member| member.prefix_len() < member.max_prefix_len()) {
-                // Ranges are allowed address pairs, which rarely change.
+                // Ranges are allowed address pairs or belong to address groups. They are few, and rarely change.
                 ranges(before, group, ipv6).into_iter().for_each(|range| set.delete(range));
                 ranges(now, group, ipv6).into_iter().for_each(|range| set.insert(range));
                 continue;

@@ -37,7 +37,7 @@ fn first_nic(network: &NetworkState) -> [Nic; 1] {
 
 /// Migrates the first port in the order of the agents. A host that gains the router learns of it last, and a host that
 /// loses its last port removes it.
-fn migrate(hosts: &Hosts, topology: &mut Topology, to: usize) {
+pub(super) fn migrate(hosts: &Hosts, topology: &mut Topology, to: usize) {
     let (network, at) = topology.networks[0].clone();
     let (from, nics) = (at[0], first_nic(&network));
     let without_router = |at: &[usize]| parts(&network, at, hosts.count()).swap_remove(to);

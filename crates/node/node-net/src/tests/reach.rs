@@ -1,6 +1,8 @@
 //! Checks the reachability oracle against real packets, for any port placement: random cells on one to four hosts,
 //! built from real namespaces.
 
+mod forwarded;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -10,16 +12,17 @@ use driver::{
     GroupState, LocationTable, LocationUpdate, NetworkState, RemoteRouter, RemoteState, RouterNodeTable, VersionedState,
 };
 use ipnet::IpNet;
+use networks::address_group::{self, NewAddressGroup};
 use networks::affected::Tracker;
-use networks::group::NewRule;
+use networks::group::{NewGroup, NewRule};
 use networks::node::{Describer, NodeList};
 use networks::port::{NewPort, Port};
-use networks::reach::{self, Reach, Traffic};
+use networks::reach::{self, Obstacle, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
 use networks::subnet::{Gateway, NewSubnet, Range};
 use networks::{
-    AllowedPair, GroupId, Network, Networks, PortRequest, Remote, Requester, RouterNodes, RuleDirection, ServerNeeds,
-    group, network, port, router, subnet,
+    AddressGroup, AddressGroupId, AllowedPair, GroupId, Network, Networks, PortRequest, Remote, Requester, RouterNodes,
+    RuleDirection, ServerNeeds, group, network, port, router, subnet,
 };
 use store::Record;
 use world::World;
@@ -37,7 +40,7 @@ const PROBES: [Traffic; 3] = [Traffic::Tcp(80), Traffic::Udp(80), Traffic::Udp(8
 fn packets_match_the_reachability_oracle() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = world::os::OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
-    let (mut passed, mut stopped) = (0, 0);
+    let (mut passed, mut stopped, mut stateless) = (0, 0, [0, 0]);
     for seed in SEEDS {
         let cell = runtime.block_on(Cell::draw(&world, seed));
         let hosts = Hosts::new("re", &FURTHER[..cell.hosts - 1]);
@@ -53,6 +56,9 @@ fn packets_match_the_reachability_oracle() {
         let probes = runtime.block_on(cell.probes());
         let count = probes.iter().filter(|probe| probe.expected).count();
         (passed, stopped) = (passed + count, stopped + probes.len() - count);
+        for probe in probes.iter().filter(|probe| probe.depends_on_reply_rules) {
+            stateless[usize::from(probe.expected)] += 1;
+        }
         std::thread::scope(|all| {
             for probe in &probes {
                 let guest = &guests[&probe.from];
@@ -61,6 +67,7 @@ fn packets_match_the_reachability_oracle() {
         });
     }
     assert!(passed > 50 && stopped > 50, "too little variety: {passed} passed, {stopped} did not");
+    assert!(stateless.iter().all(|count| *count > 2), "too few replies of stateless ports: {stateless:?}");
 }
 
 /// A guest that answers on all probed ports, over both IP versions.
@@ -115,6 +122,7 @@ struct Probe {
     to: IpAddr,
     traffic: Traffic,
     expected: bool,
+    depends_on_reply_rules: bool,
     explanation: String,
 }
 
@@ -137,6 +145,7 @@ impl Probe {
 struct Cell {
     cloud: Networks,
     ports: Vec<Port>,
+    stateless_groups: Vec<GroupId>,
     hosts: usize,
 }
 
@@ -158,7 +167,7 @@ impl Cell {
             }
             nets.push((created, subnets));
         }
-        let groups = draw_groups(&cloud, &requester, &mut rng).await;
+        let [stateful_groups, stateless_groups] = draw_groups(&cloud, &requester, &mut rng).await;
         let new = NewRouter { name: "r".into(), admin_state_up: !rng.chance(1, 6), ..NewRouter::default() };
         let joining = cloud.decide(&requester, |plan| router::create(plan, new.clone())).await.unwrap();
         for subnet in nets.iter().flat_map(|(_, subnets)| subnets).filter(|_| !rng.chance(1, 6)) {
@@ -169,7 +178,8 @@ impl Cell {
         let mut ports = Vec::new();
         for number in 0..4 {
             let secured = !rng.chance(1, 5);
-            let own: Vec<GroupId> = groups.iter().copied().filter(|_| secured && rng.chance(1, 2)).collect();
+            let groups = if rng.chance(1, 3) { &stateless_groups } else { &stateful_groups };
+            let own: Vec<GroupId> = groups.iter().copied().filter(|_| secured && rng.chance(2, 3)).collect();
             let network = nets[number % 2].0.id;
             // Reserves addresses that the port may share with others and that have no known location.
             let reserved = cloud.decide(&requester, |plan| port::create(plan, NewPort::on(network))).await.unwrap();
@@ -209,7 +219,7 @@ impl Cell {
         let mut txn = store::Txn::new();
         txn.create(router_nodes.key(), router_nodes.encode());
         cloud.view().store().commit(txn).await.unwrap();
-        Cell { cloud, ports, hosts }
+        Cell { cloud, ports, stateless_groups, hosts }
     }
 
     /// The network descriptions for a host.
@@ -238,6 +248,7 @@ impl Cell {
                 routers.insert(id, RemoteRouter { state: VersionedState::new(1, state), locations, nodes });
             }
             let all = reader.all::<networks::SecurityGroup>().map(|found| Ok(found?.0.id));
+            let all = all.chain(reader.all::<AddressGroup>().map(|found| Ok(found?.0.id.on_nodes())));
             let all = all.collect::<Result<Vec<GroupId>, networks::NetError>>()?;
             let groups: BTreeMap<_, _> = all
                 .into_iter()
@@ -279,7 +290,18 @@ impl Cell {
                         let explanation =
                             format!("{source} on {:?} to {target} on {:?}: {answer:?}", from.node(), to.node());
                         let expected = matches!(answer, Reach::Yes { .. });
-                        probes.push(Probe { from: from.id, to: target, traffic, expected, explanation });
+                        let is_stateless =
+                            from.groups.iter().chain(&to.groups).any(|group| self.stateless_groups.contains(group));
+                        let depends_on_reply_rules =
+                            (expected && is_stateless) || matches!(answer, Reach::No(Obstacle::NoReplyRule(_)));
+                        probes.push(Probe {
+                            from: from.id,
+                            to: target,
+                            traffic,
+                            expected,
+                            depends_on_reply_rules,
+                            explanation,
+                        });
                     }
                 }
             }
@@ -307,12 +329,16 @@ fn ranged(network: &Network, cidr: &str) -> NewSubnet {
     }
 }
 
-/// Three groups with a few rules each. Some allow no egress.
-async fn draw_groups(cloud: &Networks, requester: &Requester, rng: &mut Rng) -> Vec<GroupId> {
+/// Three stateful and three stateless groups with a few rules each. Some allow no egress.
+async fn draw_groups(cloud: &Networks, requester: &Requester, rng: &mut Rng) -> [Vec<GroupId>; 2] {
+    let ranges = ["198.19.60.0/24", "198.19.62.0/25", "198.19.61.0/24", "fd00:213:60::/64", "fd00:213:61::/48"];
+    let addresses = ranges.iter().filter(|_| rng.chance(2, 3)).map(|range| range.parse().unwrap()).collect();
+    let new = NewAddressGroup { addresses, ..NewAddressGroup::default() };
+    let addresses = cloud.decide(requester, |plan| address_group::create(plan, new.clone())).await.unwrap().id;
     let mut groups = Vec::new();
-    for number in 0..3 {
-        let create = |plan: &mut networks::Plan<'_>| group::create(plan, format!("g{number}"), String::new(), None);
-        let created = cloud.decide(requester, create).await.unwrap();
+    for number in 0..6 {
+        let new = NewGroup { name: format!("g{number}"), is_stateless: number >= 3, ..NewGroup::default() };
+        let created = cloud.decide(requester, |plan| group::create_from(plan, new.clone())).await.unwrap();
         for rule in created.rules.iter().filter(|_| rng.chance(1, 3)) {
             cloud.decide(requester, |plan| group::delete_rule(plan, rule.id, None)).await.unwrap();
         }
@@ -320,15 +346,16 @@ async fn draw_groups(cloud: &Networks, requester: &Requester, rng: &mut Rng) -> 
     }
     for group in &groups {
         for _ in 0..4 {
-            let new = draw_rule(*group, &groups, rng);
+            let new = draw_rule(*group, &groups, addresses, rng);
             // The same rule may be drawn twice, and is then rejected.
             let _twice = cloud.decide(requester, |plan| group::add_rules(plan, std::slice::from_ref(&new))).await;
         }
     }
-    groups
+    let stateless = groups.split_off(3);
+    [groups, stateless]
 }
 
-fn draw_rule(group: GroupId, groups: &[GroupId], rng: &mut Rng) -> NewRule {
+fn draw_rule(group: GroupId, groups: &[GroupId], addresses: AddressGroupId, rng: &mut Rng) -> NewRule {
     let ipv6 = rng.chance(1, 2);
     let range = if ipv6 { ["fd00:213:60::/64", "::/0"] } else { ["198.19.60.0/24", "198.19.60.0/23"] };
     let protocol = *rng.pick(&[None, Some("tcp"), Some("udp"), Some("17"), Some("icmp")]);
@@ -340,10 +367,11 @@ fn draw_rule(group: GroupId, groups: &[GroupId], rng: &mut Rng) -> NewRule {
         ipv6,
         protocol: protocol.map(str::to_owned),
         port_min: has_ports.then_some(first),
-        port_max: has_ports.then_some(first.max(*rng.pick(&[80, 81]))),
-        remote: match rng.below(3) {
+        port_max: has_ports.then_some(first.max(*rng.pick(&[80, 81, u16::MAX]))),
+        remote: match rng.below(4) {
             0 => Remote::Any,
             1 => Remote::Prefix(rng.pick(&range).parse().unwrap()),
+            2 => Remote::AddressGroup(addresses),
             _ => Remote::Group(*rng.pick(groups)),
         },
         description: String::new(),

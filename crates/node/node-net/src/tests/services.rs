@@ -14,7 +14,7 @@ use super::samples;
 use crate::names::METADATA;
 
 /// A client's socket, which needs no address.
-fn client(guest: &Guest) -> UdpSocket {
+pub(super) fn client(guest: &Guest) -> UdpSocket {
     let open = || {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None)?;
         socket.set_broadcast(true)?;
@@ -26,7 +26,7 @@ fn client(guest: &Guest) -> UdpSocket {
     guest.run(open).unwrap()
 }
 
-fn ask(client: &UdpSocket, message: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn ask(client: &UdpSocket, message: &[u8]) -> io::Result<Vec<u8>> {
     client.send_to(message, (Ipv4Addr::BROADCAST, 67))?;
     let mut buffer = [0u8; 1500];
     let (length, _) = client.recv_from(&mut buffer)?;
@@ -244,7 +244,7 @@ fn guests_find_servers_of_their_project_by_name() {
 }
 
 /// The reply that a guest gets to a DHCPv6 message.
-fn ask_v6(guest: &Guest, message: &[u8]) -> Vec<u8> {
+pub(super) fn ask_v6(guest: &Guest, message: &[u8]) -> Vec<u8> {
     let open = || {
         let socket = UdpSocket::bind("[::]:546")?;
         let nic = rustix::net::netdevice::name_to_index(&socket, "eth0")?;
@@ -261,7 +261,9 @@ fn ask_v6(guest: &Guest, message: &[u8]) -> Vec<u8> {
 #[test]
 fn dhcpv6_serves_options() {
     let lab = Lab::new("d6");
-    let network = samples::network(17);
+    let mut network = samples::network(17);
+    let url = driver::Dhcpv6Option::parse("bootfile-url", "tftp://[fd00::9]/b").unwrap();
+    samples::edit(&mut network, 0).dhcpv6_options.extend(url);
     lab.net.ensure(&network).unwrap();
     let a = lab.bare_guest(&network, &network.ports[0]);
     a.await_v6();
@@ -269,6 +271,7 @@ fn dhcpv6_serves_options() {
     assert_eq!(answer[..4], [7, 1, 2, 3]);
     let server: std::net::Ipv6Addr = "2001:db8::53".parse().unwrap();
     assert!(frames::contains(&answer, &server.octets()));
+    assert!(frames::contains(&answer, b"\0\x3b\0\x12tftp://[fd00::9]/b"), "{answer:?}");
 }
 
 #[test]

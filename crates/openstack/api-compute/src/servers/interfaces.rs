@@ -164,13 +164,17 @@ async fn failure_reason(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &s
     Ok(format!("Failed to attach network adapter device to {id}: {reason}"))
 }
 
-/// Maps a missing network resource to 404, and one that is in use to 400.
+/// Maps a missing network resource to 404, and an address that is in use to 409.
 fn attach_fault(error: AcceptError) -> Fault {
     if matches!(error, AcceptError::Network(networks::NetError::NotFound { .. })) {
         return Fault::not_found(error.to_string());
     }
-    if matches!(error, AcceptError::Network(networks::NetError::InUse { .. })) {
-        return Fault::bad_request(error.to_string());
+    if matches!(error, AcceptError::Network(networks::NetError::AddressInUse(_))) {
+        return Fault::conflict(error.to_string());
+    }
+    // Unlike a server's creation, an attach reports these as invalid requests.
+    if matches!(error, AcceptError::Network(networks::NetError::AmbiguousNetwork | networks::NetError::NoAddress(_))) {
+        return Fault::bad_request(fault::accept(error).message.clone());
     }
     fault::accept(error)
 }

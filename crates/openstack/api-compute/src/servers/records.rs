@@ -106,7 +106,7 @@ api::body! {
         "name" => name: Option<Name>,
         /// null: none.
         "description" => description: Nullable<Text<0, 255>> = since(2, 19),
-        "hostname" => host_name: Option<Text<2, 255>> = since(2, 90),
+        "hostname" => host_name: Option<Text<1, 255>> = since(2, 90),
         /// Empty: none.
         "accessIPv4" => access_v4: OrNull<AccessV4>,
         /// Empty: none.
@@ -143,7 +143,7 @@ pub(super) fn checked_host_name(name: Option<String>, version: Microversion) -> 
             && !label.ends_with('-')
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    let is_valid = if version.at_least(2, 94) { name.split('.').all(label) } else { label(&name) };
+    let is_valid = if version.at_least(2, 94) { name.split('.').all(label) } else { name.len() > 1 && label(&name) };
     if is_valid { Ok(Some(name)) } else { Err(fault::invalid("hostname", name, "It is not a valid host name")) }
 }
 

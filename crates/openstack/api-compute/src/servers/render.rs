@@ -248,11 +248,11 @@ impl ServerJson<'_> {
         }
         map.serialize_entry("created", &rfc3339(server.created))?;
         map.serialize_entry("updated", &rfc3339(server.updated))?;
-        map.serialize_entry("addresses", &shown.addresses(true))?;
+        map.serialize_entry("addresses", &shown.addresses(renderer.depth == Depth::Full))?;
         map.serialize_entry("accessIPv4", &or_empty(server.access.v4))?;
         map.serialize_entry("accessIPv6", &or_empty(server.access.v6))?;
         map.serialize_entry("OS-DCF:diskConfig", if server.auto_disk_config { "AUTO" } else { "MANUAL" })?;
-        if matches!(status, "ACTIVE" | "BUILD") {
+        if matches!(status, "ACTIVE" | "BUILD" | "REBUILD" | "RESIZE" | "VERIFY_RESIZE" | "MIGRATING") {
             map.serialize_entry("progress", &if status == "ACTIVE" { 100 } else { 0 })?;
         }
         if let Some((fault, message)) = server.fault.as_ref().zip(shown.fault_message.as_ref()) {

@@ -16,7 +16,7 @@ use super::tags::distinct;
 use crate::body_types::{AccessV4, AccessV6, Id, Ip, Metadata, OneOf, Tag, text_of};
 use crate::common;
 use crate::fault::invalid;
-use disks::{Disk, Disks};
+use disks::{Disk, Disks, LegacyDisk};
 use hints::{Hints, ParsedHints};
 
 /// The maximum number of metadata items.
@@ -61,7 +61,7 @@ api::body! {
         /// The same as `host`.
         "hypervisor_hostname" => node: OrNull<Text<1, 255>> = since(2, 74),
         /// Derived from the name if absent.
-        "hostname" => host_name: Option<Text<2, 255>> = since(2, 90),
+        "hostname" => host_name: Option<Text<1, 255>> = since(2, 90),
         "tags" => tags: Option<List<Tag>> = since(2, 52),
         "accessIPv4" => access_v4: OrNull<AccessV4>,
         "accessIPv6" => access_v6: OrNull<AccessV6>,
@@ -72,8 +72,8 @@ api::body! {
         "return_reservation_id" => reservation: OrBlank<LenientBool>,
         /// The boot disk and volumes.
         "block_device_mapping_v2" => disks: Option<List<Disk>>,
-        /// Must be empty.
-        "block_device_mapping" => old_disks: Option<List<Any>>,
+        /// The older form of `block_device_mapping_v2`. The server boots from the volume with the device name `vda`.
+        "block_device_mapping" => old_disks: Option<List<LegacyDisk>>,
         /// Files to inject into the guest. Quotas limit their number and sizes.
         "personality" => files: OrNull<List<NewFile>> = until(2, 57),
         /// Must be null.
@@ -126,7 +126,8 @@ impl ParsedRequest {
         let (nics, auto) = nics(server.networks.take(), cx)?;
         let (zone, host) = zone_and_host(&mut server, caller)?;
         let (min_count, max_count) = counts(&server)?;
-        let (image, disks) = image(server.image, server.disks.unwrap_or_default(), version)?;
+        let disks = disks::unify(server.disks.unwrap_or_default(), server.old_disks.unwrap_or_default())?;
+        let (image, disks) = image(server.image, disks, version)?;
         let new = NewServer {
             flavor: flavor(server.flavor)?,
             image,
@@ -168,9 +169,6 @@ impl ParsedRequest {
 }
 
 fn reject_unsupported(server: &ServerSpec) -> Result<(), Fault> {
-    if server.old_disks.as_ref().is_some_and(|disks| !disks.is_empty()) {
-        return Err(Fault::bad_request("block_device_mapping is not supported: use block_device_mapping_v2."));
-    }
     if server.certificates.is_some() {
         return Err(Fault::bad_request(NO_SIGNATURES));
     }

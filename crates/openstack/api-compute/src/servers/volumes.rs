@@ -11,7 +11,7 @@ use volumes::Attachment;
 
 use crate::body_types::{Anything, Tag};
 use crate::common::{self, Cloud, LIMIT};
-use crate::fault;
+use crate::{Compute, fault};
 
 api::body! {
     /// A volume to attach.
@@ -91,14 +91,14 @@ pub(crate) async fn show(
     caller: Caller,
     Path((id, volume)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
-    let all = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
-    let found = all.iter().find(|attachment| attachment.volume.to_string() == volume.to_lowercase());
-    let found = found.ok_or_else(|| missing(&id, &volume))?;
-    Ok(Json(json!({ "volumeAttachment": shown(found, cx.microversion) })))
+    let found = find(&cloud, &caller, &id, &volume).await?;
+    Ok(Json(json!({ "volumeAttachment": shown(&found, cx.microversion) })))
 }
 
-fn missing(id: &str, volume: &str) -> Fault {
-    Fault::not_found(format!("volume_id not found: {volume} is not attached to the server {id}"))
+async fn find(cloud: &Compute, caller: &Caller, id: &str, volume: &str) -> Result<Attachment, Fault> {
+    let all = cloud.servers.attachments(caller, id).await.map_err(fault::accept)?;
+    let found = all.into_iter().find(|attachment| attachment.volume.to_string().eq_ignore_ascii_case(volume));
+    found.ok_or_else(|| Fault::not_found(format!("volume_id not found: {volume} is not attached to the server {id}")))
 }
 
 /// `POST /servers/{id}/os-volume_attachments`
@@ -117,7 +117,23 @@ pub(crate) async fn attach(
     };
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-volume_attachments", Some(&id));
     let attachment = span.note(cloud.servers.attach(&call, &caller, &id, &new).await).map_err(fault::accept)?;
-    Ok(Json(json!({ "volumeAttachment": shown(&attachment, cx.microversion) })))
+    Ok(attach_response(&attachment, cx.microversion))
+}
+
+/// Nova never applied the change of 2.89 to this response, and Heat reads its `id`.
+fn attach_response(attachment: &Attachment, version: Microversion) -> Json<Value> {
+    Json(json!({ "volumeAttachment": shown(attachment, version.min(Microversion(2, 88))) }))
+}
+
+/// Replays `POST /servers/{id}/os-volume_attachments` for a repeated request.
+pub(crate) async fn replay(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Path(id): Path<String>,
+    Body(new): Body<One<AttachRequest>>,
+) -> Result<Json<Value>, Fault> {
+    Ok(attach_response(&find(&cloud, &caller, &id, &new.volume).await?, cx.microversion))
 }
 
 /// `PUT /servers/{id}/os-volume_attachments/{volume}`

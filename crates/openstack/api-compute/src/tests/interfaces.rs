@@ -4,8 +4,8 @@ use networks::port::NewPort;
 use networks::{NetworkId, Requester};
 use serde_json::{Value, json};
 
-use super::BLUE;
 use super::cloud::Cloud;
+use super::{ADMIN, BLUE};
 
 impl Cloud {
     /// Creates a port of `blue` on this network. Returns its id.
@@ -58,7 +58,9 @@ async fn nic_is_listed_as_soon_as_attach_is_accepted() {
         (&created["port_id"], &created["port_state"], &created["tag"]),
         (&json!(port), &json!("ACTIVE"), &json!("dmz"))
     );
-    cloud.send(BLUE, "2.1", "POST", &path, request(json!({ "port_id": port }))).await.is(400);
+    cloud.send(BLUE, "2.1", "POST", &path, request(json!({ "port_id": port }))).await.is(409);
+    let taken = json!({ "net_id": network.to_string(), "fixed_ips": [{ "ip_address": created["fixed_ips"][0]["ip_address"] }] });
+    cloud.send(ADMIN, "2.1", "POST", &path, request(taken)).await.is(409);
 
     let shown = cloud.get(BLUE, "2.1", &format!("{path}/{port}")).await.is(200);
     assert_eq!(shown["interfaceAttachment"]["port_state"], "ACTIVE");
@@ -92,4 +94,19 @@ async fn legacy_api_adds_and_removes_fixed_ips() {
     assert!(!addresses().await.contains(&before[0]));
     cloud.send(BLUE, "2.1", "POST", &action, remove).await.is(400);
     cloud.send(BLUE, "2.44", "POST", &action, add).await.is(400);
+}
+
+#[tokio::test]
+async fn update_shows_plain_addresses_before_2_75() {
+    let cloud = Cloud::new().await;
+    let server = cloud.server(BLUE, "web", json!({})).await;
+    cloud.build(&server).await;
+    cloud.attach(&server, "2.1", json!({ "net_id": cloud.shared_network().await.to_string() })).await;
+    for (version, is_extended) in [("2.74", false), ("2.75", true)] {
+        let change = json!({ "server": { "name": "other" } });
+        let updated = cloud.send(BLUE, version, "PUT", &format!("/servers/{server}"), change).await.is(200);
+        let addresses = updated["server"]["addresses"].to_string();
+        assert!(addresses.contains("addr"), "{addresses}");
+        assert_eq!(addresses.contains("OS-EXT-IPS:type"), is_extended, "{version}");
+    }
 }

@@ -7,7 +7,7 @@ use api::Fault;
 use auth::DomainId;
 use identity::Identity;
 use identity::ops::hierarchy::Node;
-use identity::privilege::{self, MANAGED_ROLES};
+use identity::privilege;
 use identity::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
 use store::Record;
 
@@ -178,10 +178,15 @@ impl PolicyScope {
             return Err(refuse_because(action, "the role would apply to the cloud's own project"));
         }
         let role = cloud.get::<Role>(Role::ONE, grant.role.as_str()).await?;
-        if cloud.query(|reader| Ok(privilege::is_managed(reader, &role)?)).await? {
+        let managed = cloud.managed_roles();
+        if cloud.query(|reader| Ok(privilege::is_managed(reader, &role, &managed)?)).await? {
             return Ok(());
         }
-        let roles = MANAGED_ROLES.join(", ");
-        Err(refuse_because(action, &format!("a domain manager may assign and revoke only the roles {roles}")))
+        let roles = Vec::from_iter(managed).join(", ");
+        let why = format!(
+            "a domain manager may assign and revoke only the roles {roles}, and none that implies admin or service. An \
+             operator can add others to identity.domain_grantable_roles"
+        );
+        Err(refuse_because(action, &why))
     }
 }

@@ -94,3 +94,17 @@ async fn endpoint_groups_need_filters_that_can_match() {
         cloud.check(&admin, "POST /OS-EP-FILTER/endpoint_groups", group, 400).await;
     }
 }
+
+#[tokio::test]
+async fn operators_own_load_balancer_service_is_not_shadowed() {
+    let cloud = cloud().await;
+    let admin = cloud.admin().await;
+    let own = cloud.create(&admin, "/services", "service", json!({ "type": "load-balancer", "name": "own" })).await;
+    cloud.identity.publish_load_balancers(identity::REGION).await.unwrap();
+    let listed = cloud.check(&admin, "GET /services?type=load-balancer", Value::Null, 200).await;
+    assert_eq!(listed["services"].as_array().unwrap().len(), 1, "{listed}");
+
+    cloud.check(&admin, &format!("DELETE /services/{own}"), Value::Null, 204).await;
+    cloud.identity.publish_load_balancers(identity::REGION).await.unwrap();
+    assert!(cloud.catalog(&admin).await.contains("load-balancer"));
+}

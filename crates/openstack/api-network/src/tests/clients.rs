@@ -9,11 +9,11 @@ async fn port_with_the_gateway_address_becomes_an_interface() {
     let subnet = site.subnet(&network, "10.1.0.0/24").await;
     let at_gateway = json!({ "port": { "network_id": network, "fixed_ips": [{ "ip_address": "10.1.0.1" }] } });
     let port = site.ok(ME, "POST ports", at_gateway.clone()).await["port"].clone();
-    assert_eq!(site.refused(ME, "POST ports", at_gateway.clone()).await, "409 IpAddressInUse");
+    assert_eq!(site.refused(ME, "POST ports", at_gateway.clone()).await, "409 IpAddressAlreadyAllocated");
     let router = site.ok(ME, "POST routers", json!({ "router": {} })).await["router"]["id"].clone();
     let change = |verb: &str| format!("PUT routers/{}/{verb}_router_interface", router.as_str().unwrap());
     let by_subnet = json!({ "subnet_id": subnet["id"] });
-    assert_eq!(site.refused(ME, &change("add"), by_subnet.clone()).await, "409 IpAddressInUse");
+    assert_eq!(site.refused(ME, &change("add"), by_subnet.clone()).await, "409 IpAddressAlreadyAllocated");
     let added = site.ok(ME, &change("add"), json!({ "port_id": port["id"] })).await;
     assert_eq!((&added["port_id"], &added["subnet_ids"]), (&port["id"], &json!([subnet["id"]])));
     site.ok(ME, &change("remove"), by_subnet.clone()).await;

@@ -1,5 +1,7 @@
 //! External connectivity: external networks, router gateways and floating IPs.
 
+mod forwarding;
+
 use config::{ChangeRequest, Scope, Slot};
 
 use super::*;
@@ -7,12 +9,16 @@ use super::*;
 /// A site whose nodes reach physical networks.
 async fn site() -> Site {
     let site = super::site().await;
+    map_physical_networks(&site).await;
+    site
+}
+
+async fn map_physical_networks(site: &Site) {
     let slot = Slot { key: "network.physnets".into(), scope: Scope::Zone("nova".into()) };
     let bridges = "public:br-ex, one:br-1, two:br-2, lan:br-lan, dmz:br-dmz";
     config::change(&site.world, site.cloud.view(), "operator", &ChangeRequest::Set(slot, bridges.into()))
         .await
         .unwrap();
-    site
 }
 
 impl Site {
@@ -363,7 +369,7 @@ async fn floating_ips_are_refused_as_neutron_does() {
         (OTHER, json!({ "port_id": port["id"] }), "404 PortNotFound"),
         (ME, json!({ "subnet_id": public }), "404 SubnetNotFound"),
         (ME, json!({ "floating_ip_address": "203.0.113.9" }), "403 PolicyNotAuthorized"),
-        (ADMIN, json!({ "floating_ip_address": address }), "409 IpAddressInUse"),
+        (ADMIN, json!({ "floating_ip_address": address }), "409 IpAddressAlreadyAllocated"),
         (ADMIN, json!({ "floating_ip_address": "203.0.113.1" }), "400 BadRequest"),
     ] {
         assert_eq!(site.refused(requester, "POST floatingips", new(more.clone())).await, refusal, "{more}");
@@ -388,6 +394,9 @@ async fn floating_ip_is_reassociated_and_outlives_port() {
     let described = json!({ "floatingip": { "description": "web" } });
     let described = site.ok(ME, &format!("PUT {line}"), described).await["floatingip"].clone();
     assert_eq!((&described["port_id"], &described["description"]), (&second["id"], &json!("web")));
+    let emptied = site.ok(ME, &format!("PUT {line}"), json!({ "floatingip": {} })).await;
+    assert_eq!(emptied["floatingip"]["port_id"], Value::Null, "an empty update disassociates it");
+    site.ok(ME, &format!("PUT {line}"), association(second["id"].clone())).await;
     // Removing the fixed IP, or deleting the port, disassociates the floating IP.
     let other = json!({ "port": { "fixed_ips": [{ "subnet_id": subnet, "ip_address": "10.1.0.200" }] } });
     site.ok(ME, &format!("PUT ports/{}", second["id"].as_str().unwrap()), other).await;

@@ -40,7 +40,10 @@ async fn type_sets_the_encryption_of_its_volumes() {
     let retype = json!({ "os-retype": { "new_type": "secret", "migration_policy": "on-demand" } });
     cloud.call(BLUE, &format!("POST volumes/{plain}/action"), retype).await.is(400);
     let change = json!({ "encryption": { "key_size": 256 } });
-    cloud.call(ADMIN, "PUT types/secret/encryption/any", change).await.is(200);
+    let changed = cloud.call(ADMIN, "PUT types/secret/encryption/any", change).await.is(200);
+    let settings =
+        json!({ "provider": "LUKS", "cipher": "aes-xts-plain64", "key_size": 256, "control_location": "front-end" });
+    assert_eq!(changed["encryption"], settings);
     cloud.call(ADMIN, "DELETE types/secret/encryption/any", Value::Null).await.is(202);
     cloud.call(ADMIN, "DELETE types/secret/encryption/any", Value::Null).await.is(404);
 }

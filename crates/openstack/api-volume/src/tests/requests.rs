@@ -155,3 +155,12 @@ async fn attachments_are_filtered_paged_and_shown() {
     let expected = ["project_id", "volume_id", "instance_id", "status", "attach_status"];
     assert_eq!(filters["resource_filters"], json!([{ "resource": "attachment", "filters": expected }]));
 }
+
+#[tokio::test]
+async fn null_clears_the_name_and_description() {
+    let cloud = Cloud::new().await;
+    let volume = cloud.volume(BLUE, "data", json!({ "description": "text" })).await;
+    let change = json!({ "volume": { "name": null, "description": null } });
+    let changed = cloud.call(BLUE, &format!("PUT volumes/{}", id(&volume)), change).await.is(200);
+    assert_eq!((&changed["volume"]["name"], &changed["volume"]["description"]), (&json!(""), &Value::Null));
+}

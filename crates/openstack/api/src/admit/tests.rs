@@ -125,6 +125,7 @@ fn routes_have_their_classes() {
         (Dialect::Nova, Method::POST, "/compute/v2.1/servers/{id}/action", &admin, Class::Change),
         (Dialect::Nova, Method::DELETE, "/compute/v2.1/servers/{id}", &member, Class::Delete),
         (Dialect::Neutron, Method::POST, "/network/v2.0/ports", &member, Class::Change),
+        (Dialect::Octavia, Method::POST, "/load-balancer/v2/lbaas/listeners", &member, Class::Create),
         (Dialect::Glance, Method::GET, "/image/v2/images/{id}/file", &member, Class::Transfer),
         (Dialect::Keystone, Method::POST, "/identity/v3/users", &admin, Class::Login),
     ] {

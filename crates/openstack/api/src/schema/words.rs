@@ -91,8 +91,8 @@ pub(super) fn fault(error: &ValidationError, dialect: Dialect) -> Fault {
         return Fault::not_implemented(format!("The attribute {name} is not supported by this cloud."));
     }
     Fault::bad_request(match dialect {
-        Dialect::Nova | Dialect::Cinder if path.is_empty() => text,
-        Dialect::Nova | Dialect::Cinder => {
+        Dialect::Nova | Dialect::Cinder | Dialect::Octavia if path.is_empty() => text,
+        Dialect::Nova | Dialect::Cinder | Dialect::Octavia => {
             format!("Invalid input for field/attribute {}. Value: {value}. {text}", path.join("."))
         }
         Dialect::Keystone if path.is_empty() => text,

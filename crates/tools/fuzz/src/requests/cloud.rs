@@ -24,8 +24,9 @@ use serde_json::Value;
 use servers::Servers;
 use store::port::Snapshot;
 use store::{
-    CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, TxnError, View, Watch, WatchError,
+    CommitError, Entry, Key, KeyRange, Page, ReadError, Record, Revision, Store, Txn, TxnError, View, Watch, WatchError,
 };
+use store_format::mark::Mark;
 use telemetry::{Cx, Ring};
 use tempfile::TempDir;
 use tonic::Status;
@@ -45,6 +46,7 @@ pub(super) fn routes() -> Vec<DescribedRoute> {
         ("/compute/v2.1", api_compute::routes().described()),
         ("/image", api_image::routes().described()),
         ("/network", api_network::routes().described()),
+        ("/load-balancer/v2", api_balancer::routes().described()),
         ("/volume/v3", api_volume::routes().described()),
         ("/placement", api_placement::routes().described()),
     ];
@@ -76,6 +78,9 @@ impl Cloud {
         let inner = Box::new(store::memory::open(&world));
         let store = Arc::new(FreezableStore { inner, is_frozen: false.into(), has_refused: false.into() });
         let view = View::open(&world, Arc::clone(&store) as Arc<dyn Store>, records::indexes()).await.expect("a view");
+        let mut marked = Txn::new();
+        marked.create(Mark::KEY, Mark::of_new_cell(view.revision().generation(), world.wall()).encode());
+        store.commit(marked).await.expect("the store is empty");
         let identity = Identity::new(&world, Arc::clone(&view), Passwords::start(1).expect("a thread"));
         let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
         let params = BootstrapParams { admin_password: PASSWORD.into(), region: REGION.into() };
@@ -102,12 +107,23 @@ impl Cloud {
             coordinator: rpc::Target::any(Role::Coordinator),
             directory: Directory::new(),
         };
+        let balancing = api_balancer::LoadBalancing {
+            balancers: balancer_workflows::Balancers::new(&view, networks.picks(), &owners),
+            ring: Arc::clone(&ring),
+        };
         let storage = api_volume::BlockStorage {
             volumes,
             servers: Servers::new(&view, &owners),
             images: Arc::clone(&images),
             directory: Directory::new(),
             ring,
+        };
+        let networking = api_network::Networking {
+            networks,
+            directory: Directory::new(),
+            statuses: <_>::default(),
+            servers: compute.servers.clone(),
+            ring: Arc::clone(&compute.ring),
         };
         let auth = Arc::new(Administrator { identity: Arc::clone(&identity), caller: Default::default() });
         let platform = Platform {
@@ -122,11 +138,8 @@ impl Cloud {
             .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
             .nest("/compute/v2.1", api_compute::routes(), Arc::new(compute))
             .nest("/image", api_image::routes(), images)
-            .nest(
-                "/network",
-                api_network::routes(),
-                api_network::Networking { networks, directory: Directory::new(), statuses: <_>::default() },
-            )
+            .nest("/network", api_network::routes(), networking)
+            .nest("/load-balancer/v2", api_balancer::routes(), balancing)
             .nest("/volume/v3", api_volume::routes(), Arc::new(storage))
             .nest("/placement", api_placement::routes(), placement::Placement::new(&view, &[]))
             .build();

@@ -38,6 +38,52 @@ pub(super) const RESOURCES: &[(&str, &str)] = &[
         concat!("POST /network/v2.0/subnetpools\n\n", r#"{"subnetpool":{"name":"own","prefixes":["10.8.0.0/16"]}}"#),
     ),
     ("security-groups", concat!("POST /network/v2.0/security-groups\n\n", r#"{"security_group":{"name":"own"}}"#)),
+    (
+        "loadbalancers",
+        concat!("POST /load-balancer/v2/lbaas/loadbalancers\n\n", r#"{"loadbalancer":{"vip_subnet_id":"@subnets@"}}"#),
+    ),
+    (
+        "listeners",
+        concat!(
+            "POST /load-balancer/v2/lbaas/listeners\n\n",
+            r#"{"listener":{"loadbalancer_id":"@loadbalancers@","protocol":"HTTP","protocol_port":80}}"#
+        ),
+    ),
+    (
+        "pools",
+        concat!(
+            "POST /load-balancer/v2/lbaas/pools\n\n",
+            r#"{"pool":{"listener_id":"@listeners@","protocol":"HTTP","lb_algorithm":"SOURCE_IP"}}"#
+        ),
+    ),
+    (
+        "members",
+        concat!(
+            "POST /load-balancer/v2/lbaas/pools/@pools@/members\n\n",
+            r#"{"member":{"address":"10.9.0.8","protocol_port":80}}"#
+        ),
+    ),
+    (
+        "healthmonitors",
+        concat!(
+            "POST /load-balancer/v2/lbaas/healthmonitors\n\n",
+            r#"{"healthmonitor":{"pool_id":"@pools@","type":"HTTP","delay":1,"timeout":1,"max_retries":1}}"#
+        ),
+    ),
+    (
+        "l7policies",
+        concat!(
+            "POST /load-balancer/v2/lbaas/l7policies\n\n",
+            r#"{"l7policy":{"listener_id":"@listeners@","action":"REJECT"}}"#
+        ),
+    ),
+    (
+        "rules",
+        concat!(
+            "POST /load-balancer/v2/lbaas/l7policies/@l7policies@/rules\n\n",
+            r#"{"rule":{"type":"PATH","compare_type":"REGEX","value":"a"}}"#
+        ),
+    ),
     ("images", concat!("POST /image/v2/images\n\n", r#"{"name":"own","disk_format":"raw","container_format":"bare"}"#)),
     ("file", concat!("PUT /image/v2/images/@images@/file\ncontent-type: application/octet-stream\n\n", r#"disk"#)),
     ("flavors", concat!("POST /compute/v2.1/flavors\n\n", r#"{"flavor":{"name":"own","ram":64,"vcpus":1,"disk":1}}"#)),
@@ -118,7 +164,11 @@ impl Generator<'_> {
     fn id(&self, name: &str) -> Option<String> {
         let noun = name.trim_end_matches("_id").trim_end_matches("Ref").replace('_', "-");
         let is_named = |collection: &&&str| **collection == name || noun.ends_with(collection.trim_end_matches('s'));
-        self.collections.iter().find(is_named).map(|collection| format!("@{collection}@"))
+        self.collections
+            .iter()
+            .filter(is_named)
+            .max_by_key(|name| name.len())
+            .map(|collection| format!("@{collection}@"))
     }
 
     /// Values for the member `name`, the smallest first.

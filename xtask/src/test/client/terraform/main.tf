@@ -1,4 +1,4 @@
-# A typical first configuration: an image, a key, a network with a router, a security group, a port and a server.
+# A typical first configuration: an image, a key, a network with a router, a security group, a port, a server and a load balancer.
 
 terraform {
   required_providers {
@@ -117,4 +117,73 @@ resource "openstack_compute_instance_v2" "shop" {
   scheduler_hints {
     group = openstack_compute_servergroup_v2.shop.id
   }
+}
+
+resource "openstack_lb_loadbalancer_v2" "shop" {
+  name          = "shop"
+  description   = "of ${var.stage}"
+  vip_subnet_id = openstack_networking_subnet_v2.shop.id
+  vip_address   = "10.77.0.160"
+  tags          = ["shop", var.stage]
+}
+
+resource "openstack_lb_listener_v2" "shop" {
+  name            = "shop"
+  description     = "of ${var.stage}"
+  loadbalancer_id = openstack_lb_loadbalancer_v2.shop.id
+  protocol        = "HTTP"
+  protocol_port   = 80
+  allowed_cidrs   = ["10.77.0.0/24"]
+
+  insert_headers = {
+    X-Forwarded-For = "true"
+  }
+}
+
+resource "openstack_lb_pool_v2" "shop" {
+  name        = "shop"
+  description = "of ${var.stage}"
+  listener_id = openstack_lb_listener_v2.shop.id
+  protocol    = "HTTP"
+  lb_method   = "ROUND_ROBIN"
+
+  persistence {
+    type = "HTTP_COOKIE"
+  }
+}
+
+resource "openstack_lb_members_v2" "shop" {
+  pool_id = openstack_lb_pool_v2.shop.id
+
+  dynamic "member" {
+    for_each = var.open_ports
+
+    content {
+      address       = openstack_compute_instance_v2.shop.access_ip_v4
+      protocol_port = member.value
+      subnet_id     = openstack_networking_subnet_v2.shop.id
+    }
+  }
+}
+
+resource "openstack_lb_monitor_v2" "shop" {
+  pool_id     = openstack_lb_pool_v2.shop.id
+  type        = "HTTP"
+  url_path    = "/${var.stage}"
+  delay       = 5
+  timeout     = 3
+  max_retries = 2
+}
+
+resource "openstack_lb_l7policy_v2" "shop" {
+  listener_id  = openstack_lb_listener_v2.shop.id
+  action       = "REDIRECT_TO_URL"
+  redirect_url = "https://shop.example/${var.stage}"
+}
+
+resource "openstack_lb_l7rule_v2" "shop" {
+  l7policy_id  = openstack_lb_l7policy_v2.shop.id
+  type         = "PATH"
+  compare_type = "STARTS_WITH"
+  value        = "/old/${var.stage}"
 }

@@ -9,9 +9,9 @@ use crate::cli::request::Request;
 pub struct Explain {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The name or id of the source server.
+    /// The name or id of the source server or load balancer.
     pub from: String,
-    /// The name or id of the destination server.
+    /// The name or id of the destination server or load balancer.
     pub to: String,
     /// The destination port [default: none, a ping].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]

@@ -19,6 +19,7 @@ pub(super) fn page() -> String {
         ("Compute", "/compute/v2.1", api_compute::routes().described()),
         ("Image", "/image", api_image::routes().described()),
         ("Network", "/network", api_network::routes().described()),
+        ("Load balancer", "/load-balancer/v2", api_balancer::routes().described()),
         ("Block storage", "/volume/v3", api_volume::routes().described()),
         ("Placement", "/placement", api_placement::routes().described()),
     ];
@@ -27,14 +28,15 @@ pub(super) fn page() -> String {
     }
     let mut page = format!(
         "# API coverage\n\n{NOTE}Paths and methods of the OpenStack APIs, below `https://HOST:8774`. Any other path is answered with 404. \
-         Parts of a request that are not supported are refused by name, except for [a few](#taken-without-effect). \
-         Paths of block storage may begin with the project's id, as older clients write them.\n\n\
+         Parts of a request that are not supported are [refused by name](#refused), except for [a few](#taken-without-effect). \
+         Paths of block storage may begin with the project's id, as older clients write them. \
+         Those of load balancers are also served below `/load-balancer/v2.0`.\n\n\
          Each API describes its parameters and bodies as an OpenAPI document, which needs no token:\n\n"
     );
     for (name, prefix, _) in &families {
         let _infallible = writeln!(page, "- {name}: `https://HOST:8774{prefix}/openapi.json`");
     }
-    let mut ignored = String::new();
+    let (mut ignored, mut refused) = (String::new(), String::new());
     for (name, prefix, routes) in &families {
         let mut paths: BTreeMap<(&str, Support), Vec<&str>> = BTreeMap::new();
         for route in routes {
@@ -46,10 +48,29 @@ pub(super) fn page() -> String {
             let _infallible = writeln!(page, "| `{path}` | {} | {} |", methods.join(", "), label(support));
         }
         ignored += &without_effect(prefix, routes);
+        refused.extend(routes.iter().map(|route| refusals(prefix, route)));
     }
+    page += "\n## Refused\n\nOpenStack accepts these actions, parameters and members of bodies. Here a request with one fails, and \
+             the error names it. For compute and block storage, the list is checked against OpenStack's schemas.\n\n\
+             | request | name | why, or which values |\n| --- | --- | --- |\n";
+    page += &refused;
     page += "\n## Taken without effect\n\nOpenStack documents these parameters and headers. Requests may have them, and they change \
              nothing here.\n\n| request | name | why |\n| --- | --- | --- |\n";
     page + &ignored
+}
+
+/// A route's rows in the table of refusals: one for each reason.
+fn refusals(prefix: &str, route: &DescribedRoute) -> String {
+    let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
+    for (name, why) in route.about.refusals() {
+        add(&mut reasons, why, format!("`{name}`"));
+    }
+    let mut rows = String::new();
+    for (why, names) in reasons {
+        let _infallible =
+            writeln!(rows, "| `{} {prefix}{}` | {} | {} |", route.method, route.path, names.join(", "), escaped(why));
+    }
+    rows
 }
 
 /// A service's rows in the table of ignored parameters. Requests that ignore the same parameters for the same reason

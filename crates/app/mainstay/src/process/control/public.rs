@@ -109,11 +109,17 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let directory = Arc::clone(&membership.directory);
     let statuses = network_status::Statuses::new(&directory, settings);
     statuses.follow(ring, &membership.peers);
-    let networking = api_network::Networking { networks: networks.clone(), directory, statuses };
+    let networking = api_network::Networking {
+        networks: networks.clone(),
+        directory,
+        statuses,
+        servers: process.servers(),
+        ring: Arc::clone(ring),
+    };
     let origins = api::Origins::default();
     let named = origins.clone();
     settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
-    let (site, table) = Site::new(&platform)
+    let site = Site::new(&platform)
         .audited(&process.audit)
         .admitted(&admission)
         .open_to(&origins)
@@ -125,8 +131,9 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .nest("/network", api_network::routes(), networking)
         .nest("/volume", api_volume::discovery(), Arc::clone(&storage))
         .nest("/volume/v3", api_volume::routes(), storage)
-        .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]))
-        .build_for_server();
+        .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]));
+    let balancing = api_balancer::LoadBalancing { balancers: process.balancers(), ring: Arc::clone(ring) };
+    let (site, table) = api_balancer::mount(site, balancing).build_for_server();
     plan.home.note_routes(&table)?;
     let (stopped, stopping) = tokio::sync::watch::channel(());
     let pages = api_console::router(api_console::Console {

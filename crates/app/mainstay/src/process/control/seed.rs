@@ -11,9 +11,12 @@ use images::{
     Visibility,
 };
 use networks::Networks;
+use proto::release::Format;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use store::{Record, View};
+use store_format::mark::{Mark, has_format};
 
 use super::Process;
 use crate::home::{DriverKind, REGION};
@@ -23,6 +26,8 @@ use crate::process::tiny_image;
 const IMAGE: &str = "tiny";
 /// How long a start waits for another process that is uploading the image.
 const SEEDED_BY_ANOTHER_MAX: Duration = Duration::from_secs(120);
+/// The pause before a failed change of the catalog is tried again.
+const CATALOG_RETRY: Duration = Duration::from_secs(5);
 /// Bytes that are read from the guest image at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -39,10 +44,30 @@ pub(super) async fn seed(
     let home = &process.base.plan.home;
     let params = BootstrapParams { admin_password: home.admin_password()?, region: REGION.into() };
     identity.bootstrap(&params).await.context("cannot set up identity")?;
+    announce_load_balancers(process, identity).await.context("cannot add load balancers to the catalog")?;
     servers::bootstrap(&process.view).await.context("cannot set up flavors")?;
     let project = admin_project(identity).await?;
     shared_network(process, networks, &project).await.context("cannot set up the shared network")?;
     image(process, images, &project).await.context("cannot set up the image tiny")
+}
+
+/// Adds load balancers to the catalog: now, or when `mainstay upgrade finish` has raised the format level.
+async fn announce_load_balancers(process: &Process, identity: &Arc<Identity>) -> Result<(), identity::Error> {
+    let level = |view: &View| view.peek(|reader| (has_format(reader, Format::V3), reader.revision()));
+    if level(&process.view).0 {
+        return identity.publish_load_balancers(REGION).await;
+    }
+    let (view, identity, world) = (Arc::clone(&process.view), Arc::clone(identity), process.base.world.clone());
+    process.base.world.spawn("catalog", async move {
+        while let (false, seen) = level(&view) {
+            view.changed(&[Mark::TABLE], seen).await;
+        }
+        while let Err(error) = identity.publish_load_balancers(REGION).await {
+            tracing::warn!(%error, "load balancers are missing from the catalog until it can be written");
+            world.sleep(CATALOG_RETRY).await;
+        }
+    });
+    Ok(())
 }
 
 async fn admin_project(identity: &Arc<Identity>) -> anyhow::Result<ProjectId> {

@@ -33,7 +33,7 @@ api::body! {
         "key_name" => key_name: Nullable<Text<1, 255>> = since(2, 54),
         /// In base64; null: none.
         "user_data" => user_data: Nullable<Text<0, 65_535>> = since(2, 57),
-        "hostname" => host_name: Option<Text<2, 255>> = since(2, 90),
+        "hostname" => host_name: Option<Text<1, 255>> = since(2, 90),
         "personality" => files: OrNull<List<NewFile>> = until(2, 57),
         "accessIPv4" => access_v4: OrNull<AccessV4>,
         "accessIPv6" => access_v6: OrNull<AccessV6>,

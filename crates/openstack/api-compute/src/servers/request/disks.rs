@@ -1,6 +1,6 @@
 //! Block device mappings of a new server: its local disks, and volumes. Errors name the unsupported field.
 
-use api::body::{Any, Count, LenientBool, OrBlank, OrNull, Text};
+use api::body::{Any, Count, LenientBool, OrBlank, OrNull, Text, UnsupportedMember};
 use api::{Fault, Microversion};
 use node_spec::hardware::Bus;
 use node_spec::local_disk::FileSystem;
@@ -45,7 +45,76 @@ api::body! {
         "snapshot_id" => old_snapshot: OrBlank<Text<1, 255>>,
         /// Must be false.
         "no_device" => none: OrBlank<LenientBool>,
+        "virtual_name" => _virtual_name: UnsupportedMember,
+        "connection_info" => _connection: UnsupportedMember,
     }
+}
+
+api::body! {
+    /// A block device mapping in the older form: a volume, a copy of a snapshot, or an ephemeral or swap disk.
+    pub(crate) struct LegacyDisk {
+        "volume_id" => volume: OrBlank<Text<1, 255>>,
+        "snapshot_id" => snapshot: OrBlank<Text<1, 255>>,
+        /// `swap`, or `ephemeral` and a number.
+        "virtual_name" => virtual_name: OrBlank<Text<1, 255>>,
+        /// `vda` is the boot disk. Otherwise the guest OS chooses the name.
+        "device_name" => name: OrBlank<Text<1, 255>>,
+        /// The size in GiB; for swap in MiB.
+        "volume_size" => volume_size: OrBlank<Any>,
+        /// Whether a volume is deleted with the server.
+        "delete_on_termination" => goes_with_server: OrBlank<LenientBool>,
+        /// Must be false.
+        "no_device" => none: OrBlank<LenientBool>,
+        "connection_info" => _connection: UnsupportedMember,
+    }
+}
+
+/// The mappings of a request in the current form. A request may use either form, but not both.
+pub(super) fn unify(disks: Vec<Disk>, legacy: Vec<LegacyDisk>) -> Result<Vec<Disk>, Fault> {
+    if legacy.is_empty() {
+        return Ok(disks);
+    }
+    if !disks.is_empty() {
+        return Err(invalid_mapping("use either block_device_mapping or block_device_mapping_v2."));
+    }
+    legacy.into_iter().map(from_legacy).collect()
+}
+
+fn from_legacy(old: LegacyDisk) -> Result<Disk, Fault> {
+    let is_ephemeral = |name: &str| name.strip_prefix("ephemeral").is_some_and(|number| number.parse::<u32>().is_ok());
+    let is_swap = old.virtual_name.as_deref() == Some("swap");
+    let is_local = is_swap || old.virtual_name.as_deref().is_some_and(is_ephemeral);
+    let (source, id) = match (old.snapshot, old.volume) {
+        _ if is_local || old.none == Some(true) => ("blank", None),
+        (Some(snapshot), _) => ("snapshot", Some(snapshot)),
+        (None, Some(volume)) => ("volume", Some(volume)),
+        (None, None) => {
+            return Err(invalid_mapping(
+                "it needs a volume_id, a snapshot_id, or the virtual_name swap or ephemeral0.",
+            ));
+        }
+    };
+    let is_root = !is_local && matches!(old.name.as_deref(), Some("vda" | "/dev/vda"));
+    Ok(Disk {
+        id,
+        old_image: None,
+        old_volume: None,
+        old_snapshot: None,
+        source: Some(source.to_owned()),
+        target: Some(if is_local { "local" } else { "volume" }.to_owned()),
+        boot_index: is_root.then_some(0),
+        goes_with_server: old.goes_with_server,
+        name: old.name,
+        bus: None,
+        kind: None,
+        tag: None,
+        guest_format: is_swap.then(|| "swap".to_owned()),
+        volume_size: old.volume_size,
+        volume_type: None,
+        none: old.none,
+        _virtual_name: (),
+        _connection: (),
+    })
 }
 
 /// All disks of a new server.

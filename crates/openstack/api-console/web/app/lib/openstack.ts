@@ -87,6 +87,7 @@ export interface Rule {
   port_range_max: number | null;
   remote_ip_prefix: string | null;
   remote_group_id: string | null;
+  remote_address_group_id: string | null;
 }
 
 export interface SecurityGroup extends NamedResource {

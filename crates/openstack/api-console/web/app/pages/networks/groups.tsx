@@ -95,6 +95,7 @@ export function SecurityGroups() {
   );
   const all = loaded.value?.security_groups ?? [];
   const remoteOf = (rule: Rule, own: string) => {
+    if (rule.remote_address_group_id) return `address group ${rule.remote_address_group_id}`;
     if (!rule.remote_group_id) return rule.remote_ip_prefix ? <code>{rule.remote_ip_prefix}</code> : "anywhere";
     return rule.remote_group_id === own ? (
       "this group"

@@ -1,0 +1,68 @@
+//! One end of a reachability query: a server or a load balancer.
+
+use std::net::IpAddr;
+
+use balancers::BalancerTree;
+use networks::{NetError, Port, Subnet};
+use proto::operator::v1 as wire;
+use store::Reader;
+use tonic::{Code, Status};
+
+use crate::lookup::{self, damaged};
+
+pub(super) struct Endpoint {
+    pub(super) summary: wire::ReachEnd,
+    /// A load balancer's VIP port is the first.
+    ports: Vec<Port>,
+    pub(super) balancer: Option<BalancerTree>,
+}
+
+pub(super) fn failed(error: NetError) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+impl Endpoint {
+    /// The server with this id or name, or else the load balancer.
+    pub(super) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Endpoint, Status> {
+        let (summary, ports, balancer) = match lookup::server(reader, name_or_id) {
+            Ok(server) => {
+                let ports = networks::ports_of(reader, server.id.guest());
+                let (id, node) = (server.id.to_string(), server.node.unwrap_or_default());
+                (wire::ReachEnd { id, name: server.name, node }, ports, None)
+            }
+            Err(error) if error.code() == Code::NotFound => {
+                let balancer = lookup::balancer(reader, name_or_id)?.ok_or(error)?;
+                let (id, node) = (balancer.id.to_string(), balancer.node.clone().unwrap_or_default());
+                let name = if balancer.common.name.is_empty() { id.clone() } else { balancer.common.name.clone() };
+                let ports = networks::balancer::ports_of(reader, balancer.id);
+                (wire::ReachEnd { id, name, node }, ports, Some(BalancerTree::read(reader, balancer).map_err(damaged)?))
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Endpoint { summary, ports: ports.map_err(failed)?.into_iter().map(|(port, _)| port).collect(), balancer })
+    }
+
+    /// The addresses at which it accepts traffic, each with its port.
+    pub(super) fn targets(&self) -> Vec<(&Port, IpAddr)> {
+        let is_served = |address: IpAddr| {
+            self.balancer.as_ref().is_none_or(|tree| tree.balancer.vips().any(|vip| vip.address == address))
+        };
+        let all = self.ports.iter().flat_map(|port| port.shown_ips().into_iter().map(move |ip| (port, ip.address)));
+        all.filter(|(_, address)| is_served(*address)).collect()
+    }
+
+    /// The ports from which it may send to `target`. A load balancer uses the one on that subnet, or else its VIP port.
+    pub(super) fn senders(&self, reader: &Reader<'_>, target: IpAddr) -> Result<&[Port], NetError> {
+        if self.balancer.is_none() {
+            return Ok(&self.ports);
+        }
+        for port in &self.ports {
+            for fixed in &port.fixed_ips {
+                if reader.get::<Subnet>(&fixed.subnet)?.is_some_and(|(subnet, _)| subnet.cidr.contains(&target)) {
+                    return Ok(std::slice::from_ref(port));
+                }
+            }
+        }
+        Ok(self.ports.get(..1).unwrap_or_default())
+    }
+}

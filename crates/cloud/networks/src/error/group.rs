@@ -1,0 +1,32 @@
+//! Errors of security groups and address groups.
+
+use crate::name::{AddressGroupId, GroupId};
+
+/// A refusal that concerns a security group or an address group.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GroupError {
+    /// A port would have both kinds of security groups.
+    #[error("the security group {stateless} is stateless and {stateful} is stateful: a port can have only one kind")]
+    MixedStatefulness {
+        /// One of the stateless groups.
+        stateless: GroupId,
+        /// One of the stateful groups.
+        stateful: GroupId,
+    },
+    /// Addresses to add are in the group.
+    #[error("the address group {group} already has {addresses}")]
+    AddressesExist {
+        /// The address group.
+        group: AddressGroupId,
+        /// The first of those addresses.
+        addresses: String,
+    },
+    /// Addresses to remove are not in the group.
+    #[error("the address group {group} does not have {addresses}")]
+    AddressesMissing {
+        /// The address group.
+        group: AddressGroupId,
+        /// The first of those addresses.
+        addresses: String,
+    },
+}

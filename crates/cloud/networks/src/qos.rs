@@ -1,0 +1,239 @@
+//! QoS policies and their rules, and their assignment to ports and networks.
+//!
+//! Only administrators change policies. A project may assign its own and the shared ones. A port's own policy replaces
+//! that of its network. The rules are stored in the policy's record.
+
+use store::{Reader, Record, Revision};
+
+use crate::error::NetError;
+use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
+use crate::name::{ProjectId, QosPolicyId, QosRuleId};
+use crate::plan::{self, Plan};
+use crate::record::network::Network;
+use crate::record::port::{Holder, Port};
+use crate::standard::{Standard, bits, uuid};
+
+pub use crate::record::qos::{QosAction, QosPolicy, QosRule};
+
+/// The DSCP marks that Neutron accepts.
+pub const DSCP_MARKS: [u8; 22] = [0, 8, 10, 12, 14, 16, 18, 20, 22, 24, 26, 28, 30, 32, 34, 36, 38, 40, 44, 46, 48, 56];
+
+/// The attributes of a new policy, or the changes to one.
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    /// Name.
+    pub name: Option<String>,
+    /// Description.
+    pub description: Option<String>,
+    /// Whether every project may use it.
+    pub shared: Option<bool>,
+    /// Whether new networks of its project get it.
+    pub is_default: Option<bool>,
+}
+
+fn require_admin(plan: &Plan<'_>) -> Result<(), NetError> {
+    if plan.requester.admin {
+        Ok(())
+    } else {
+        Err(NetError::Forbidden("only an administrator may change QoS policies".into()))
+    }
+}
+
+/// The policy with `id`, if the caller may change it.
+pub fn editable(plan: &Plan<'_>, id: QosPolicyId) -> Result<(QosPolicy, Revision), NetError> {
+    let found = plan::visible::<QosPolicy>(plan.reader, plan.requester, &id)?;
+    require_admin(plan).map(|()| found)
+}
+
+/// Creates a policy without rules, in `project` or the caller's.
+pub fn create(plan: &mut Plan<'_>, project: Option<ProjectId>, new: Change) -> Result<QosPolicy, NetError> {
+    require_admin(plan)?;
+    let (name, description) = (new.name.unwrap_or_default(), new.description.unwrap_or_default());
+    let mut policy = QosPolicy {
+        id: QosPolicyId::random(plan.world),
+        standard: Standard::new(name, description, plan.requester.owner_of_new(project)?, plan.now()),
+        shared: new.shared.unwrap_or(false),
+        is_default: false,
+        rules: Vec::new(),
+    };
+    set_default(plan, &mut policy, new.is_default.unwrap_or(false))?;
+    plan.txn.create(policy.key(), policy.encode());
+    Ok(policy)
+}
+
+/// Changes a policy.
+pub fn update(plan: &mut Plan<'_>, id: QosPolicyId, change: Change) -> Result<QosPolicy, NetError> {
+    let (mut policy, revision) = editable(plan, id)?;
+    if policy.shared && change.shared == Some(false) {
+        check_unused(plan, id, Some(&policy.standard.project))?;
+    }
+    if let Some(is_default) = change.is_default {
+        set_default(plan, &mut policy, is_default)?;
+    }
+    policy.shared = change.shared.unwrap_or(policy.shared);
+    policy.standard.name = change.name.unwrap_or(policy.standard.name);
+    policy.standard.description = change.description.unwrap_or(policy.standard.description);
+    write(plan, &mut policy, revision);
+    Ok(policy)
+}
+
+/// Deletes a policy that no port or network has, with its rules.
+pub fn delete(plan: &mut Plan<'_>, id: QosPolicyId) -> Result<(), NetError> {
+    let (mut policy, revision) = editable(plan, id)?;
+    check_unused(plan, id, None)?;
+    set_default(plan, &mut policy, false)?;
+    let uses = keys::qos_use(id);
+    if plan.reader.entry(&uses).is_some() {
+        plan.txn.delete(uses);
+    }
+    plan.txn.remove(policy.key(), revision);
+    Ok(())
+}
+
+fn write(plan: &mut Plan<'_>, policy: &mut QosPolicy, revision: Revision) {
+    policy.standard.touch(plan.now());
+    plan.txn.replace(policy.key(), revision, policy.encode());
+}
+
+fn set_default(plan: &mut Plan<'_>, policy: &mut QosPolicy, is_default: bool) -> Result<(), NetError> {
+    if std::mem::replace(&mut policy.is_default, is_default) == is_default {
+        return Ok(());
+    }
+    let key = keys::default_qos_policy(&policy.standard.project);
+    if !is_default {
+        plan.txn.delete(key);
+    } else if plan.reader.entry(&key).is_none() {
+        plan.txn.create(key, bits(policy.id.as_uuid()));
+    } else {
+        return Err(NetError::DefaultQosPolicyExists(policy.standard.project.to_string()));
+    }
+    Ok(())
+}
+
+/// Checks that only the project `except` uses the policy, and requires that it is not assigned before the commit.
+fn check_unused(plan: &mut Plan<'_>, id: QosPolicyId, except: Option<&ProjectId>) -> Result<(), NetError> {
+    plan.require_unchanged(keys::qos_use(id));
+    let term = keys::with_qos_policy(id);
+    let networks = plan.reader.by::<Network>(keys::NETWORKS, &term);
+    let networks = networks.map(|found| found.map(|(it, _)| (format!("network {}", it.id), it.standard.project)));
+    let ports = plan.reader.by::<Port>(keys::PORTS, &term);
+    let ports = ports.map(|found| found.map(|(it, _)| (format!("port {}", it.id), it.standard.project)));
+    for found in networks.chain(ports) {
+        let (user, project) = found?;
+        if Some(&project) != except {
+            return Err(NetError::in_use(NetResourceKind::QosPolicy, &id, format!("remove it from the {user} first")));
+        }
+    }
+    Ok(())
+}
+
+/// Adds a rule to a policy.
+pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Result<QosRule, NetError> {
+    require_admin(plan)?;
+    let (mut policy, revision) = editable(plan, id)?;
+    check_rule(&policy, action)?;
+    let rule = QosRule { id: QosRuleId::random(plan.world), action };
+    policy.rules.push(rule);
+    write(plan, &mut policy, revision);
+    Ok(rule)
+}
+
+/// Replaces the parameters of the policy's rule that has the id of `rule`.
+pub fn update_rule(plan: &mut Plan<'_>, id: QosPolicyId, rule: QosRule) -> Result<(), NetError> {
+    let (mut policy, revision) = editable(plan, id)?;
+    let index = position(&policy, rule.id)?;
+    policy.rules.remove(index);
+    check_rule(&policy, rule.action)?;
+    policy.rules.insert(index, rule);
+    write(plan, &mut policy, revision);
+    Ok(())
+}
+
+/// Deletes a rule of a policy.
+pub fn delete_rule(plan: &mut Plan<'_>, id: QosPolicyId, rule: QosRuleId) -> Result<(), NetError> {
+    let (mut policy, revision) = editable(plan, id)?;
+    let index = position(&policy, rule)?;
+    policy.rules.remove(index);
+    write(plan, &mut policy, revision);
+    Ok(())
+}
+
+fn position(policy: &QosPolicy, id: QosRuleId) -> Result<usize, NetError> {
+    policy.rules.iter().position(|rule| rule.id == id).ok_or_else(|| NetError::missing(NetResourceKind::QosRule, &id))
+}
+
+/// Checks a rule that `policy` does not have.
+fn check_rule(policy: &QosPolicy, action: QosAction) -> Result<(), NetError> {
+    if let QosAction::DscpMarking(mark) = action
+        && !DSCP_MARKS.contains(&mark)
+    {
+        return Err(NetError::Invalid(format!(
+            "Invalid input for dscp_mark. Reason: {mark} is not in {DSCP_MARKS:?}."
+        )));
+    }
+    let direction_of = |action: QosAction| match action {
+        QosAction::BandwidthLimit { direction, .. } => Some(direction),
+        QosAction::DscpMarking(_) => None,
+    };
+    match policy.rules.iter().find(|other| direction_of(other.action) == direction_of(action)) {
+        Some(other) => Err(NetError::QosRuleExists(other.id.to_string())),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the caller may replace the policy `before` by `now`, and requires that `now` stays usable until the
+/// commit. A project cannot remove a policy that it could not have assigned.
+fn assign(plan: &mut Plan<'_>, before: Option<QosPolicyId>, now: Option<QosPolicyId>) -> Result<(), NetError> {
+    if let Some(id) = before
+        && plan.reader.entry(&QosPolicy::key_of(&id)).is_some()
+        && plan::visible::<QosPolicy>(plan.reader, plan.requester, &id).is_err()
+    {
+        return Err(NetError::Forbidden(format!("only an administrator may remove the QoS policy {id}")));
+    }
+    if let Some(id) = now {
+        let (policy, revision) = plan::visible::<QosPolicy>(plan.reader, plan.requester, &id)?;
+        plan.txn.unchanged(policy.key(), revision);
+        plan.txn.add(keys::qos_use(id), 0, None);
+    }
+    Ok(())
+}
+
+/// Sets the policy of a port. The caller writes its record.
+pub(crate) fn set_on_port(plan: &mut Plan<'_>, port: &mut Port, now: Option<QosPolicyId>) -> Result<(), NetError> {
+    let before = std::mem::replace(&mut port.qos_policy, now);
+    if before == now {
+        return Ok(());
+    }
+    if now.is_some() && (port.holder.is_external() || matches!(port.holder, Holder::Router(_))) {
+        return Err(NetError::Unsupported("qos_policy_id on the ports of routers and floating IPs".into()));
+    }
+    assign(plan, before, now)
+}
+
+/// Sets the policy of a network. The caller writes its record.
+pub(crate) fn set_on_network(
+    plan: &mut Plan<'_>,
+    network: &mut Network,
+    now: Option<QosPolicyId>,
+) -> Result<(), NetError> {
+    let before = std::mem::replace(&mut network.qos_policy, now);
+    if before == now {
+        return Ok(());
+    }
+    if before.is_none() && network.provider.is_some() {
+        plan.require_unchanged(keys::network_use(network.id));
+        let ports = plan::ports(plan.reader, PortTerm::Network(network.id))?;
+        if ports.iter().any(|(port, _)| port.is_direct) {
+            let by = "it has ports of binding:vnic_type 'direct', which cannot obey a QoS policy";
+            return Err(NetError::in_use(NetResourceKind::Network, &network.id, by));
+        }
+    }
+    assign(plan, before, now)
+}
+
+/// The policy that new networks of `project` get.
+pub(crate) fn default_of(reader: &Reader<'_>, project: &ProjectId) -> Option<QosPolicyId> {
+    let id = reader.entry(&keys::default_qos_policy(project))?.record()?;
+    uuid(id).ok().map(QosPolicyId::from_uuid)
+}

@@ -1,0 +1,64 @@
+//! QoS policies: the nodes that a change reaches, and races with a deletion.
+
+use node_spec::qos::{BandwidthLimit, PortQos};
+
+use super::*;
+use crate::qos::QosAction;
+
+impl Cell {
+    async fn qos_policy(&self) -> QosPolicyId {
+        let new = crate::qos::Change { shared: Some(true), ..Default::default() };
+        self.cloud.decide(&admin(), |plan| crate::qos::create(plan, None, new.clone())).await.unwrap().id
+    }
+}
+
+fn on_port(policy: QosPolicyId) -> port::Change {
+    port::Change { qos_policy: Some(Some(policy)), ..Default::default() }
+}
+
+#[tokio::test]
+async fn policy_change_reaches_only_the_ports_that_obey_it() {
+    let (cell, me) = (cell().await, requester("p1"));
+    let (network, other) = (cell.network(&me, "limited").await.id, cell.network(&me, "other").await.id);
+    let (_, inheriting) = cell.server(&me, network, "n1").await;
+    let (_, overriding) = cell.server(&me, network, "n2").await;
+    let (_, unrelated) = cell.server(&me, other, "n3").await;
+    let (of_network, of_port) = (cell.qos_policy().await, cell.qos_policy().await);
+    let change = network::Change { qos_policy: Some(Some(of_network)), ..Default::default() };
+    let mut early = cell.follower().await;
+    cell.cloud.decide(&me, |plan| network::update(plan, network, change.clone())).await.unwrap();
+    cell.cloud.decide(&me, |plan| port::update(plan, overriding.id, on_port(of_port))).await.unwrap();
+    early.next().await;
+    // One tracker has followed the assignments, and one has loaded them.
+    let mut followers = [early, cell.follower().await];
+    let limit = QosAction::BandwidthLimit { direction: RuleDirection::Ingress, max_kbps: 500, max_burst_kbits: 80 };
+    for (policy, action, port) in [(of_network, limit, &inheriting), (of_port, QosAction::DscpMarking(26), &overriding)]
+    {
+        cell.cloud.decide(&admin(), |plan| crate::qos::add_rule(plan, policy, action)).await.unwrap();
+        for follower in &mut followers {
+            let changes = follower.next().await;
+            let reached: Vec<_> = changes.nodes.iter().map(|(node, parts)| (&**node, parts.ports.clone())).collect();
+            assert_eq!(reached, [(port.node().unwrap(), [port.id].into())]);
+        }
+    }
+    let limited = PortQos { ingress: BandwidthLimit::new(500, 80), ..PortQos::default() };
+    let marked = PortQos { dscp: Some(26), ..PortQos::default() };
+    for (port, expected) in [(inheriting, Some(limited)), (overriding, Some(marked)), (unrelated, None)] {
+        assert_eq!(cell.described(port.id).await.1.qos.as_deref(), expected.as_ref());
+    }
+}
+
+#[tokio::test]
+async fn assignment_conflicts_with_deletion_of_its_policy() {
+    let (cell, me) = (cell().await, requester("p1"));
+    let network = cell.network(&me, "n").await.id;
+    for is_assigned_first in [false, true] {
+        let (policy, port) = (cell.qos_policy().await, cell.port(&me, network).await.unwrap().id);
+        let assigned = cell.planned(&me, |plan| port::update(plan, port, on_port(policy))).await;
+        let deleted = cell.planned(&admin(), |plan| crate::qos::delete(plan, policy)).await;
+        let (first, second) = if is_assigned_first { (assigned, deleted) } else { (deleted, assigned) };
+        let store = cell.cloud.view().store();
+        store.commit(first).await.unwrap();
+        assert!(matches!(store.commit(second).await, Err(CommitError::Conflict { .. })), "{is_assigned_first}");
+    }
+}

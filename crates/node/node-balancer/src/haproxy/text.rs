@@ -1,0 +1,25 @@
+//! Tenants' text in HAProxy's configuration. All of it passes through these functions.
+//!
+//! HAProxy first splits a line into words, which expands variables and removes quotes and comments. A keyword may then
+//! parse its word again: as the argument of a sample fetch, or as a log format.
+
+use node_spec::balancer::{RedirectUrl, Token};
+
+/// One word with exactly these bytes. `text` must not be empty.
+pub(super) fn word(text: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'/' | b'.' | b'_' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    text.bytes().map(escape).collect()
+}
+
+/// The argument of a sample fetch. Of the characters that are special there, a token can contain only `'`.
+pub(super) fn argument(token: &Token) -> String {
+    word(&token.as_str().replace('\'', "\\'"))
+}
+
+/// A log format that produces `url`. Of the characters that are special there, a URL can contain only `%`.
+pub(super) fn log_format(url: &RedirectUrl) -> String {
+    word(&url.as_str().replace('%', "%%"))
+}

@@ -1,0 +1,29 @@
+//! Discovery of versions and providers.
+
+use api::{Caller, Json, RequestCx};
+use balancers::Provider;
+use serde_json::{Value, json};
+
+/// The newest version whose additions exist here, or are refused by name: 2.26 has added `additional_vips`.
+const NEWEST_MINOR: u16 = 26;
+/// The release date of that version.
+const UPDATED: &str = "2022-08-29T00:00:00Z";
+
+/// `GET /`. Octavia has no microversions: clients detect features by the last version in this list.
+pub(crate) async fn versions(cx: RequestCx) -> Json<Value> {
+    let url = format!("{}/load-balancer/v2", cx.platform.public_url);
+    let version = |minor: u16| {
+        let status = if minor == NEWEST_MINOR { "CURRENT" } else { "SUPPORTED" };
+        json!({ "id": format!("v2.{minor}"), "status": status, "updated": UPDATED, "links": [{ "rel": "self", "href": url }] })
+    };
+    let versions: Vec<Value> = (0..=NEWEST_MINOR).map(version).collect();
+    Json(json!({ "versions": versions }))
+}
+
+/// `GET /lbaas/providers`: the names that clients request by default.
+pub(crate) async fn providers(_: Caller) -> Json<Value> {
+    let description = "HAProxy and nftables on the cell's nodes, without service VMs. All providers behave alike.";
+    let providers: Vec<Value> =
+        Provider::ALL.iter().map(|provider| json!({ "name": provider.name(), "description": description })).collect();
+    Json(json!({ "providers": providers }))
+}

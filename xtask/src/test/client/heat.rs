@@ -1,0 +1,31 @@
+//! Unmodified Heat beside a cell. The steps are in `heat/walk.py`.
+
+use anyhow::Context;
+
+use super::cell::Cell;
+use super::openstack;
+use crate::{packages, paths, python, run};
+
+/// The suite.
+pub(in crate::test) fn suite() -> anyhow::Result<()> {
+    packages::for_heat()?;
+    let programs = python::environment("heat")?;
+    // This directory outlives the cell: it has Heat's log.
+    let dir = paths::target().join("heat");
+    if dir.exists() {
+        std::fs::remove_dir_all(&dir)?;
+    }
+    std::fs::create_dir_all(&dir)?;
+    let cell = Cell::start("fake", 2)?;
+    cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"])?;
+    cell.operator(&["config", "set", "identity.domain_grantable_roles", "heat_stack_user"])?;
+    let mut walk = openstack::command(programs.join("python"), &[]);
+    // For some of Heat's clients these would override the CA in its configuration.
+    walk.env_remove("REQUESTS_CA_BUNDLE").env_remove("CURL_CA_BUNDLE");
+    walk.arg("-B").arg(paths::root().join("xtask/src/test/client/heat/walk.py"));
+    walk.arg(cell.home().join("clouds.yaml")).arg(super::free_port()?.to_string()).arg(&dir);
+    run::check(&mut walk)
+        .with_context(|| format!("Heat's log is in {}", dir.display()))
+        .with_context(|| cell.log_end())?;
+    cell.settles_empty()
+}

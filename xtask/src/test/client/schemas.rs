@@ -1,0 +1,28 @@
+//! The compute and volume APIs against the JSON schemas of Nova, Cinder and Tempest, at every microversion.
+//!
+//! `schemas/check.py` explains how to run a part of it by hand.
+
+use anyhow::bail;
+
+use super::cell::Cell;
+use crate::{paths, python, run};
+
+/// The suite. Each API gets its own cell and process, because Nova and Cinder cannot be imported together.
+pub(in crate::test) fn suite() -> anyhow::Result<()> {
+    let python = python::environment("schemas")?.join("python");
+    let script = paths::root().join("xtask/src/test/client/schemas/check.py");
+    let mut failed = Vec::new();
+    for service in ["compute", "volume"] {
+        let cell = Cell::start("fake", 3)?;
+        cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
+        let mut check = run::command(&python);
+        check.arg("-B").arg(&script).arg(cell.home().join("clouds.yaml")).arg(service);
+        if let Err(error) = run::check(&mut check) {
+            failed.push(format!("{service}: {error:#}\n{}", cell.log_end()));
+        }
+    }
+    if !failed.is_empty() {
+        bail!("{}", failed.join("\n"));
+    }
+    Ok(())
+}

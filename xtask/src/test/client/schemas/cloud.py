@@ -1,0 +1,150 @@
+"""A client of the cell, and the resources that the requests refer to."""
+import http.client
+import itertools
+import json
+import re
+import ssl
+import time
+import urllib.parse
+
+import yaml
+
+from originals import Version, text
+
+ROOTS = {"compute": "/compute/v2.1", "volume": "/volume/v3", "network": "/network/v2.0", "image": "/image/v2", "identity": "/identity/v3"}
+# The microversions of the requests that prepare and delete resources.
+USUAL = {"compute": (2, 35), "volume": (3, 68)}
+WAIT_SECONDS = 60
+
+# The lists of everything that requests create, in the order of deletion: service, path, and the list's name.
+COLLECTIONS = [
+    ("compute", "/servers", "servers"),
+    ("volume", "/volume-transfers", "transfers"),
+    ("volume", "/backups", "backups"),
+    ("volume", "/snapshots", "snapshots"),
+    ("volume", "/volumes", "volumes"),
+    ("volume", "/qos-specs", "qos_specs"),
+    ("volume", "/types", "volume_types"),
+    ("image", "/images", "images"),
+    ("network", "/floatingips", "floatingips"),
+    ("network", "/security-groups", "security_groups"),
+    ("compute", "/flavors", "flavors"),
+    ("compute", "/os-server-groups", "server_groups"),
+    ("compute", "/os-aggregates", "aggregates"),
+]
+
+
+class Cloud:
+    """One connection to a cell, as its administrator."""
+
+    def __init__(self, clouds: str):
+        with open(clouds) as file:
+            cloud = yaml.safe_load(file)["clouds"]["mainstay"]
+        auth, trusted = cloud["auth"], ssl.create_default_context(cafile=cloud["cacert"])
+        self.connection = http.client.HTTPSConnection(urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS)
+        self.token, self.sent = "", 0
+        self.token, self.project, self.user = self.login(auth["username"], auth["password"], auth["project_name"])
+
+    def login(self, user: str, password: str, project: str) -> tuple[str, str, str]:
+        """A token, and the ids of its project and user."""
+        domain = {"name": "Default"}
+        identity = {"methods": ["password"], "password": {"user": {"name": user, "domain": domain, "password": password}}}
+        auth = {"identity": identity, "scope": {"project": {"name": project, "domain": domain}}}
+        token = self.ok("identity", "POST /auth/tokens", {"auth": auth})["token"]
+        return self.headers["X-Subject-Token"], token["project"]["id"], token["user"]["id"]
+
+    def send(self, service: str, line: str, body=None, version: Version | None = None, token: str = "") -> tuple[int, object]:
+        method, path = line.split(" ")
+        headers = {"X-Auth-Token": token or self.token, "Content-Type": "application/json"}
+        if method == "PATCH":
+            headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
+        if version := version or USUAL.get(service):
+            headers["OpenStack-API-Version"] = f"{service} {text(version)}"
+        while True:
+            self.connection.request(method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers)
+            response = self.connection.getresponse()
+            data, self.headers, self.sent = response.read(), response.headers, self.sent + 1
+            if response.status != 429:
+                return response.status, json.loads(data) if "json" in self.headers.get("Content-Type", "") and data else data or None
+            time.sleep(1)
+
+    def ok(self, service: str, line: str, body=None, version: Version | None = None):
+        status, answer = self.send(service, line, body, version)
+        if status >= 300:
+            raise RuntimeError(f"{line} of {service} failed with {status}: {answer}")
+        return answer
+
+    def create(self, service: str, path: str, kind: str, attributes: dict, version: Version | None = None):
+        return self.ok(service, f"POST {path}", {kind: attributes}, version)[kind]["id"]
+
+    def reaches(self, service: str, path: str, status: str) -> None:
+        def has_status():
+            (shown,) = self.ok(service, f"GET {path}").values()
+            return shown["status"] == status and not shown.get("OS-EXT-STS:task_state")
+
+        wait(f"{path} to be {status}", has_status)
+
+    def resources(self, service: str, path: str, name: str) -> set:
+        query = {"/flavors": "?is_public=None", "/types": "?is_public=None", "/images": "?limit=1000"}.get(path, "")
+        return {it["id"] for it in self.ok(service, f"GET {path}{query}")[name]}
+
+    def keep_existing(self) -> None:
+        """Exempts the current resources from `clean`."""
+        self.permanent = {collection: self.resources(*collection) for collection in COLLECTIONS}
+
+    def delete(self, service: str, path: str, collection: str) -> None:
+        """Tries to delete a resource, which may be busy."""
+        if collection == "aggregates":
+            for host in self.ok(service, f"GET {path}")["aggregate"]["hosts"]:
+                self.ok(service, f"POST {path}/action", {"remove_host": {"host": host}})
+        if collection == "images":
+            self.send(service, f"PATCH {path}", [{"op": "replace", "path": "/protected", "value": False}])
+        self.send(service, f"DELETE {path}" + ("?force=true" if collection == "qos_specs" else ""))
+
+    def clean(self) -> None:
+        """Deletes the resources of the requests so far."""
+        for pair in self.ok("compute", "GET /os-keypairs")["keypairs"]:
+            self.ok("compute", f"DELETE /os-keypairs/{urllib.parse.quote(pair['keypair']['name'])}")
+        for (service, path, name), permanent in self.permanent.items():
+
+            def is_empty():
+                left = self.resources(service, path, name) - permanent
+                for one in left:
+                    self.delete(service, f"{path}/{urllib.parse.quote(str(one))}", name)
+                return not left
+
+            wait(f"the deletion of {name}", is_empty)
+        for port in self.ok("network", "GET /ports?device_owner=")["ports"]:
+            self.ok("network", f"DELETE /ports/{port['id']}")
+
+
+def wait(subject: str, is_done) -> None:
+    deadline, pause = time.monotonic() + WAIT_SECONDS, 0.01
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {WAIT_SECONDS} s for {subject}")
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.5)
+
+
+class Scope:
+    """Replaces each `{name}` in a request by a resource, which `fixtures[name]` creates at its first use."""
+
+    numbers = itertools.count()
+
+    def __init__(self, cloud: Cloud, fixtures: dict, permanent: dict):
+        self.cloud, self.fixtures, self.known = cloud, fixtures, dict(permanent)
+
+    def __getitem__(self, name: str):
+        if name == "unique":
+            return f"schemas-{next(self.numbers)}"
+        if name not in self.known:
+            self.known[name] = self.fixtures[name](self.cloud, self)
+        return self.known[name]
+
+    def fill(self, value):
+        if isinstance(value, dict):
+            return {key: self.fill(it) for key, it in value.items()}
+        if isinstance(value, list):
+            return [self.fill(it) for it in value]
+        return re.sub(r"{(\w+)}", lambda found: str(self[found[1]]), value) if isinstance(value, str) else value
