@@ -11,13 +11,13 @@ use world::World;
 
 use crate::cell::Daemon;
 use crate::disk::SimDisk;
-use crate::exec::points::Boundary;
+use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Limits, Process};
 use crate::overload::SMALLEST_SEED;
 use crate::run::{self, Scenario};
 use crate::store::StoreDisk;
 use crate::sweep::trial::{self, FaultKind, Injection};
-use crate::sweep::{Change, Data, Script, Wide};
+use crate::sweep::{Change, Data, DedicatedCase, Script, Wide};
 
 /// The gate tries every fifth boundary of the longest scripts. The suite `sweep` tries all of them.
 const LONG_SCRIPT_STRIDE: usize = 5;
@@ -80,6 +80,16 @@ fn dedicated_servers_hold_exactly_their_claims() {
         let trial = trial::run(script, 1, &[]);
         assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
+}
+
+#[test]
+fn rejected_revert_leaves_the_guest_with_its_claims() {
+    let script = Script::Dedicated(DedicatedCase::Revert);
+    let is_reconfigure =
+        |point: &trial::Point| point.boundary == Boundary::ActionBegun && point.detail == "reconfigure";
+    let at = trial::run(script, 1, &[]).points.iter().position(is_reconfigure).expect("the guest is reconfigured");
+    let trial = trial::run(script, 1, &[Injection { at, fault: FaultKind::Fail(Failure::Refused, 1) }]);
+    assert_eq!((trial.injected, trial.violations, trial.stuck), (true, Vec::new(), Vec::new()));
 }
 
 #[test]

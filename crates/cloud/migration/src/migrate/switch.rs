@@ -33,6 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff before resending a rejected command that must succeed.
 const REJECTION_BACKOFF: Duration = Duration::from_secs(20);
 
+/// How long a node may reject the return to the previous flavor before the guest is only stopped.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
+
 pub(super) struct Stop(pub(super) Context);
 
 #[async_trait]
@@ -121,7 +124,7 @@ impl Step<MigrateOperationState> for RollBack {
     async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
         let records = MigrationRecords::read(cx).await?;
         if state.from == state.to && state.start_failure().is_some() {
-            return halt(&self.0, cx, state).await;
+            return restore_stopped(&self.0, cx, &records, state).await;
         }
         if state.from == state.to && state.is_aborted() {
             return roll_back(&self.0, cx, &records, state).await;
@@ -329,6 +332,33 @@ async fn resume_source(
     let power = if state.is_outdated { Power::Off } else { transfer_power(records, state) };
     let resume = action(&MigrationStep::RollBack { placement_epoch: records.migration.placement_epoch, power });
     send_until_done(context, cx, resume, state).await
+}
+
+/// Gives the guest the flavor from before the resize, without starting it. The records will show that flavor, and a node
+/// that has rejected the revert or the rollback may still have the other one, with its CPUs and its disk.
+async fn restore_stopped(
+    context: &Context,
+    cx: &StepCx,
+    records: &MigrationRecords,
+    state: &mut MigrateOperationState,
+) -> Result<Advance, StepError> {
+    if cx.cx.world().wall() > records.migration.updated + RESTORE_TIMEOUT {
+        return halt(context, cx, state).await;
+    }
+    let (server, consumer) = if records.is_revert() {
+        (records.next(state), records.migration.consumer())
+    } else {
+        (records.server.clone(), records.server.id.consumer())
+    };
+    let (disk, grace_ms) = (DiskChange::Revert.into(), step::grace_ms());
+    let options = wire::Reconfigure { disk, grace_ms, ..wire::Reconfigure::default() };
+    let outcome = step::reconfigure_on(context, cx, (&state.from, consumer), (&server, ""), options).await?;
+    match step::unless_fenced(cx, &state.from, outcome).await?.answered()? {
+        Ok(response) => record_response(state, &response),
+        Err(_) if cx.view.read(|reader| Fence::of(reader, &state.from)).await??.is_some() => {}
+        Err(reason) => return Ok(retry_as_new_command(cx, &reason).await),
+    }
+    Ok(Advance::nothing())
 }
 
 /// A node that has rejected a command may have left the guest running, and the records will show it as stopped.
