@@ -124,8 +124,9 @@ pub(super) fn distinct_routes(cell: &Cell) -> Vec<Route> {
 fn balancer(admin: &Client, subnet: &str) -> [(&'static str, String); 7] {
     let policy =
         json!({ "action": "REJECT", "rules": [{ "type": "PATH", "compare_type": "EQUAL_TO", "value": "/a" }] });
+    // The member is the gateway, because any other address of the subnet may become the VIP.
     let pool = json!({
-        "protocol": "HTTP", "lb_algorithm": "ROUND_ROBIN", "members": [{ "address": "10.9.0.9", "protocol_port": 80 }],
+        "protocol": "HTTP", "lb_algorithm": "ROUND_ROBIN", "members": [{ "address": "10.9.0.1", "protocol_port": 80 }],
         "healthmonitor": { "type": "TCP", "delay": 5, "timeout": 3, "max_retries": 1 },
     });
     let listener = json!({ "protocol": "HTTP", "protocol_port": 80, "default_pool": pool, "l7policies": [policy] });
