@@ -97,6 +97,25 @@ pub enum NetError {
     /// A QoS policy has a rule of the same type and direction.
     #[error("The QoS policy has the rule {0} of the same type and direction. Change or delete that rule.")]
     QosRuleExists(String),
+    /// A QoS policy's minimum bandwidth would exceed its limit in the same direction.
+    #[error("The minimum bandwidth of {min_kbps} kbit/s exceeds the policy's limit of {max_kbps} kbit/s.")]
+    QosRatesConflict {
+        /// The minimum.
+        min_kbps: u32,
+        /// The limit.
+        max_kbps: u32,
+    },
+    /// A minimum bandwidth rule would apply to a port or a network.
+    #[error(
+        "Rule minimum_bandwidth is not supported by {user}: this cloud cannot guarantee bandwidth. Use a QoS policy \
+         without such a rule."
+    )]
+    QosRuleNotSupported {
+        /// The user's resource type.
+        kind: NetResourceKind,
+        /// A description of the user.
+        user: String,
+    },
     /// The project has a default QoS policy.
     #[error("The project {0} has a default QoS policy already. Clear its is_default first.")]
     DefaultQosPolicyExists(String),

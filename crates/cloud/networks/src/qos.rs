@@ -2,6 +2,11 @@
 //!
 //! Only administrators change policies. A project may assign its own and the shared ones. A port's own policy replaces
 //! that of its network. The rules are stored in the policy's record.
+//!
+//! Nodes cannot guarantee bandwidth. As with a Neutron backend that lacks the feature, a policy can store a minimum
+//! bandwidth rule, but such a policy is never assigned and never a project's default.
+
+use std::mem::discriminant;
 
 use store::{Reader, Record, Revision};
 
@@ -71,6 +76,9 @@ pub fn update(plan: &mut Plan<'_>, id: QosPolicyId, change: Change) -> Result<Qo
     if let Some(is_default) = change.is_default {
         set_default(plan, &mut policy, is_default)?;
     }
+    if policy.is_default {
+        check_enforceable(plan, &policy)?;
+    }
     policy.shared = change.shared.unwrap_or(policy.shared);
     policy.standard.name = change.name.unwrap_or(policy.standard.name);
     policy.standard.description = change.description.unwrap_or(policy.standard.description);
@@ -111,21 +119,51 @@ fn set_default(plan: &mut Plan<'_>, policy: &mut QosPolicy, is_default: bool) ->
     Ok(())
 }
 
-/// Checks that only the project `except` uses the policy, and requires that it is not assigned before the commit.
-fn check_unused(plan: &mut Plan<'_>, id: QosPolicyId, except: Option<&ProjectId>) -> Result<(), NetError> {
+/// A network or a port that has the policy, and is not in the project `except`: its type and id. Requires that the
+/// policy is not assigned before the commit.
+fn find_user(
+    plan: &mut Plan<'_>,
+    id: QosPolicyId,
+    except: Option<&ProjectId>,
+) -> Result<Option<(NetResourceKind, String)>, NetError> {
     plan.require_unchanged(keys::qos_use(id));
     let term = keys::with_qos_policy(id);
     let networks = plan.reader.by::<Network>(keys::NETWORKS, &term);
-    let networks = networks.map(|found| found.map(|(it, _)| (format!("network {}", it.id), it.standard.project)));
+    let networks =
+        networks.map(|found| found.map(|(it, _)| (NetResourceKind::Network, it.id.to_string(), it.standard)));
     let ports = plan.reader.by::<Port>(keys::PORTS, &term);
-    let ports = ports.map(|found| found.map(|(it, _)| (format!("port {}", it.id), it.standard.project)));
+    let ports = ports.map(|found| found.map(|(it, _)| (NetResourceKind::Port, it.id.to_string(), it.standard)));
     for found in networks.chain(ports) {
-        let (user, project) = found?;
-        if Some(&project) != except {
-            return Err(NetError::in_use(NetResourceKind::QosPolicy, &id, format!("remove it from the {user} first")));
+        let (kind, user, standard) = found?;
+        if Some(&standard.project) != except {
+            return Ok(Some((kind, user)));
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Checks that only the project `except` uses the policy, until the commit.
+fn check_unused(plan: &mut Plan<'_>, id: QosPolicyId, except: Option<&ProjectId>) -> Result<(), NetError> {
+    let Some((kind, user)) = find_user(plan, id, except)? else { return Ok(()) };
+    Err(NetError::in_use(NetResourceKind::QosPolicy, &id, format!("remove it from the {kind} {user} first")))
+}
+
+/// Whether nodes can enforce all rules of the policy.
+fn is_enforceable(policy: &QosPolicy) -> bool {
+    !policy.rules.iter().any(|rule| matches!(rule.action, QosAction::MinimumBandwidth { .. }))
+}
+
+/// Checks that the policy applies to no port or network, if nodes cannot enforce it.
+fn check_enforceable(plan: &mut Plan<'_>, policy: &QosPolicy) -> Result<(), NetError> {
+    if is_enforceable(policy) {
+        return Ok(());
+    }
+    if policy.is_default {
+        let user = format!("new networks of the project {}", policy.standard.project);
+        return Err(NetError::QosRuleNotSupported { kind: NetResourceKind::Network, user });
+    }
+    let Some((kind, id)) = find_user(plan, policy.id, None)? else { return Ok(()) };
+    Err(NetError::QosRuleNotSupported { kind, user: format!("the {kind} {id}") })
 }
 
 /// Adds a rule to a policy.
@@ -135,6 +173,7 @@ pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Resu
     check_rule(&policy, action)?;
     let rule = QosRule { id: QosRuleId::random(plan.world), action };
     policy.rules.push(rule);
+    check_enforceable(plan, &policy)?;
     write(plan, &mut policy, revision);
     Ok(rule)
 }
@@ -172,19 +211,42 @@ fn check_rule(policy: &QosPolicy, action: QosAction) -> Result<(), NetError> {
             "Invalid input for dscp_mark. Reason: {mark} is not in {DSCP_MARKS:?}."
         )));
     }
-    let direction_of = |action: QosAction| match action {
-        QosAction::BandwidthLimit { direction, .. } => Some(direction),
-        QosAction::DscpMarking(_) => None,
+    let slot = |action: QosAction| match action {
+        QosAction::BandwidthLimit { direction, .. } | QosAction::MinimumBandwidth { direction, .. } => {
+            (discriminant(&action), Some(direction))
+        }
+        QosAction::DscpMarking(_) => (discriminant(&action), None),
     };
-    match policy.rules.iter().find(|other| direction_of(other.action) == direction_of(action)) {
-        Some(other) => Err(NetError::QosRuleExists(other.id.to_string())),
-        None => Ok(()),
+    for other in &policy.rules {
+        if slot(other.action) == slot(action) {
+            return Err(NetError::QosRuleExists(other.id.to_string()));
+        }
+        check_rates(action, other.action)?;
+        check_rates(other.action, action)?;
     }
+    Ok(())
+}
+
+/// Checks that a minimum bandwidth does not exceed a limit in its direction. Other pairs of rules pass.
+fn check_rates(minimum: QosAction, limit: QosAction) -> Result<(), NetError> {
+    if let QosAction::MinimumBandwidth { direction, min_kbps } = minimum
+        && let QosAction::BandwidthLimit { direction: limited, max_kbps, .. } = limit
+        && direction == limited
+        && (1..min_kbps).contains(&max_kbps)
+    {
+        return Err(NetError::QosRatesConflict { min_kbps, max_kbps });
+    }
+    Ok(())
 }
 
 /// Checks that the caller may replace the policy `before` by `now`, and requires that `now` stays usable until the
 /// commit. A project cannot remove a policy that it could not have assigned.
-fn assign(plan: &mut Plan<'_>, before: Option<QosPolicyId>, now: Option<QosPolicyId>) -> Result<(), NetError> {
+fn assign(
+    plan: &mut Plan<'_>,
+    kind: NetResourceKind,
+    before: Option<QosPolicyId>,
+    now: Option<QosPolicyId>,
+) -> Result<(), NetError> {
     if let Some(id) = before
         && plan.reader.entry(&QosPolicy::key_of(&id)).is_some()
         && plan::visible::<QosPolicy>(plan.reader, plan.requester, &id).is_err()
@@ -193,6 +255,9 @@ fn assign(plan: &mut Plan<'_>, before: Option<QosPolicyId>, now: Option<QosPolic
     }
     if let Some(id) = now {
         let (policy, revision) = plan::visible::<QosPolicy>(plan.reader, plan.requester, &id)?;
+        if !is_enforceable(&policy) {
+            return Err(NetError::QosRuleNotSupported { kind, user: format!("this {kind}") });
+        }
         plan.txn.unchanged(policy.key(), revision);
         plan.txn.add(keys::qos_use(id), 0, None);
     }
@@ -208,7 +273,7 @@ pub(crate) fn set_on_port(plan: &mut Plan<'_>, port: &mut Port, now: Option<QosP
     if now.is_some() && (port.holder.is_external() || matches!(port.holder, Holder::Router(_))) {
         return Err(NetError::Unsupported("qos_policy_id on the ports of routers and floating IPs".into()));
     }
-    assign(plan, before, now)
+    assign(plan, NetResourceKind::Port, before, now)
 }
 
 /// Sets the policy of a network. The caller writes its record.
@@ -229,7 +294,7 @@ pub(crate) fn set_on_network(
             return Err(NetError::in_use(NetResourceKind::Network, &network.id, by));
         }
     }
-    assign(plan, before, now)
+    assign(plan, NetResourceKind::Network, before, now)
 }
 
 /// The policy that new networks of `project` get.

@@ -77,6 +77,8 @@ pub(crate) fn network(error: NetError) -> Fault {
         | NetError::GatewayInUse { .. }
         | NetError::RuleExists(_)
         | NetError::QosRuleExists(_)
+        | NetError::QosRatesConflict { .. }
+        | NetError::QosRuleNotSupported { .. }
         | NetError::DefaultQosPolicyExists(_)
         | NetError::PolicyExists => Fault::conflict(message),
         NetError::AmbiguousNetwork => {

@@ -26,6 +26,11 @@ pub(crate) fn fault(error: NetError) -> Fault {
         NetError::RuleExists(_) => Fault::conflict(text).kind("SecurityGroupRuleExists"),
         NetError::PolicyExists => Fault::conflict(text).kind("DuplicateRbacPolicy"),
         NetError::QosRuleExists(_) => Fault::conflict(text).kind("QoSRulesConflict"),
+        NetError::QosRatesConflict { .. } => Fault::conflict(text).kind("QoSRuleParameterConflict"),
+        NetError::QosRuleNotSupported { kind: NetResourceKind::Network, .. } => {
+            Fault::conflict(text).kind("QosRuleNotSupportedByNetwork")
+        }
+        NetError::QosRuleNotSupported { .. } => Fault::conflict(text).kind("QosRuleNotSupported"),
         NetError::DefaultQosPolicyExists(_) => Fault::conflict(text).kind("QoSPolicyDefaultAlreadyExists"),
         NetError::DefaultGroup(_) => Fault::conflict(text).kind("SecurityGroupConflict"),
         NetError::PortSecurity(_) => Fault::conflict(text).kind("PortSecurityPortHasSecurityGroup"),

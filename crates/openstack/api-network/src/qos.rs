@@ -114,7 +114,7 @@ impl Editable for QosPolicy {
 #[derive(Clone, Copy)]
 struct RuleType(&'static str);
 
-/// All of them, by name.
+/// The types that nodes enforce, by name.
 const RULE_TYPES: [RuleType; 2] = [RuleType(BANDWIDTH_LIMIT), RuleType(DSCP_MARKING)];
 
 impl ApiObject for RuleType {

@@ -1,4 +1,4 @@
-//! The rules of QoS policies: bandwidth limits and DSCP marks.
+//! The rules of QoS policies: bandwidth limits, DSCP marks and minimum bandwidths.
 
 use api::body::{Count, Text};
 use api::{Caller, Fault, Repeat, Routes, Support};
@@ -17,22 +17,24 @@ pub(crate) const BANDWIDTH_LIMIT: &str = "bandwidth_limit";
 /// The name of a rule type.
 pub(crate) const DSCP_MARKING: &str = "dscp_marking";
 /// The collections of Neutron's other rule types.
-const UNSUPPORTED: [&str; 3] = ["minimum_bandwidth_rules", "minimum_packet_rate_rules", "packet_rate_limit_rules"];
+const UNSUPPORTED: [&str; 2] = ["minimum_packet_rate_rules", "packet_rate_limit_rules"];
 const PARENT: (&str, NetResourceKind) = ("qos/policies", NetResourceKind::QosPolicy);
 
 pub(crate) fn routes() -> Routes<Networking> {
-    let supported = nested::routes::<BandwidthLimit>().merge(nested::routes::<DscpMarking>());
+    let supported = nested::routes::<BandwidthLimit>()
+        .merge(nested::routes::<DscpMarking>())
+        .merge(nested::routes::<MinimumBandwidth>());
     UNSUPPORTED.iter().fold(supported, |routes, collection| {
         let path = format!("/v2.0/qos/policies/{{id}}/{collection}");
         routes.get(&path, refuse).is(Support::Refused).post(&path, refuse, Repeat::harmless()).is(Support::Refused)
     })
 }
 
-/// Minimum bandwidth, minimum packet rate and packet rate limit rules are not supported.
+/// Minimum packet rate and packet rate limit rules are not supported.
 async fn refuse(_caller: Caller) -> Result<StatusCode, Fault> {
     Err(Fault::not_implemented(
-        "This cloud does not support minimum bandwidth, minimum packet rate and packet rate limit rules. It has \
-         bandwidth limit and DSCP marking rules.",
+        "This cloud does not support minimum packet rate and packet rate limit rules. It has bandwidth limit and \
+         DSCP marking rules.",
     ))
 }
 
@@ -52,25 +54,37 @@ struct DscpMarking {
     mark: u8,
 }
 
+/// A minimum bandwidth rule with the id of its policy.
+struct MinimumBandwidth {
+    policy: QosPolicyId,
+    id: QosRuleId,
+    direction: RuleDirection,
+    min_kbps: u32,
+}
+
 /// A policy's rules, by type.
-fn by_type(policy: &QosPolicy) -> (Vec<BandwidthLimit>, Vec<DscpMarking>) {
-    let (mut limits, mut marks) = (Vec::new(), Vec::new());
+fn by_type(policy: &QosPolicy) -> (Vec<BandwidthLimit>, Vec<DscpMarking>, Vec<MinimumBandwidth>) {
+    let (mut limits, mut marks, mut minimums) = (Vec::new(), Vec::new(), Vec::new());
     for &QosRule { id, action } in &policy.rules {
         match action {
             QosAction::BandwidthLimit { direction, max_kbps, max_burst_kbits } => {
                 limits.push(BandwidthLimit { policy: policy.id, id, direction, max_kbps, max_burst_kbits });
             }
             QosAction::DscpMarking(mark) => marks.push(DscpMarking { policy: policy.id, id, mark }),
+            QosAction::MinimumBandwidth { direction, min_kbps } => {
+                minimums.push(MinimumBandwidth { policy: policy.id, id, direction, min_kbps });
+            }
         }
     }
-    (limits, marks)
+    (limits, marks, minimums)
 }
 
 /// The rules as their policy shows them.
 pub(crate) fn of_policy(policy: &QosPolicy, context: &RenderContext<'_>) -> Result<Vec<Object>, NetError> {
-    let (limits, marks) = by_type(policy);
+    let (limits, marks, minimums) = by_type(policy);
     let limits = limits.iter().map(|rule| rule.object(context, &[]));
-    limits.chain(marks.iter().map(|rule| rule.object(context, &[]))).collect()
+    let marks = marks.iter().map(|rule| rule.object(context, &[]));
+    limits.chain(marks).chain(minimums.iter().map(|rule| rule.object(context, &[]))).collect()
 }
 
 impl ApiObject for BandwidthLimit {
@@ -83,10 +97,7 @@ impl ApiObject for BandwidthLimit {
         "type" => |_| BANDWIDTH_LIMIT,
         "max_kbps" => |it| it.max_kbps,
         "max_burst_kbps" => |it| it.max_burst_kbits,
-        "direction" => |it| match it.direction {
-            RuleDirection::Ingress => "ingress",
-            RuleDirection::Egress => "egress",
-        },
+        "direction" => |it| direction_name(it.direction),
     ]];
 }
 
@@ -102,7 +113,21 @@ impl ApiObject for DscpMarking {
     ]];
 }
 
+impl ApiObject for MinimumBandwidth {
+    const ONE: &'static str = "minimum_bandwidth_rule";
+    const MANY: &'static str = "minimum_bandwidth_rules";
+    const PATH: &'static str = "minimum_bandwidth_rules";
+    const FIELDS: &'static [&'static [Field<MinimumBandwidth>]] = &[fields![
+        "id" => |it| it.id.to_string(),
+        "qos_policy_id" => |it| it.policy.to_string(),
+        "type" => |_| "minimum_bandwidth",
+        "min_kbps" => |it| it.min_kbps,
+        "direction" => |it| direction_name(it.direction),
+    ]];
+}
+
 listable!(BandwidthLimit, QosRule);
+listable!(MinimumBandwidth, QosRule);
 listable!(DscpMarking, QosRule);
 
 /// A rate or a burst size.
@@ -143,6 +168,33 @@ api::body! {
     /// Changes to a DSCP marking rule. Administrators only.
     struct DscpMarkingUpdate in "dscp_marking_rule" {
         "dscp_mark" => mark: Option<Count<0, 63>>,
+    }
+}
+
+api::body! {
+    /// A minimum bandwidth rule to create. Administrators only. Its policy cannot be assigned to ports or networks.
+    struct MinimumBandwidthCreate in "minimum_bandwidth_rule" {
+        /// In kilobits per second.
+        "min_kbps" => min_kbps: Kilobits,
+        /// `egress` (the default) or `ingress`, from the server's point of view.
+        "direction" => direction: Option<Text<0, 255>>,
+    }
+}
+
+api::body! {
+    /// Changes to a minimum bandwidth rule. Administrators only.
+    struct MinimumBandwidthUpdate in "minimum_bandwidth_rule" {
+        /// In kilobits per second.
+        "min_kbps" => min_kbps: Option<Kilobits>,
+        /// `egress` or `ingress`, from the server's point of view.
+        "direction" => direction: Option<Text<0, 255>>,
+    }
+}
+
+fn direction_name(direction: RuleDirection) -> &'static str {
+    match direction {
+        RuleDirection::Ingress => "ingress",
+        RuleDirection::Egress => "egress",
     }
 }
 
@@ -228,6 +280,43 @@ impl Nested for DscpMarking {
         let mark = number(changed.mark, self.mark);
         decide::update_rule(plan, self.policy, QosRule { id: self.id, action: QosAction::DscpMarking(mark) })?;
         Ok(DscpMarking { mark, ..*self })
+    }
+
+    fn delete(&self, plan: &mut Plan<'_>) -> Result<(), NetError> {
+        decide::delete_rule(plan, self.policy, self.id)
+    }
+}
+
+impl Nested for MinimumBandwidth {
+    const PARENT: (&'static str, NetResourceKind) = PARENT;
+    type CreateBody = MinimumBandwidthCreate;
+    type UpdateBody = MinimumBandwidthUpdate;
+
+    fn uuid(&self) -> Uuid {
+        *self.id.as_uuid()
+    }
+
+    fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<MinimumBandwidth>, NetError> {
+        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &parent)?.0).2)
+    }
+
+    fn is_like(&self, new: &MinimumBandwidthCreate) -> bool {
+        direction(new.direction.as_deref(), RuleDirection::Egress) == Ok(self.direction)
+    }
+
+    fn create(plan: &mut Plan<'_>, parent: Uuid, new: &MinimumBandwidthCreate) -> Result<MinimumBandwidth, NetError> {
+        let (policy, min_kbps) = (QosPolicyId::from_uuid(parent), number(Some(new.min_kbps), 0));
+        let direction = direction(new.direction.as_deref(), RuleDirection::Egress)?;
+        let rule = decide::add_rule(plan, policy, QosAction::MinimumBandwidth { direction, min_kbps })?;
+        Ok(MinimumBandwidth { policy, id: rule.id, direction, min_kbps })
+    }
+
+    fn update(&self, plan: &mut Plan<'_>, changed: &MinimumBandwidthUpdate) -> Result<MinimumBandwidth, NetError> {
+        let direction = direction(changed.direction.as_deref(), self.direction)?;
+        let min_kbps = number(changed.min_kbps, self.min_kbps);
+        let action = QosAction::MinimumBandwidth { direction, min_kbps };
+        decide::update_rule(plan, self.policy, QosRule { id: self.id, action })?;
+        Ok(MinimumBandwidth { direction, min_kbps, ..*self })
     }
 
     fn delete(&self, plan: &mut Plan<'_>) -> Result<(), NetError> {

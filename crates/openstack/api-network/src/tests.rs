@@ -506,6 +506,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     let policy = site.ok(ADMIN, "POST qos/policies", json!({ "policy": {} })).await["policy"]["id"].clone();
     let of_policy = |collection: &str| format!("qos/policies/{}/{collection}", policy.as_str().unwrap());
     let limit = json!({ "bandwidth_limit_rule": { "max_kbps": 1000 } });
+    let minimum = json!({ "minimum_bandwidth_rule": { "min_kbps": 100 } });
     let mark = json!({ "dscp_marking_rule": { "dscp_mark": 26 } });
     let (forwardings, forwarding) = site.forwarding_request().await;
     let cases = [
@@ -534,7 +535,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         case(ADMIN, "qos/policies", json!({ "policy": { "name": "gold" } }), "/policy/id"),
         case(ADMIN, &of_policy("bandwidth_limit_rules"), limit, "/bandwidth_limit_rule/id"),
         case(ADMIN, &of_policy("dscp_marking_rules"), mark, "/dscp_marking_rule/id"),
-        case(ADMIN, &of_policy("minimum_bandwidth_rules"), json!({}), ""),
+        case(ADMIN, &of_policy("minimum_bandwidth_rules"), minimum, "/minimum_bandwidth_rule/id"),
         case(ADMIN, &of_policy("minimum_packet_rate_rules"), json!({}), ""),
         case(ADMIN, &of_policy("packet_rate_limit_rules"), json!({}), ""),
         case(ADMIN, &of_policy("tags"), json!({ "tags": ["red"] }), "/tags/0"),

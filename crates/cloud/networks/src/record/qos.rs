@@ -23,6 +23,13 @@ pub enum QosAction {
     },
     /// Sets this DSCP mark on the guest's packets.
     DscpMarking(u8),
+    /// Requests a guaranteed bandwidth in one direction. Nodes cannot provide it, so its policy cannot be assigned.
+    MinimumBandwidth {
+        /// The direction, from the guest's point of view.
+        direction: Direction,
+        /// The rate in kilobits per second.
+        min_kbps: u32,
+    },
 }
 
 /// A rule of a QoS policy.
@@ -60,6 +67,8 @@ impl QosPolicy {
                     *limit = BandwidthLimit::new(max_kbps, max_burst_kbits);
                 }
                 QosAction::DscpMarking(mark) => qos.dscp = Some(mark),
+                // No port has a policy with such a rule.
+                QosAction::MinimumBandwidth { .. } => {}
             }
         }
         (qos != PortQos::default()).then_some(qos)
@@ -73,18 +82,25 @@ fn rule_out(rule: &QosRule) -> pb::QosRule {
             pb::qos_rule::Action::BandwidthLimit(pb::BandwidthLimitRule { ingress, max_kbps, max_burst_kbits })
         }
         QosAction::DscpMarking(mark) => pb::qos_rule::Action::DscpMark(mark.into()),
+        QosAction::MinimumBandwidth { direction, min_kbps } => {
+            let ingress = direction == Direction::Ingress;
+            pb::qos_rule::Action::MinimumBandwidth(pb::MinimumBandwidthRule { ingress, min_kbps })
+        }
     };
     pb::QosRule { id: bits(rule.id.as_uuid()), action: Some(action) }
 }
 
 fn rule_in(stored: pb::QosRule) -> Result<QosRule, String> {
+    let direction = |ingress: bool| if ingress { Direction::Ingress } else { Direction::Egress };
     let action = match stored.action.ok_or("the type of a rule is unknown to this release")? {
         pb::qos_rule::Action::BandwidthLimit(pb::BandwidthLimitRule { ingress, max_kbps, max_burst_kbits }) => {
-            let direction = if ingress { Direction::Ingress } else { Direction::Egress };
-            QosAction::BandwidthLimit { direction, max_kbps, max_burst_kbits }
+            QosAction::BandwidthLimit { direction: direction(ingress), max_kbps, max_burst_kbits }
         }
         pb::qos_rule::Action::DscpMark(mark) => {
             QosAction::DscpMarking(u8::try_from(mark).map_err(|_| "its DSCP mark is too large")?)
+        }
+        pb::qos_rule::Action::MinimumBandwidth(pb::MinimumBandwidthRule { ingress, min_kbps }) => {
+            QosAction::MinimumBandwidth { direction: direction(ingress), min_kbps }
         }
     };
     Ok(QosRule { id: QosRuleId::from_uuid(uuid(&stored.id)?), action })

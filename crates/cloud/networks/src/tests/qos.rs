@@ -49,16 +49,22 @@ async fn policy_change_reaches_only_the_ports_that_obey_it() {
 }
 
 #[tokio::test]
-async fn assignment_conflicts_with_deletion_of_its_policy() {
+async fn assignment_conflicts_with_deletion_or_minimum_rule() {
     let (cell, me) = (cell().await, requester("p1"));
     let network = cell.network(&me, "n").await.id;
-    for is_assigned_first in [false, true] {
+    let minimum = QosAction::MinimumBandwidth { direction: RuleDirection::Egress, min_kbps: 500 };
+    for (is_assigned_first, is_deleted) in [(false, false), (false, true), (true, false), (true, true)] {
         let (policy, port) = (cell.qos_policy().await, cell.port(&me, network).await.unwrap().id);
         let assigned = cell.planned(&me, |plan| port::update(plan, port, on_port(policy))).await;
-        let deleted = cell.planned(&admin(), |plan| crate::qos::delete(plan, policy)).await;
-        let (first, second) = if is_assigned_first { (assigned, deleted) } else { (deleted, assigned) };
+        let other = if is_deleted {
+            cell.planned(&admin(), |plan| crate::qos::delete(plan, policy)).await
+        } else {
+            cell.planned(&admin(), |plan| crate::qos::add_rule(plan, policy, minimum)).await
+        };
+        let (first, second) = if is_assigned_first { (assigned, other) } else { (other, assigned) };
         let store = cell.cloud.view().store();
         store.commit(first).await.unwrap();
-        assert!(matches!(store.commit(second).await, Err(CommitError::Conflict { .. })), "{is_assigned_first}");
+        let late = store.commit(second).await;
+        assert!(matches!(late, Err(CommitError::Conflict { .. })), "{is_assigned_first} {is_deleted}");
     }
 }

@@ -63,7 +63,7 @@ async fn policy_has_one_rule_of_each_type_and_direction() {
         (format!("PUT {marks}/{marking}"), mark(58), "400 InvalidInput"),
         (format!("PUT {limits}/{egress}"), limit(json!({ "direction": "up" })), "400 InvalidInput"),
         (format!("PUT {marks}/{egress}"), mark(8), "404 QosRuleNotFound"),
-        (format!("POST {policy}/minimum_bandwidth_rules"), json!({}), "501 HTTPNotImplemented"),
+        (format!("POST {policy}/minimum_packet_rate_rules"), json!({}), "501 HTTPNotImplemented"),
     ] {
         assert_eq!(site.refused(ADMIN, &line, body).await, expected, "{line}");
     }
@@ -117,4 +117,43 @@ async fn policies_are_assigned_to_networks_and_ports() {
         site.ok(ADMIN, &format!("DELETE {path}"), Value::Null).await;
     }
     site.ok(ADMIN, "POST qos/policies", second).await;
+}
+
+#[tokio::test]
+async fn minimum_bandwidth_is_stored_but_never_assigned() {
+    let site = site().await;
+    let (id, policy) = site.qos_policy(json!({ "shared": true })).await;
+    let (minimums, limits) = (format!("{policy}/minimum_bandwidth_rules"), format!("{policy}/bandwidth_limit_rules"));
+    let minimum = |kbps: u32| json!({ "minimum_bandwidth_rule": { "min_kbps": kbps } });
+    let limit = |kbps: u32, way: &str| json!({ "bandwidth_limit_rule": { "max_kbps": kbps, "direction": way } });
+    let created = site.ok(ADMIN, &format!("POST {minimums}"), minimum(200)).await["minimum_bandwidth_rule"].clone();
+    let rule = format!("{minimums}/{}", created["id"].as_str().unwrap());
+    site.ok(ADMIN, &format!("PUT {rule}"), minimum(300)).await;
+    let expected = json!([{
+        "id": created["id"], "qos_policy_id": id, "type": "minimum_bandwidth", "min_kbps": 300, "direction": "egress",
+    }]);
+    assert_eq!(site.ok(ME, &format!("GET {policy}"), Value::Null).await["policy"]["rules"], expected);
+    let too_low = site.refused(ADMIN, &format!("POST {limits}"), limit(299, "egress")).await;
+    assert_eq!(too_low, "409 QoSRuleParameterConflict");
+    for body in [limit(300, "egress"), limit(1, "ingress")] {
+        site.ok(ADMIN, &format!("POST {limits}"), body).await;
+    }
+
+    let network = site.network().await;
+    let port = json!({ "port": { "network_id": network, "qos_policy_id": id } });
+    let (_, default) = site.qos_policy(json!({ "project_id": "p2", "is_default": true })).await;
+    let by_network = "409 QosRuleNotSupportedByNetwork";
+    for (line, body, expected) in [
+        (format!("POST {minimums}"), minimum(1), "409 QoSRulesConflict"),
+        (format!("PUT {rule}"), minimum(301), "409 QoSRuleParameterConflict"),
+        ("POST ports".to_owned(), port.clone(), "409 QosRuleNotSupported"),
+        (format!("PUT networks/{network}"), json!({ "network": { "qos_policy_id": id } }), by_network),
+        (format!("PUT {policy}"), json!({ "policy": { "is_default": true } }), by_network),
+        (format!("POST {default}/minimum_bandwidth_rules"), minimum(1), by_network),
+    ] {
+        assert_eq!(site.refused(ADMIN, &line, body).await, expected, "{line}");
+    }
+    site.ok(ADMIN, &format!("DELETE {rule}"), Value::Null).await;
+    site.ok(ME, "POST ports", port).await;
+    assert_eq!(site.refused(ADMIN, &format!("POST {minimums}"), minimum(1)).await, "409 QosRuleNotSupported");
 }
