@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
+use super::command::run;
+use super::path;
+
 /// The groups of `guest/modules`; the scripts in the image load them by these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Group {
@@ -18,13 +21,14 @@ pub(super) enum Group {
     Cdrom,
     Iso9660,
     Vfat,
+    OnDemand,
 }
 
 impl Group {
     /// Those that are loaded from the root filesystem rather than from the initramfs.
-    pub(super) const LATE: &[Group] = &[Group::Base, Group::Cdrom, Group::Iso9660, Group::Vfat];
+    pub(super) const LATE: &[Group] = &[Group::Base, Group::Cdrom, Group::Iso9660, Group::Vfat, Group::OnDemand];
 
-    const ALL: &[Group] = &[Group::Root, Group::RootOther, Group::Base, Group::Cdrom, Group::Iso9660, Group::Vfat];
+    const ALL: &[Group] = &[Group::Root, Group::RootOther, Group::Base, Group::Cdrom, Group::Iso9660, Group::Vfat, Group::OnDemand];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -34,6 +38,7 @@ impl Group {
             Group::Cdrom => "cdrom",
             Group::Iso9660 => "iso9660",
             Group::Vfat => "vfat",
+            Group::OnDemand => "on-demand",
         }
     }
 }
@@ -42,10 +47,12 @@ impl Group {
 pub(super) struct Groups {
     order: BTreeMap<Group, Vec<String>>,
     found: BTreeMap<String, PathBuf>,
+    /// The kernel's release, as `uname -r` prints it.
+    pub(super) release: String,
 }
 
 impl Groups {
-    /// Reads the module list and finds the modules below `kernel`.
+    /// Reads the module list and finds the modules below `kernel`, which is `lib/modules/RELEASE/kernel`.
     pub(super) fn read(module_list: &str, kernel: &Path) -> anyhow::Result<Groups> {
         let mut found = BTreeMap::new();
         find(kernel, &mut found)?;
@@ -54,7 +61,8 @@ impl Groups {
             Ok(Some(dependencies(&fs::read(file)?)))
         };
         let order = plan(module_list, depends)?;
-        Ok(Groups { order, found })
+        let release = kernel.parent().and_then(Path::file_name).context("the modules are in no release's directory")?;
+        Ok(Groups { order, found, release: release.to_string_lossy().into_owned() })
     }
 
     /// The names of a group in loading order, one a line.
@@ -66,6 +74,18 @@ impl Groups {
     pub(super) fn files(&self, groups: &[Group]) -> BTreeMap<&str, &Path> {
         let names = groups.iter().flat_map(|group| &self.order[group]);
         names.map(|name| (name.as_str(), self.found[name].as_path())).collect()
+    }
+
+    /// Writes modprobe's `modules.dep` and `modules.alias` for the modules of the root filesystem, and returns their
+    /// directory, which is below `scratch`.
+    pub(super) fn index(&self, busybox: &Path, scratch: &Path) -> anyhow::Result<PathBuf> {
+        let dir = scratch.join("lib/modules").join(&self.release);
+        fs::create_dir_all(&dir)?;
+        for (name, file) in self.files(Group::LATE) {
+            fs::copy(file, dir.join(format!("{name}.ko")))?;
+        }
+        run(path(busybox)?, ["depmod", "-b", path(scratch)?, self.release.as_str()])?;
+        Ok(dir)
     }
 }
 

@@ -19,6 +19,7 @@ const WANTED: &[&str] = &[
     "busybox-static",
     "dropbear-bin",
     "e2fsprogs",
+    "libblkid1",
     "libc6",
     "libcom-err2",
     "libcrypt1",
@@ -26,6 +27,7 @@ const WANTED: &[&str] = &[
     "libgmp10",
     "libtomcrypt1",
     "libtommath1",
+    "libuuid1",
     "zlib1g",
 ];
 

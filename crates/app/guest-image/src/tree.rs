@@ -56,7 +56,9 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
     ("dropbear-bin", "usr/sbin/dropbear", "usr/sbin/dropbear"),
     ("dropbear-bin", "usr/bin/dropbearkey", "usr/bin/dropbearkey"),
     ("dropbear-bin", "usr/bin/dbclient", "usr/bin/dbclient"),
+    ("e2fsprogs", "sbin/mke2fs", "sbin/mkfs.ext4"),
     ("e2fsprogs", "sbin/resize2fs", "sbin/resize2fs"),
+    ("libblkid1", "usr/lib/x86_64-linux-gnu/libblkid.so.1", "lib/x86_64-linux-gnu/libblkid.so.1"),
     ("libc6", "lib/x86_64-linux-gnu/ld-linux-x86-64.so.2", "lib64/ld-linux-x86-64.so.2"),
     ("libc6", "lib/x86_64-linux-gnu/libc.so.6", "lib/x86_64-linux-gnu/libc.so.6"),
     ("libcom-err2", "lib/x86_64-linux-gnu/libcom_err.so.2", "lib/x86_64-linux-gnu/libcom_err.so.2"),
@@ -66,6 +68,7 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
     ("libgmp10", "usr/lib/x86_64-linux-gnu/libgmp.so.10", "lib/x86_64-linux-gnu/libgmp.so.10"),
     ("libtomcrypt1", "usr/lib/x86_64-linux-gnu/libtomcrypt.so.1", "lib/x86_64-linux-gnu/libtomcrypt.so.1"),
     ("libtommath1", "usr/lib/x86_64-linux-gnu/libtommath.so.1", "lib/x86_64-linux-gnu/libtommath.so.1"),
+    ("libuuid1", "usr/lib/x86_64-linux-gnu/libuuid.so.1", "lib/x86_64-linux-gnu/libuuid.so.1"),
     ("zlib1g", "lib/x86_64-linux-gnu/libz.so.1", "lib/x86_64-linux-gnu/libz.so.1"),
 ];
 
@@ -80,6 +83,7 @@ pub(super) fn root_filesystem(
     for (at, mode, owner) in DIRECTORIES {
         add(&mut entries, at, EntryKind::Directory, *mode, *owner);
     }
+    add(&mut entries, "var/run", EntryKind::Link("/run".into()), 0o777, 0);
     for (package, from, to) in PROGRAMS {
         let from = unpacked.file(package, from);
         let from = from.canonicalize().with_context(|| format!("{package} has changed: no {}", from.display()))?;
@@ -105,6 +109,12 @@ pub(super) fn root_filesystem(
     }
     for (name, from) in groups.files(modules::Group::LATE) {
         add(&mut entries, &format!("lib/modules/{name}.ko"), EntryKind::Copy(from.to_owned()), 0o644, 0);
+    }
+    // modprobe looks for the modules and their index in the directory of the release.
+    add(&mut entries, &format!("lib/modules/{}", groups.release), EntryKind::Link(".".into()), 0o777, 0);
+    let index = groups.index(&busybox, &unpacked.dir.join("module-index"))?;
+    for name in ["modules.dep", "modules.alias"] {
+        add(&mut entries, &format!("lib/modules/{name}"), EntryKind::Copy(index.join(name)), 0o644, 0);
     }
 
     let mut contents = String::new();
