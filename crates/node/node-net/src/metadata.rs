@@ -4,6 +4,7 @@
 //! client was written, so all dates that Nova serves are listed and answered like `latest`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use driver::Documents;
@@ -43,6 +44,9 @@ const TEXT: &str = "text/plain; charset=UTF-8";
 /// Path where guests post their admin password, once, and read it back.
 const PASSWORD: &str = "openstack/latest/password";
 
+/// Path of the port's floating IP. It changes without the server, so it is not among the port's documents.
+const PUBLIC_IPV4: &str = "latest/meta-data/public-ipv4";
+
 /// Whether guests may post to this path.
 pub(crate) fn is_password_path(path: &str) -> bool {
     matches!(resolve(&normal(path)), Some(PathTarget::Latest(path)) if path == PASSWORD)
@@ -62,6 +66,15 @@ pub(crate) struct Document {
 impl Tree {
     pub(crate) fn new(documents: &Documents) -> Tree {
         Tree(documents.iter().map(|(path, content)| (normal(path), Bytes::from(content.into_owned()))).collect())
+    }
+
+    /// Adds the port's floating IP. Without one the document is empty, as in Nova.
+    pub(crate) fn with_floating_ip(mut self, address: Option<IpAddr>) -> Tree {
+        if !self.0.is_empty() {
+            let text = address.map(|address| address.to_string()).unwrap_or_default();
+            self.0.insert(PUBLIC_IPV4.to_owned(), Bytes::from(text));
+        }
+        self
     }
 
     /// The document at `path`, or its directory listing.
@@ -143,6 +156,15 @@ mod tests {
 
     fn text(tree: &Tree, path: &str) -> Option<String> {
         tree.get(path).map(|document| String::from_utf8(document.content.to_vec()).unwrap())
+    }
+
+    #[test]
+    fn public_ipv4_is_the_floating_ip_or_empty() {
+        let tree = Tree::new(&[("latest/meta-data/hostname", "h")].into_iter().collect());
+        let public = |tree: Tree, address| text(&tree.with_floating_ip(address), "/2009-04-04/meta-data/public-ipv4");
+        assert_eq!(public(tree.clone(), Some(IpAddr::from([203, 0, 113, 7]))).as_deref(), Some("203.0.113.7"));
+        assert_eq!(public(tree, None).as_deref(), Some(""));
+        assert_eq!(public(Tree::default(), None), None, "a port without a guest has no documents");
     }
 
     #[test]

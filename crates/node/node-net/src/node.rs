@@ -274,13 +274,14 @@ fn settings(plan: &Plan<'_>) -> Vec<(&'static str, &'static str)> {
 
 pub(crate) fn answers(plan: &Plan<'_>) -> Answers {
     let of_port = |port: &PlannedPort<'_>| {
+        let floating_ip = port.state.floating.first().map(|floating| floating.address);
         let answers = PortAnswers {
             guest: port.state.guest,
             project: port.state.project.clone(),
             lease: Lease::of(plan, port),
             leased: dhcpv6::leased(plan, port.state),
             dhcpv6_options: port.state.dhcpv6_options.clone(),
-            metadata: Tree::new(&port.state.metadata),
+            metadata: Tree::new(&port.state.metadata).with_floating_ip(floating_ip),
         };
         (port.index, Arc::new(answers))
     };
