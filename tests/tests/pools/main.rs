@@ -134,7 +134,8 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
         tenant.wait_report(&b, "last: b ");
         let retype = json!({ "os-retype": { "new_type": name, "migration_policy": "on-demand" } });
         storage.post(&format!("volumes/{volume}/action"), &retype);
-        assert_eq!(storage.becomes("volume", &volume, "in-use")["volume_type"], name);
+        let migrated = storage.becomes("volume", &volume, "in-use");
+        assert_eq!((&migrated["volume_type"], &migrated["migration_status"]), (&json!(name), &json!("success")));
         assert_eq!(ceph.images().len(), images);
         let before = tenant.wait_report(&b, "disk: first a");
         until("it keeps counting", FREE_WITHIN, || {

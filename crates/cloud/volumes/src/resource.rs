@@ -22,6 +22,8 @@ pub struct Volume {
     pub is_server_disk: bool,
     /// The hosts that it may be allocated on.
     pub hints: Hints,
+    /// Whether the last retype that had to migrate its data succeeded; `None` if there was none.
+    pub retype_succeeded: Option<bool>,
 }
 
 /// A full point-in-time copy of a volume, on the same backend.

@@ -65,6 +65,7 @@ fn records_are_read_as_they_were_written() {
             hints: hints.clone(),
             is_read_only: Some(false),
             is_server_disk: false,
+            retype_succeeded: Some(false),
         };
         for resource in [
             Resource::Volume(clone(CopyOf::Volume(one))),

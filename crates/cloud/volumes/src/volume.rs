@@ -414,6 +414,7 @@ impl Record for VolumeRecord {
             encryption: self.encryption.as_ref().map(Into::into),
             is_read_only: self.as_volume().and_then(|volume| volume.is_read_only),
             is_server_disk: self.is_server_disk(),
+            retype_succeeded: self.as_volume().and_then(|volume| volume.retype_succeeded),
             properties: self.properties.clone().map(|items| stored::Properties { items }),
             failed_migration: (self.failed_migration.clone())
                 .map(|FailedMigration { revision, reason }| stored::FailedMigration { revision, reason }),
@@ -442,6 +443,7 @@ impl Record for VolumeRecord {
                 pending_snapshot: id(&stored.pending_snapshot)?,
                 is_read_only: stored.is_read_only,
                 is_server_disk: stored.is_server_disk,
+                retype_succeeded: stored.retype_succeeded,
                 hints: stored.hints.map(Hints::from_stored).transpose()?.unwrap_or_default(),
             }),
         };

@@ -8,12 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{Caller, ProjectId};
 use config::pools::LOCAL;
+use node_spec::VolumeId;
 use node_spec::pool::{display_name, protocol};
+use prost::Message;
 use proto::volume::state::v1 as stored;
 use store::{About, DecodeError, Events, Reader, Record, RecordLimit, Revision, WrittenBy};
 
 use crate::encryption::VolumeTypeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::operation::VOLUME_RETYPE;
 use crate::qos::QosId;
 
 world::uuid_id! {
@@ -195,6 +198,15 @@ pub fn find(reader: &Reader<'_>, named: &str) -> Result<Option<(VolumeType, Opti
 pub fn of(reader: &Reader<'_>, id: Option<VolumeTypeId>) -> Result<VolumeType, DecodeError> {
     let found = id.map(|id| reader.get::<VolumeType>(&id)).transpose()?.flatten();
     Ok(found.map_or_else(VolumeType::built_in, |(volume_type, _)| volume_type))
+}
+
+/// The type that a volume had before the retype that is running on it. Its record already has the new one.
+pub fn before_retype(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<VolumeType>, DecodeError> {
+    let running = coordinator::record::running(reader, &volume.to_string()).map(|(operation, _)| operation);
+    let retype = running.filter(|operation| operation.kind == VOLUME_RETYPE);
+    let input = retype.and_then(|operation| stored::VolumeOperation::decode(operation.input).ok());
+    let id = input.and_then(|input| optional_uuid(&input.volume_type).ok());
+    id.map(|id| of(reader, id.map(VolumeTypeId::from_uuid))).transpose()
 }
 
 #[cfg(test)]

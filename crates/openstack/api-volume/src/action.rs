@@ -133,7 +133,7 @@ api::body! {
         "status" => status: Option<Text<0, 255>>,
         /// Ignored: it is derived from the attachment.
         "attach_status" => _attach_status: IgnoredMembers,
-        /// Ignored: there is no migration status.
+        /// Ignored: it is derived from the running operation and the last retype.
         "migration_status" => _migration_status: IgnoredMembers,
     }
 }

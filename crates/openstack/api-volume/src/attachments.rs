@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::paging::{PAGE_ENTRIES_MAX, next_url};
 use api::time::iso_micro;
-use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
 use axum::extract::State;
 use http::Uri;
 use serde_json::{Value, json};
@@ -25,6 +25,8 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         .get(&format!("{at}/attachments"), list)
         .get(&format!("{at}/attachments/detail"), list)
         .get(&format!("{at}/attachments/{{id}}"), show)
+        .delete(&format!("{at}/attachments/{{id}}"), delete)
+        .is(Support::Refused)
 }
 
 /// The query parameters of the attachment list, which begins with the newest volume.
@@ -175,4 +177,19 @@ async fn show(
     since(cx.microversion, SINCE)?;
     let found = cloud.volumes.read(|reader| find(reader, &caller, &id)).await??;
     Ok(Json(json!({ "attachment": shown(&found, true) })))
+}
+
+/// `DELETE /attachments/{id}`: every attachment is a server's, and Cinder too leaves those to the compute API.
+async fn delete(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<(), Fault> {
+    since(cx.microversion, SINCE)?;
+    let (attachment, _) = cloud.volumes.read(|reader| find(reader, &caller, &id)).await??;
+    Err(Fault::conflict(format!(
+        "Volume {} is attached to server {}. Use `openstack server remove volume`.",
+        attachment.volume, attachment.server
+    )))
 }

@@ -27,7 +27,10 @@ impl VolumeInfo {
         let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
         let status = VolumeStatus::of(reader, &volume, attachment.as_ref());
         let zone = volumes::zone::of(reader, &volume)?;
-        let volume_type = volume_type::of(reader, volume.volume_type)?;
+        // Clients wait for the new type to appear, and then expect the data in its backend.
+        let previous_type =
+            if status == VolumeStatus::Retyping { volume_type::before_retype(reader, volume.id)? } else { None };
+        let volume_type = previous_type.map_or_else(|| volume_type::of(reader, volume.volume_type), Ok)?;
         let is_incremental = match volume.resource_kind() {
             ResourceKind::Backups => {
                 // An image record that only a later release can read must not hide the backup.
@@ -37,6 +40,14 @@ impl VolumeInfo {
             ResourceKind::Volumes | ResourceKind::Snapshots => false,
         };
         Ok(VolumeInfo { volume, status, attachment, zone, volume_type, is_incremental })
+    }
+
+    /// Cinder's status of a running migration, or else the result of the last retype that migrated the data.
+    pub(crate) fn migration_status(&self) -> Option<&'static str> {
+        if matches!(self.status, VolumeStatus::Retyping | VolumeStatus::Migrating) {
+            return Some("migrating");
+        }
+        self.volume.as_volume()?.retype_succeeded.map(|succeeded| if succeeded { "success" } else { "error" })
     }
 }
 

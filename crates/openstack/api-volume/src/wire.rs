@@ -176,7 +176,8 @@ fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, volume: &Volume) -
             let pool = record.pool.as_deref().filter(|_| record.node.is_some());
             json!(record.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
         };
-        out["os-vol-mig-status-attr:migstat"] = Value::Null;
+        out["migration_status"] = json!(info.migration_status());
+        out["os-vol-mig-status-attr:migstat"] = json!(info.migration_status());
         out["os-vol-mig-status-attr:name_id"] = Value::Null;
         if version.at_least(3, 21) {
             out["provider_id"] = Value::Null;

@@ -275,6 +275,7 @@ pub fn clone_snapshot(
         is_read_only: None,
         is_server_disk: false,
         hints: crate::Hints::default(),
+        retype_succeeded: None,
     };
     let copy = VolumeRecord {
         name: String::new(),

@@ -9,8 +9,10 @@ use dispatch::VERSION;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::agent::v1::{self as wire, perform_request::Action};
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Txn};
+use store_format::mark::has_format;
 
 use super::Context;
 use super::relocate::{self, Route};
@@ -20,6 +22,7 @@ use crate::fields::{bytes, optional_uuid};
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_RETYPE;
+use crate::resource::Resource;
 use crate::volume::VolumeRecord;
 use crate::volume_type::VolumeTypeId;
 use crate::{claim, zone};
@@ -127,15 +130,24 @@ struct RetypeConclusion;
 #[async_trait]
 impl Conclusion<()> for RetypeConclusion {
     async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
-        let Outcome::Failed(reason) = outcome else { return Ok(Txn::new()) };
         let ((volume, revision), input) = (step::required_volume(cx).await?, step::input(cx)?);
         let volume_type = optional_uuid(&input.volume_type).map_err(StepError::fatal)?.map(VolumeTypeId::from_uuid);
-        let before = VolumeRecord { volume_type, fault: Some(reason.clone()), ..volume.clone() };
-        let restored = cx.view.read(|reader| {
-            let mut txn = Txn::new();
-            txn.replace(before.key(), revision, before.encode());
-            recharge(reader, &mut txn, &volume, &before).map(|()| txn)
+        let failure = if let Outcome::Failed(reason) = outcome { Some(reason.clone()) } else { None };
+        let recorded = cx.view.read(|reader| {
+            let (mut next, mut txn) = (volume.clone(), Txn::new());
+            if let Resource::Volume(details) = &mut next.resource
+                && has_format(reader, Format::V3)
+            {
+                details.retype_succeeded = Some(failure.is_none());
+            }
+            if failure.is_some() {
+                next.volume_type = volume_type;
+                next.fault.clone_from(&failure);
+                recharge(reader, &mut txn, &volume, &next)?;
+            }
+            txn.replace(next.key(), revision, next.encode());
+            Ok::<_, StepError>(txn)
         });
-        Ok(restored.await??)
+        recorded.await?
     }
 }

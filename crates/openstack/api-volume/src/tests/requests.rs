@@ -147,6 +147,8 @@ async fn attachments_are_filtered_paged_and_shown() {
     let path = format!("attachments/{}", id(&list(BLUE, &by_volume).await["attachments"][0]));
     assert_eq!(cloud.get(BLUE, &path).await.is(200)["attachment"]["volume_id"], one["id"]);
     cloud.get(RED, &path).await.is(404);
+    cloud.call(RED, &format!("DELETE {path}"), Value::Null).await.is(404);
+    cloud.call(BLUE, &format!("DELETE {path}"), Value::Null).await.is(409);
     assert_ne!(first["attachments"], second["attachments"]);
     cloud.change(id(&one), |volume| volume.project = "red".parse().unwrap()).await;
     assert_eq!(list(RED, "").await["attachments"][0]["volume_id"], one["id"], "the list follows the volume's project");
