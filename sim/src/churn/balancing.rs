@@ -53,7 +53,13 @@ pub(super) async fn run(storm: Arc<Storm>) {
 fn members(cell: &Cell, is_dual: bool) -> Vec<NewMember> {
     let member = |subnet: Subnet| {
         let address: IpAddr = subnet.cidr.hosts().nth(5)?;
-        let member = NewMember { address, port: 8080, subnet: Some(subnet.id), settings: MemberUpdate::default() };
+        let member = NewMember {
+            address,
+            address_text: None,
+            port: 8080,
+            subnet: Some(subnet.id),
+            settings: MemberUpdate::default(),
+        };
         (is_dual || address.is_ipv4()).then_some(member)
     };
     stored::<Subnet>(cell).into_iter().filter_map(member).collect()

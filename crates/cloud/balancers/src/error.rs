@@ -9,7 +9,7 @@ use crate::keys;
 /// Why a request was not executed. The messages are for tenants; each variant names Octavia's status code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BalancerError {
-    /// 404: the object does not exist, or belongs to another project.
+    /// 404: the object does not exist.
     #[error("{kind} {id} not found.")]
     NotFound {
         /// Its kind.
@@ -20,7 +20,7 @@ pub enum BalancerError {
     /// 400: the request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// 400: Octavia has this feature, and this cloud does not.
+    /// 501: Octavia has this feature, and this cloud does not.
     #[error("{0}")]
     Unsupported(String),
     /// 403: the caller may not do this.
@@ -42,7 +42,7 @@ pub enum BalancerError {
 }
 
 impl BalancerError {
-    /// The error for an object that the caller cannot see.
+    /// The error for an object that does not exist.
     pub fn missing(kind: ObjectKind, id: &impl ToString) -> BalancerError {
         BalancerError::NotFound { kind, id: id.to_string() }
     }

@@ -1,7 +1,7 @@
 //! The limits of one balancer, beyond those of [`node_spec::balancer`].
 
 /// The most pools. Each has a record of members, and one transaction creates or deletes all of them.
-pub const POOLS_MAX: usize = 50;
+pub const POOLS_MAX: usize = 60;
 /// The most subnets with members, besides those of the VIPs. Each needs a port.
 pub const MEMBER_SUBNETS_MAX: usize = 16;
 /// The most additional VIPs. They are addresses of the VIP port.

@@ -378,6 +378,10 @@ pub struct Member {
     pub monitor_address: Option<IpAddr>,
     /// The port for health checks; `None`: its own.
     pub monitor_port: Option<u16>,
+    /// `address` as the client wrote it, unless that is the canonical notation. Clients compare it as text.
+    pub address_text: Option<String>,
+    /// The same for `monitor_address`.
+    pub monitor_address_text: Option<String>,
 }
 
 /// A subnet on which a balancer reaches members.

@@ -78,7 +78,7 @@ pub fn containing(reader: &Reader<'_>, kind: ObjectKind, id: &Uuid) -> Option<Ba
     reader.keys_by(OBJECTS, &term).find_map(id_of)
 }
 
-/// The balancer that is or contains an object of the requester.
+/// The balancer that is or contains an object of the requester. As in Octavia, another project's is forbidden.
 pub fn find(
     reader: &Reader<'_>,
     requester: &Requester,
@@ -88,7 +88,12 @@ pub fn find(
     let balancer =
         if kind == ObjectKind::Balancer { Some(BalancerId::from_uuid(*id)) } else { containing(reader, kind, id) };
     let tree = balancer.map(|balancer| load(reader, balancer)).transpose()?.flatten();
-    tree.filter(|tree| requester.owns(&tree.balancer.project)).ok_or_else(|| BalancerError::missing(kind, id))
+    let tree = tree.ok_or_else(|| BalancerError::missing(kind, id))?;
+    if !requester.owns(&tree.balancer.project) {
+        let text = format!("{kind} {id} belongs to another project. Use a token for that project.");
+        return Err(BalancerError::Forbidden(text));
+    }
+    Ok(tree)
 }
 
 /// The ids of a project's objects of one kind, or of all projects', each with its balancer. They are in id order, after

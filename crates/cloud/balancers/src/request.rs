@@ -216,6 +216,8 @@ pub struct PoolUpdate {
 pub struct NewMember {
     /// Its address.
     pub address: IpAddr,
+    /// `address` as the client wrote it, unless that is the canonical notation.
+    pub address_text: Option<String>,
     /// Its port.
     pub port: u16,
     /// The subnet from which the balancer reaches it.
@@ -235,6 +237,8 @@ pub struct MemberUpdate {
     pub backup: Option<bool>,
     /// The address for health checks.
     pub monitor_address: Option<Option<IpAddr>>,
+    /// `monitor_address` as the client wrote it, unless that is the canonical notation.
+    pub monitor_address_text: Option<String>,
     /// The port for health checks.
     pub monitor_port: Option<Option<u16>>,
 }

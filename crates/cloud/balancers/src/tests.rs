@@ -170,7 +170,7 @@ fn new_pool(protocol: PoolProtocol, count: u16) -> NewPool {
 
 fn new_member(address: &str, port: u16) -> NewMember {
     let settings = MemberUpdate { attributes: named("production-workers-5d8f7c9b64-x2k9p"), ..MemberUpdate::default() };
-    NewMember { address: address.parse().unwrap(), port, subnet: None, settings }
+    NewMember { address: address.parse().unwrap(), address_text: None, port, subnet: None, settings }
 }
 
 fn new_monitor(kind: MonitorType) -> NewMonitor {
@@ -187,12 +187,15 @@ fn assert_invalid(error: &BalancerError, words: &str) {
 fn largest_balancer_is_created_and_deleted_in_one_commit() {
     world_sim::run(async {
         let cell = Cell::new().await;
-        let pool = || NewPool { monitor: Some(new_monitor(MonitorType::Tcp)), ..new_pool(PoolProtocol::Tcp, 40) };
-        let listeners = (1..=50).map(|port| listener_with(ListenerProtocol::Tcp, port, pool())).collect();
+        let pool = |port: u16| NewPool {
+            monitor: Some(new_monitor(MonitorType::Tcp)),
+            ..new_pool(PoolProtocol::Tcp, if port <= 20 { 34 } else { 33 })
+        };
+        let listeners = (1..=60).map(|port| listener_with(ListenerProtocol::Tcp, port, pool(port))).collect();
         let create = Request::CreateBalancer(cell.new_balancer(listeners));
         let (created, operations) = cell.send_as("blue", create).await.unwrap();
         assert!(operations <= 80, "{operations} leave no space for the operation and an idempotency key");
-        assert_eq!(cell.usage().await, [1, 50, 50, 2000, 50, 0, 0]);
+        assert_eq!(cell.usage().await, [1, 60, 60, 2000, 60, 0, 0]);
 
         let (id, first) = (created.tree.balancer.id, created.tree.balancer.pools[0].id);
         let one_more = Box::new(new_pool(PoolProtocol::Tcp, 0));
@@ -292,7 +295,7 @@ fn objects_are_found_only_by_their_project() {
         assert!(list(Some("blu"), None, false).is_empty());
 
         let foreign = cell.send_as("red", Request::DeleteListener(ListenerId::from_uuid(ids[0]))).await;
-        assert_eq!(foreign.unwrap_err(), BalancerError::missing(ObjectKind::Listener, &ids[0]));
+        assert!(matches!(foreign, Err(BalancerError::Forbidden(_))));
         let for_red = NewBalancer { project: Some(requester("red").project), ..cell.new_balancer(Vec::new()) };
         assert!(matches!(cell.refusal(Request::CreateBalancer(for_red)).await, BalancerError::Forbidden(_)));
     });

@@ -186,10 +186,10 @@ impl Collection {
     }
 }
 
-/// Turns a 404 into `None`.
+/// `None` for an id in a query that is unknown, or another project's.
 fn found<T>(result: Result<T, Fault>) -> Result<Option<T>, Fault> {
     match result {
-        Err(fault) if fault.status == StatusCode::NOT_FOUND => Ok(None),
+        Err(fault) if [StatusCode::NOT_FOUND, StatusCode::FORBIDDEN].contains(&fault.status) => Ok(None),
         other => other.map(Some),
     }
 }

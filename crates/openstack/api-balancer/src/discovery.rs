@@ -1,8 +1,11 @@
 //! Discovery of versions and providers.
 
-use api::{Caller, Json, RequestCx};
+use api::{Fault, Json, QueryParams, RequestCx};
 use balancers::Provider;
 use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::list::{ShowParams, fields};
 
 /// The newest version whose additions exist here, or are refused by name: 2.26 has added `additional_vips`.
 const NEWEST_MINOR: u16 = 26;
@@ -21,9 +24,12 @@ pub(crate) async fn versions(cx: RequestCx) -> Json<Value> {
 }
 
 /// `GET /lbaas/providers`: the names that clients request by default.
-pub(crate) async fn providers(_: Caller) -> Json<Value> {
-    let description = "HAProxy and nftables on the cell's nodes, without service VMs. All providers behave alike.";
-    let providers: Vec<Value> =
-        Provider::ALL.iter().map(|provider| json!({ "name": provider.name(), "description": description })).collect();
-    Json(json!({ "providers": providers }))
+pub(crate) async fn providers(_: Call, query: QueryParams<ShowParams>) -> Result<Json<Value>, Fault> {
+    let fields = fields(&query.pairs)?;
+    let shown = |provider: &Provider| -> Value {
+        let all = [("name", provider.name()), ("description", "HAProxy and nftables without service VMs.")];
+        all.into_iter().filter(|(name, _)| fields.is_empty() || fields.iter().any(|field| field == name)).collect()
+    };
+    let providers: Vec<Value> = Provider::ALL.iter().map(shown).collect();
+    Ok(Json(json!({ "providers": providers })))
 }

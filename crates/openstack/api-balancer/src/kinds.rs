@@ -1,7 +1,7 @@
 //! The value types of attributes ([`api::body!`]), and conversions that all bodies share.
 
 use std::marker::PhantomData;
-use std::net::IpAddr;
+use std::net::{AddrParseError, IpAddr};
 use std::str::FromStr;
 
 use api::Fault;
@@ -35,6 +35,8 @@ pub(crate) type Word = Text<1, 64>;
 pub(crate) type Id<T> = ParsedText<T, UuidFormat>;
 /// An address.
 pub(crate) type Ip = ParsedText<IpAddr, AddressFormat>;
+/// An address that responses repeat in the client's notation.
+pub(crate) type VerbatimIp = ParsedText<VerbatimAddress, AddressFormat>;
 /// A CIDR, or a single address.
 pub(crate) type Cidr = ParsedText<Range, CidrFormat>;
 /// The id of the owning project.
@@ -52,6 +54,22 @@ impl<T: TryFrom<i64>, const MIN: i64, const MAX: i64> BodyType for Integer<T, MI
     const SCHEMA: Schema = Count::<MIN, MAX>::SCHEMA;
     fn read(value: Value) -> Option<T> {
         T::try_from(Count::<MIN, MAX>::read(value)?).ok()
+    }
+}
+
+/// An address, and its text unless that is the canonical notation.
+#[derive(Clone, Debug)]
+pub(crate) struct VerbatimAddress {
+    pub(crate) ip: IpAddr,
+    pub(crate) text: Option<String>,
+}
+
+impl FromStr for VerbatimAddress {
+    type Err = AddrParseError;
+    fn from_str(text: &str) -> Result<VerbatimAddress, AddrParseError> {
+        let ip: IpAddr = text.parse()?;
+        let canonical = ip.to_string();
+        Ok(VerbatimAddress { ip, text: (canonical != text).then(|| text.to_owned()) })
     }
 }
 

@@ -195,7 +195,11 @@ fn sort_value(entry: &Entry, attribute: &str) -> Value {
 
 /// Whether a filter's `text` denotes `value`. Addresses may be in any notation.
 fn is_equal(value: &Value, text: &str) -> bool {
-    matches(value, text) || text.parse::<IpAddr>().is_ok_and(|address| matches(value, &address.to_string()))
+    let is_address = |address: IpAddr| match value.as_str() {
+        Some(given) => given.parse::<IpAddr>() == Ok(address),
+        None => matches(value, &address.to_string()),
+    };
+    matches(value, text) || text.parse::<IpAddr>().is_ok_and(is_address)
 }
 
 /// Whether `value`, or a value inside it, is `text`.

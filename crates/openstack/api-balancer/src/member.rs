@@ -1,5 +1,7 @@
 //! The members of a pool, one by one and as a batch.
 
+use std::net::IpAddr;
+
 use api::body::{LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, QueryParams, Repeat, Routes};
 use balancers::{Attributes, Member, MemberUpdate, NewMember, ObjectKind, Pool, PoolId, Request};
@@ -10,7 +12,7 @@ use serde_json::Value;
 
 use crate::call::{Call, LoadBalancing};
 use crate::collection::{Collection, Created, Selector};
-use crate::kinds::{Id, Integer, Ip, Label, Port, Project, attributes, flag, text};
+use crate::kinds::{Id, Integer, Label, Port, Project, VerbatimIp, attributes, flag, text};
 use crate::object::{Context, Entry, own_attributes};
 
 static MEMBERS: Collection = Collection {
@@ -34,15 +36,24 @@ pub(crate) fn routes() -> Routes<LoadBalancing> {
 
 own_attributes!((it: &Member) {
     "name" => it.common.name,
-    "address" => it.address.to_string(),
+    "address" => address(it),
     "protocol_port" => it.port,
     "subnet_id" => it.subnet.map(|subnet| subnet.id.to_string()),
     "weight" => it.weight,
     "backup" => it.backup,
-    "monitor_address" => it.monitor_address.map(|address| address.to_string()),
+    "monitor_address" => it.monitor_address.map(|ip| verbatim(ip, it.monitor_address_text.as_deref())),
     "monitor_port" => it.monitor_port,
     "vnic_type" => "normal",
 });
+
+/// A member's address in the notation of the request.
+pub(crate) fn address(it: &Member) -> String {
+    verbatim(it.address, it.address_text.as_deref())
+}
+
+fn verbatim(ip: IpAddr, given: Option<&str>) -> String {
+    given.map_or_else(|| ip.to_string(), str::to_owned)
+}
 
 pub(crate) fn entry(context: &Context<'_>, pool: &Pool, it: &Member) -> Entry {
     context.entry(it.id.as_uuid(), &it.common, context.statuses.member(pool, it), own(it))
@@ -68,7 +79,7 @@ macro_rules! member_body {
                 "weight" => weight: Nullable<Integer<u16, 0, 256>>,
                 /// Whether it is used only while all other members are down.
                 "backup" => backup: Nullable<LenientBool>,
-                "monitor_address" => monitor_address: Nullable<Ip>,
+                "monitor_address" => monitor_address: Nullable<VerbatimIp>,
                 "monitor_port" => monitor_port: Nullable<Port>,
             }
         }
@@ -76,11 +87,13 @@ macro_rules! member_body {
         impl $name {
             fn settings(&self) -> MemberUpdate {
                 let common = attributes(self.tags.as_deref(), self.admin_state_up);
+                let monitor = self.monitor_address.as_ref().map(Option::as_ref);
                 MemberUpdate {
                     attributes: Attributes { name: text(self.name.as_ref()), ..common },
                     weight: self.weight,
                     backup: self.backup.map(Option::unwrap_or_default),
-                    monitor_address: self.monitor_address,
+                    monitor_address: monitor.map(|given| given.map(|it| it.ip)),
+                    monitor_address_text: monitor.flatten().and_then(|it| it.text.clone()),
                     monitor_port: self.monitor_port,
                 }
             }
@@ -95,7 +108,7 @@ macro_rules! new_member_body {
             $(#[doc = $about])*
             $name {
                 $($own)*
-                "address" => address: Ip,
+                "address" => address: VerbatimIp,
                 "protocol_port" => port: Port,
                 /// The subnet from which the load balancer reaches it; by default that of the VIP.
                 "subnet_id" => subnet: OrBlank<Id<SubnetId>>,
@@ -105,7 +118,13 @@ macro_rules! new_member_body {
 
         impl $name {
             pub(crate) fn to_new(&self) -> NewMember {
-                NewMember { address: self.address, port: self.port, subnet: self.subnet, settings: self.settings() }
+                NewMember {
+                    address: self.address.ip,
+                    address_text: self.address.text.clone(),
+                    port: self.port,
+                    subnet: self.subnet,
+                    settings: self.settings(),
+                }
             }
         }
     };

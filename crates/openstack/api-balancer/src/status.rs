@@ -52,7 +52,7 @@ fn pool(context: &Context<'_>, it: &Pool) -> Value {
     }
     let members = context.tree.members(it.id).iter().map(|member| {
         let mut shown = node(member.id.as_uuid(), &member.common, context.statuses.member(it, member));
-        shown["address"] = member.address.to_string().into();
+        shown["address"] = crate::member::address(member).into();
         shown["protocol_port"] = member.port.into();
         shown
     });

@@ -180,6 +180,24 @@ async fn versions_end_with_the_current_one() {
 }
 
 #[tokio::test]
+async fn providers_and_empty_lists_need_octavias_roles() {
+    let cloud = Cloud::new().await;
+    assert_eq!(cloud.get(READER, "providers?fields=name").await["providers"][1], json!({ "name": "octavia" }));
+    for path in ["providers", "flavors", "availabilityzones"] {
+        cloud.refused("blue:other", &format!("GET {path}"), Value::Null, 403).await;
+    }
+    for (path, many) in [
+        ("flavorprofiles", "flavorprofiles"),
+        ("availabilityzoneprofiles", "availability_zone_profiles"),
+        ("providers/ovn/flavor_capabilities", "flavor_capabilities"),
+        ("/load-balancer/v2/octavia/amphorae", "amphorae"),
+    ] {
+        cloud.refused(BLUE, &format!("GET {path}"), Value::Null, 403).await;
+        assert_eq!(cloud.get(ADMIN, path).await[many], json!([]));
+    }
+}
+
+#[tokio::test]
 async fn readers_read_and_other_projects_see_nothing() {
     let cloud = Cloud::new().await;
     let paths = cloud.one_of_each().await;
@@ -188,9 +206,9 @@ async fn readers_read_and_other_projects_see_nothing() {
         assert_eq!(id(&cloud.get(ADMIN, path).await[name]), id_in(path));
         for (method, body) in [("PUT", json!({ name: { "tags": ["a"] } })), ("DELETE", Value::Null)] {
             cloud.refused(READER, &format!("{method} {path}"), body.clone(), 403).await;
-            cloud.refused(RED, &format!("{method} {path}"), body, 404).await;
+            cloud.refused(RED, &format!("{method} {path}"), body, 403).await;
         }
-        assert!(cloud.refused(RED, &format!("GET {path}"), Value::Null, 404).await.ends_with("not found."));
+        assert!(cloud.refused(RED, &format!("GET {path}"), Value::Null, 403).await.contains("another project"));
         let (list, own) = path.rsplit_once('/').unwrap();
         for query in ["", "?project_id=blue", &format!("?id={own}")].into_iter().filter(|_| !list.contains('/')) {
             assert_eq!(cloud.get(RED, &format!("{list}{query}")).await[list], json!([]), "{query}");
@@ -199,8 +217,10 @@ async fn readers_read_and_other_projects_see_nothing() {
     }
     let [balancer, _, pool, ..] = &paths;
     for path in [format!("{balancer}/status"), format!("{balancer}/stats"), format!("{pool}/members")] {
-        cloud.refused(RED, &format!("GET {path}"), Value::Null, 404).await;
+        cloud.refused(RED, &format!("GET {path}"), Value::Null, 403).await;
     }
+    let of_balancer = format!("pools?loadbalancer_id={}", id_in(balancer));
+    assert_eq!(cloud.get(RED, &of_balancer).await["pools"], json!([]));
     cloud.refused(BLUE, &format!("PUT {balancer}/failover"), Value::Null, 403).await;
     cloud.check(ADMIN, &format!("PUT {balancer}/failover"), Value::Null, 202).await;
     let foreign = json!({ "loadbalancer": { "vip_subnet_id": cloud.subnet, "project_id": "blue" } });

@@ -104,6 +104,8 @@ fn build(edit: &Edit<'_, '_>, new: &NewMember, existing: Option<&Member>) -> Res
         subnet,
         monitor_address: None,
         monitor_port: None,
+        address_text: new.address_text.clone(),
+        monitor_address_text: None,
     };
     member.common.admin_state_up = true;
     if let Some(requested) = new.subnet.filter(|requested| subnet.is_none_or(|subnet| subnet.id != *requested)) {
@@ -126,7 +128,10 @@ fn usable_subnet(edit: &Edit<'_, '_>, id: SubnetId) -> Result<MemberSubnet, Bala
 fn configure(member: &mut Member, update: &MemberUpdate) -> Result<(), BalancerError> {
     set_or_reset(&mut member.weight, update.weight, WEIGHT_DEFAULT);
     member.backup = update.backup.unwrap_or(member.backup);
-    member.monitor_address = update.monitor_address.unwrap_or(member.monitor_address);
+    if let Some(address) = update.monitor_address {
+        member.monitor_address = address;
+        member.monitor_address_text.clone_from(&update.monitor_address_text);
+    }
     member.monitor_port = update.monitor_port.unwrap_or(member.monitor_port);
     set_attributes(&mut member.common, &update.attributes)
 }

@@ -7,15 +7,19 @@ use networks::{Subnet, SubnetId};
 use store::Reader;
 
 use super::edit::check_count;
-use crate::choice::Comparison;
+use crate::choice::{Algorithm, Comparison, PoolProtocol};
 use crate::error::BalancerError;
 use crate::limits::MEMBER_SUBNETS_MAX;
 use crate::tree::BalancerTree;
 
 /// Checks that a node can serve `tree`.
 pub(super) fn check(tree: &BalancerTree) -> Result<(), BalancerError> {
-    tree.validate_spec().map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
     let balancer = &tree.balancer;
+    if balancer.pools.iter().any(|it| it.protocol == PoolProtocol::Udp && it.algorithm == Algorithm::LeastConnections) {
+        let text = "LEAST_CONNECTIONS is not supported for UDP pools. Use ROUND_ROBIN, SOURCE_IP or SOURCE_IP_PORT.";
+        return Err(BalancerError::Unsupported(text.to_owned()));
+    }
+    tree.validate_spec().map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
     if let Some(member) = tree.all_members().find(|member| balancer.vips().any(|vip| vip.address == member.address)) {
         let text = format!("{} is a VIP of this load balancer, and cannot be its member.", member.address);
         return Err(BalancerError::Invalid(text));

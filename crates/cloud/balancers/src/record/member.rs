@@ -69,6 +69,8 @@ fn member_out(member: &Member, subnets: &BTreeSet<MemberSubnet>) -> pb::Member {
         subnet: position.map_or(0, |(_, position)| position),
         monitor_address: member.monitor_address.map(address_out).unwrap_or_default(),
         monitor_port: member.monitor_port.map_or(0, u32::from),
+        address_text: member.address_text.clone().unwrap_or_default(),
+        monitor_address_text: member.monitor_address_text.clone().unwrap_or_default(),
     }
 }
 
@@ -91,6 +93,8 @@ fn member_in(stored: pb::Member, subnets: &[MemberSubnet]) -> Result<Member, Str
             Some(address_in(&stored.monitor_address)?)
         },
         monitor_port: Some(short(stored.monitor_port)?).filter(|port| *port != 0),
+        address_text: Some(stored.address_text).filter(|text| !text.is_empty()),
+        monitor_address_text: Some(stored.monitor_address_text).filter(|text| !text.is_empty()),
     })
 }
 

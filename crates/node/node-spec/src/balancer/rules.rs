@@ -120,7 +120,8 @@ impl BalancerSpec {
         }
         for pool in &self.pools {
             pool.validate()?;
-            for member in pool.members.iter().filter(|_| pool.protocol == PoolProtocol::Udp) {
+            let is_used = self.listeners.iter().any(|listener| listener.default_pool == Some(pool.id));
+            for member in pool.members.iter().filter(|_| is_used && pool.protocol == PoolProtocol::Udp) {
                 require!(
                     self.vips.iter().any(|vip| vip.is_ipv4() == member.address.is_ipv4()),
                     "Member {} of a UDP pool must have the IP version of a VIP",

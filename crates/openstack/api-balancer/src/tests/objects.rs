@@ -108,11 +108,44 @@ async fn batch_update_replaces_or_adds_members() {
 }
 
 #[tokio::test]
+async fn member_addresses_retain_their_notation() {
+    let cloud = Cloud::new().await;
+    let [_, _, pool, ..] = cloud.one_of_each().await;
+    let (long, monitor) = ("2001:db8:0:0:0:0:0:1", "2001:DB8::2");
+    let at =
+        |address: &str| json!({ "member": { "address": address, "protocol_port": 80, "monitor_address": monitor } });
+    let created = cloud.check(BLUE, &format!("POST {pool}/members"), at(long), 201).await;
+    cloud.refused(BLUE, &format!("POST {pool}/members"), at("2001:db8::1"), 409).await;
+    let change = format!("PUT {pool}/members/{}", id(&created["member"]));
+    let list = format!("{pool}/members?address=2001:db8::1&fields=address,monitor_address");
+    for (changed, expected) in
+        [(json!({ "weight": 2 }), monitor), (json!({ "monitor_address": "2001:db8::3" }), "2001:db8::3")]
+    {
+        cloud.check(BLUE, &change, json!({ "member": changed }), 200).await;
+        assert_eq!(cloud.get(BLUE, &list).await["members"], json!([{ "address": long, "monitor_address": expected }]));
+    }
+}
+
+#[tokio::test]
+async fn udp_pool_in_use_needs_the_ip_version_of_a_vip() {
+    let cloud = Cloud::new().await;
+    let members = json!([{ "address": "2001:db8::1", "protocol_port": 53 }]);
+    let pool = json!({ "protocol": "UDP", "lb_algorithm": "ROUND_ROBIN", "members": members });
+    let balancer = cloud.balancer(BLUE, json!({ "pools": [pool] })).await;
+    let listener = json!({ "listener": {
+        "loadbalancer_id": id(&balancer), "protocol": "UDP", "protocol_port": 53,
+        "default_pool_id": id(&balancer["pools"][0]),
+    }});
+    assert!(cloud.refused(BLUE, "POST listeners", listener, 400).await.contains("IP version"));
+}
+
+#[tokio::test]
 async fn unsupported_features_are_refused_by_name() {
     let cloud = Cloud::new().await;
     let [balancer, listener, pool, ..] = cloud.one_of_each().await;
     let terminated =
         json!({ "loadbalancer_id": id_in(&balancer), "protocol": "TERMINATED_HTTPS", "protocol_port": 443 });
+    let udp = json!({ "loadbalancer_id": id_in(&balancer), "protocol": "UDP", "lb_algorithm": "LEAST_CONNECTIONS" });
     let flavor = json!({ "vip_subnet_id": cloud.subnet, "flavor_id": "large" });
     for (line, body, name) in [
         ("POST listeners".to_owned(), json!({ "listener": terminated }), "TERMINATED_HTTPS"),
@@ -120,7 +153,8 @@ async fn unsupported_features_are_refused_by_name() {
         (format!("PUT {listener}"), json!({ "listener": { "client_authentication": "MANDATORY" } }), "TLS termination"),
         (format!("PUT {pool}"), json!({ "pool": { "tls_enabled": true } }), "tls_enabled"),
         ("POST loadbalancers".to_owned(), json!({ "loadbalancer": flavor }), "flavor_id"),
-        ("GET /load-balancer/v2/octavia/amphorae".to_owned(), Value::Null, "amphorae"),
+        ("PUT /load-balancer/v2/octavia/amphorae/a/failover".to_owned(), Value::Null, "amphorae"),
+        ("POST pools".to_owned(), json!({ "pool": udp }), "LEAST_CONNECTIONS"),
     ] {
         let message = cloud.refused(ADMIN, &line, body, 501).await;
         assert!(message.contains(name), "{line}: {message}");
