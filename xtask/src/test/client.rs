@@ -7,7 +7,8 @@
 //! compared with OpenStack's own placement service ([`original`]).
 //!
 //! Other third-party tools have their own suites: [`terraform`], [`ansible`], [`prometheus`], [`horizon`],
-//! [`consoles`], [`schemas`], [`heat`]. In [`flood`], Terraform and the client work on an overloaded cell.
+//! [`consoles`], [`schemas`], [`heat`], [`octavia`]. In [`flood`], Terraform and the client work on an overloaded
+//! cell.
 
 pub(super) mod ansible;
 mod cell;
@@ -19,6 +20,7 @@ mod guest;
 pub(super) mod heat;
 pub(super) mod horizon;
 mod network;
+pub(super) mod octavia;
 mod openstack;
 mod original;
 mod output;

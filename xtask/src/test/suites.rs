@@ -53,6 +53,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("flood", "Terraform and the openstack client on a cell that another project floods", client::flood::suite),
     ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
     ("heat", "a stack that Heat creates, updates and deletes", client::heat::suite),
+    ("octavia", "the API tests of Octavia's Tempest plugin", client::octavia::suite),
     ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
     ("monitoring", "each alert in Debian's Prometheus, for its fault in a real cell", monitoring),
     ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),

@@ -1,0 +1,156 @@
+"""Runs the API tests of Octavia's Tempest plugin against a new cell with fake nodes, and compares with `expected.txt`.
+
+    unshare --map-root-user --net target/tools/octavia/bin/python check.py BINARY DIRECTORY [REGEX]
+
+DIRECTORY is replaced, and gets the logs. REGEX selects tests by `Class.test_name`.
+
+The plugin's no-op mode invents the ids of networks, which a cell refuses. So the tests run in the normal mode, with
+real networks. They call only the API, and the network namespace must have no interface but loopback.
+"""
+
+import multiprocessing
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import time
+import unittest
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from fnmatch import fnmatchcase
+from importlib import import_module
+from pathlib import Path
+from pkgutil import iter_modules
+from string import Template
+from typing import NamedTuple
+
+HERE = Path(__file__).resolve().parent
+PACKAGE = "octavia_tempest_plugin.tests.api.v2"
+# Many tests sleep between requests.
+WORKERS = 3
+WAIT_SECONDS = 120
+
+
+class Result(NamedTuple):
+    test: str
+    outcome: str
+    message: str
+
+
+class Recorder(unittest.TestResult):
+    """Collects the results of one class. An error in its setup or teardown has no test name."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.results: dict[str | None, tuple[str, str]] = {}
+
+    def record(self, test: object, outcome: str, message: str) -> None:
+        self.results.setdefault(getattr(test, "_testMethodName", None), (outcome, message))
+
+    def addSuccess(self, test):
+        self.record(test, "passed", "")
+
+    def addSkip(self, test, reason):
+        self.record(test, "skipped", reason)
+
+    def addError(self, test, err):
+        self.record(test, "failed", self._exc_info_to_string(err, test))
+
+    addFailure = addError
+
+
+def run_class(selection: tuple[type, list[str]]) -> list[Result]:
+    case, names = selection
+    recorder = Recorder()
+    unittest.TestSuite(map(case, names)).run(recorder)
+    results = recorder.results
+    # The result of a failed setup is that of all tests. A failed teardown is reported by itself.
+    if None in results and len(results) == 1:
+        results = dict.fromkeys(names, results[None])
+    missing = dict.fromkeys(names, ("failed", "it has reported no result"))
+    return [Result(f"{case.__name__}.{name or 'tearDownClass'}", *it) for name, it in (missing | results).items()]
+
+
+def select(pattern: str) -> list[tuple[type, list[str]]]:
+    """The classes with selected tests, the largest first. Tempest reads its configuration during these imports."""
+    selected = []
+    for found in iter_modules(import_module(PACKAGE).__path__):
+        module = import_module(f"{PACKAGE}.{found.name}")
+        for case in vars(module).values():
+            if isinstance(case, type) and issubclass(case, unittest.TestCase) and case.__module__ == module.__name__:
+                names = unittest.defaultTestLoader.getTestCaseNames(case)
+                if names := [name for name in names if re.search(pattern, f"{case.__name__}.{name}")]:
+                    selected.append((case, names))
+    return sorted(selected, key=lambda it: -len(it[1]))
+
+
+@contextmanager
+def cell(binary: Path) -> Iterator[dict[str, str]]:
+    """Runs a cell in the current directory, and yields the variables of its `openrc`."""
+    command = [binary, "dev", "--home", "home", "--driver", "fake", "--nodes", "2", "--listen", "127.0.0.1:8774"]
+    with open("cell.log", "w") as log:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    try:
+        deadline = time.monotonic() + WAIT_SECONDS
+        while "ready https://" not in Path("cell.log").read_text():
+            if process.poll() is not None or time.monotonic() > deadline:
+                sys.exit(f"the cell did not start:\n{Path('cell.log').read_text()}")
+            time.sleep(0.2)
+        yield dict(line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines())
+        subprocess.run([binary, "audit", "--home", "home"], check=True, timeout=WAIT_SECONDS)
+    finally:
+        process.terminate()
+        process.wait(WAIT_SECONDS)
+
+
+def differences(results: list[Result], is_complete: bool) -> Iterator[str]:
+    """Compares each result with the first line of `expected.txt` that names its test."""
+    lines = [line for line in (HERE / "expected.txt").read_text().splitlines() if line and not line.startswith("#")]
+    expectations = [Result(test, outcome, text) for outcome, test, text in (line.split(None, 2) for line in lines)]
+    used = Counter()
+    for result in results:
+        expected = next((it for it in expectations if fnmatchcase(result.test, it.test)), Result("*", "passed", ""))
+        used[expected] += 1
+        if result.outcome != expected.outcome or not re.search(expected.message, result.message):
+            wanted = f"{expected.outcome} {expected.message}".strip()
+            yield f"{result.test}: {result.outcome}, expected: {wanted}\n{result.message[-1500:]}"
+    for expected in expectations:
+        if used[expected]:
+            print(f"{used[expected]:4} expected as {expected.outcome}: {expected.test}")
+        elif is_complete:
+            yield f"expected.txt: {expected.test} matches no test"
+
+
+def main() -> None:
+    binary, directory, pattern = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), "".join(sys.argv[3:4])
+    if [name for _, name in socket.if_nameindex()] != ["lo"]:
+        sys.exit("this network namespace has other interfaces than loopback: run the script with `unshare --net`")
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    if (directory / "cell.log").exists():
+        shutil.rmtree(directory)
+    directory.mkdir(parents=True)
+    os.chdir(directory)
+    results = []
+    with cell(binary) as login:
+        template = Template((HERE / "tempest.conf").read_text())
+        Path("tempest.conf").write_text(template.substitute(login, DIRECTORY=directory))
+        os.environ.update(TEMPEST_CONFIG_DIR=str(directory), TEMPEST_CONFIG="tempest.conf")
+        selected = select(pattern)
+        with multiprocessing.get_context("fork").Pool(WORKERS, maxtasksperchild=1) as pool:
+            for batch in pool.imap_unordered(run_class, selected):
+                print(batch[0].test.split(".")[0], dict(Counter(result.outcome for result in batch)), flush=True)
+                results += batch
+    Path("results.txt").write_text("".join(f"{it.outcome} {it.test}\n{it.message}\n" for it in sorted(results)))
+    unexpected = list(differences(sorted(results), is_complete=not pattern))
+    counts = Counter(result.outcome for result in results)
+    print(*unexpected, sep="\n")
+    print(", ".join(f"{counts[it]} {it}" for it in ["passed", "failed", "skipped"]) + f"; {len(unexpected)} unexpected")
+    if unexpected or not results:
+        sys.exit(f"the logs are in {directory}")
+
+
+if __name__ == "__main__":
+    main()
