@@ -107,7 +107,9 @@ fn console_url_reaches_server_and_is_single_use() {
     admin.ask("GET", &page, None).expect("an answer").is(403);
 
     // Fake guests have no display, and the client gets that as the close reason.
-    let screen = address("vnc", "novnc").replacen("http", "ws", 1);
+    let page = address("vnc", "novnc");
+    let (_, path) = page.split_once("&path=").expect("the URL names its WebSocket, as noVNC's do");
+    let screen = format!("{}/{}", cell.url().replacen("http", "ws", 1), path.replace("%3F", "?").replace("%3D", "="));
     let mut screen = connect(&cell, &screen).expect("the URL is valid");
     let Ok(Message::Close(Some(why))) = screen.read() else { panic!("no reason") };
     assert!(why.reason.contains("have no screen"), "{why}");

@@ -15,7 +15,7 @@ use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{FromRequestParts, Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::select;
-use http::StatusCode;
+use http::{StatusCode, header};
 use serde::Deserialize;
 use servers::ConsoleType;
 
@@ -64,7 +64,8 @@ pub(crate) async fn open(
     };
     let ticket = match console.servers.use_console_ticket(&query.token, console.world.wall()).await {
         Ok(Some(ticket)) => ticket,
-        Ok(None) => return used_up(),
+        // Some WebSocket clients read the body of a failed handshake as frames, and wait for the connection to end.
+        Ok(None) => return (StatusCode::FORBIDDEN, [(header::CONNECTION, "close")]).into_response(),
         Err(error) => return unavailable(&error),
     };
     let requester = rights::requester(&console, &ticket).await;

@@ -91,9 +91,11 @@ pub(super) async fn address(
     };
     let requester = api::extract::token_in(headers).and_then(identity::reference::to).unwrap_or_default();
     let ticket = cloud.servers.console_ticket(&call, caller, requester, id, console_type).await;
-    let address = format!("{}/console?token={}", cx.platform.public_url, span.note(ticket).map_err(fault::accept)?);
+    let ticket = span.note(ticket).map_err(fault::accept)?;
+    let address = format!("{}/console?token={ticket}", cx.platform.public_url);
     Ok(match kind {
-        RemoteConsoleType::Novnc => address,
+        // As in Nova's URLs, `path` names the WebSocket for programs that do not load the page.
+        RemoteConsoleType::Novnc => format!("{address}&path=console%3Ftoken%3D{ticket}"),
         // For programs. A browser that opens the URL over `https` gets a page with a terminal.
         RemoteConsoleType::Serial => address.replacen("http", "ws", 1),
     })
