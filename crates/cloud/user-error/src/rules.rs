@@ -43,6 +43,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule(Infrastructure, &["the server did not stay quiesced while its disks were copied"], Matched, OPERATOR),
     rule(Tenant, &["the guest agent has not confirmed that the file systems are thawed"], Matched, REBOOT),
     rule(Tenant, &["the image was deleted, or has received other data"], Matched, "Create it again."),
+    rule(Infrastructure, &["an administrator has set its status to error"], Matched, "Contact your operator."),
     rule(
         Infrastructure,
         &["scheduled backups were missed, because the cloud could not start them in time"],

@@ -11,6 +11,9 @@ use crate::volume::VolumeRecord;
 /// Maximum number of metadata items per volume.
 pub const METADATA_MAX: usize = 128;
 
+/// The fault that [`FaultChange::Set`] stores.
+const SET_BY_ADMINISTRATOR: &str = "an administrator has set its status to error";
+
 /// The attributes to change; `None` leaves one unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
@@ -26,8 +29,17 @@ pub struct Change {
     pub is_read_only: Option<bool>,
     /// All of its image metadata.
     pub properties: Option<BTreeMap<String, String>>,
-    /// Whether to clear the fault of its last operation.
-    pub clears_fault: bool,
+    /// Its fault, which makes its status `error`.
+    pub fault: Option<FaultChange>,
+}
+
+/// An administrator's change of a volume's fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultChange {
+    /// Clears the fault of its last operation.
+    Clear,
+    /// Marks it as faulty, unless it has a fault already.
+    Set,
 }
 
 impl Change {
@@ -57,8 +69,10 @@ impl Change {
             }
             next.properties = Some(properties);
         }
-        if self.clears_fault {
-            next.fault = None;
+        match self.fault {
+            Some(FaultChange::Clear) => next.fault = None,
+            Some(FaultChange::Set) => next.fault = next.fault.or_else(|| Some(SET_BY_ADMINISTRATOR.to_owned())),
+            None => {}
         }
         Ok(next)
     }

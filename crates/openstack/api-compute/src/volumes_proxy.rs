@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use api::body::{ByName, Count, IgnoredMembers, LenientBool, OrBlank, OrNull, Text};
 use api::time::rfc3339;
-use api::{Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes, Support,
+};
 use axum::extract::State;
 use http::StatusCode;
 use nodes::DEFAULT_ZONE;
@@ -26,6 +28,10 @@ const PAGE_ENTRIES_MAX: usize = 1000;
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
+        .post("/os-assisted-volume-snapshots", refuse_assisted_snapshot, Repeat::harmless())
+        .is(Support::Refused)
+        .delete("/os-assisted-volume-snapshots/{id}", refuse_assisted_snapshot)
+        .is(Support::Refused)
         .get("/os-volumes", list::<Disks>)
         .post("/os-volumes", create, Repeat::creates(VolumeRecord::TABLE, StatusCode::OK))
         .get("/os-volumes/detail", list::<Disks>)
@@ -246,4 +252,9 @@ async fn snapshot(
     let (call, mut span) = cloud.open(&cx, "snapshot a volume", Some(&request.volume));
     let created = span.note(cloud.volumes.snapshot(&call, &caller, &request.volume, &new).await).map_err(to_fault)?;
     show_response::<Snapshots>(&cloud, &caller, &created.id.to_string()).await
+}
+
+/// `/os-assisted-volume-snapshots`, which only Cinder's drivers call.
+async fn refuse_assisted_snapshot(_caller: Caller) -> Result<(), Fault> {
+    Err(Fault::not_implemented("Assisted snapshots are not supported. Use `openstack volume snapshot create --force`."))
 }

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use images::ImageId;
 use serde_json::{Value, json};
-use volumes::{Change, ResourceKind, VolumeRecord, VolumeStatus};
+use volumes::{Change, FaultChange, ResourceKind, VolumeRecord, VolumeStatus};
 
 use crate::collection::{Collection, VolumeCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin};
@@ -25,7 +25,7 @@ api::body! {
         /// Also allowed while the volume is attached.
         "os-extend" => extend: Option<Extend>,
         "os-set_bootable" => set_bootable: Option<Bootable>,
-        /// For administrators. Only `error` can be reset: other statuses are derived from the running operation.
+        /// For administrators. Between `available` and `error` only: other statuses are derived from the running operation.
         "os-reset_status" => reset: Option<Reset>,
         /// For administrators. A running operation on the volume still has to finish first.
         "os-force_delete" => force_delete: Option<IgnoredMembers>,
@@ -262,7 +262,7 @@ async fn update_image_metadata(
     cloud.volumes.update(caller, (ResourceKind::Volumes, id), mutate).await.map_err(fault::volume)
 }
 
-/// Resets an `error` status. The status is derived and not stored, so it cannot be set to another value.
+/// Changes the status between `error` and `available`. Other statuses are derived and not stored, so they cannot be set.
 pub(crate) async fn reset<S: Collection>(
     cloud: &BlockStorage,
     caller: &ScopedCaller,
@@ -275,9 +275,18 @@ pub(crate) async fn reset<S: Collection>(
         return Ok(());
     }
     let has_data = !volume.is_failed_copy && loss.is_none();
-    if status == VolumeStatus::Error && has_data && wanted == Some(VolumeStatus::Available.as_str()) {
-        return cloud.update(caller, (S::RESOURCE_KIND, id), Change { clears_fault: true, ..Change::default() }).await;
-    }
-    let status = status.as_str();
-    Err(Fault::conflict(format!("{id} is {status}: the status is derived from the current state, and cannot be set.")))
+    let is_request = |from: VolumeStatus, to: VolumeStatus| status == from && wanted == Some(to.as_str());
+    let fault = if is_request(VolumeStatus::Error, VolumeStatus::Available) && has_data {
+        FaultChange::Clear
+    } else if is_request(VolumeStatus::Available, VolumeStatus::Error) {
+        FaultChange::Set
+    } else {
+        return Err(Fault::conflict(format!(
+            "The {} {id} is {}, which is derived from its state. A status can only be changed between available and \
+             error, and only if the data is intact.",
+            S::RESOURCE_KIND.noun(),
+            status.as_str()
+        )));
+    };
+    cloud.update(caller, (S::RESOURCE_KIND, id), Change { fault: Some(fault), ..Change::default() }).await
 }

@@ -1,11 +1,12 @@
-//! The cell's nodes, presented as availability zones, services and pools. Each local volume is on the disks of one
-//! node.
+//! The cell's nodes and shared pools, presented as availability zones, services and pools. Each local volume is on the
+//! disks of one node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::body::{IgnoredMembers, Text};
 use api::time::iso_micro;
-use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
 use axum::extract::State;
 use names::{Listing, Status};
 use node_spec::pool::{display_name, protocol};
@@ -32,6 +33,8 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     Routes::new(Dialect::Cinder)
         .get(&format!("{at}/os-availability-zone"), zones)
         .get(&format!("{at}/os-services"), services)
+        .put(&format!("{at}/os-services/{{action}}"), change_service)
+        .is(Support::Refused)
         .get(&format!("{at}/os-hosts"), hosts)
         .get(&format!("{at}/os-hosts/{{host}}"), host)
         .get(&format!("{at}/capabilities/{{host}}"), capabilities)
@@ -67,7 +70,7 @@ impl Parameters for ServiceParameters {
         &[Param::new("host", "The name of a host."), Param::new("binary", "`cinder-volume` or `cinder-scheduler`.")];
 }
 
-/// `GET /os-services`: a `cinder-volume` for each node, and a `cinder-scheduler` for each scheduler, as Cinder names them.
+/// `GET /os-services`: a `cinder-volume` for each node and shared pool, and a `cinder-scheduler` for each scheduler.
 async fn services(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -82,6 +85,15 @@ async fn services(
         let name = format!("{}@{BACKEND}", node.name);
         service(&cx, "cinder-volume", (&name, &node.zone), node.disabled.as_deref(), listing.as_ref())
     });
+    let pools = cloud.volumes.read(volumes::reach::pools).await?;
+    // A pool is up while any node that can use it is.
+    let shared = pools.iter().map(|(pool, users)| {
+        let listings = users.iter().filter_map(|name| cloud.directory.get(Role::Agent, name));
+        let listing = listings.max_by_key(|listing| listing.status == Status::Alive);
+        let first = all.iter().find(|node| users.first() == Some(&node.name));
+        let zone = first.map_or("internal", |node| node.zone.as_str());
+        service(&cx, "cinder-volume", (&format!("{SHARED}@{}", display_name(pool)), zone), None, listing.as_ref())
+    });
     let schedulers = cloud.directory.of(Role::Scheduler);
     let scheduler = schedulers
         .iter()
@@ -92,13 +104,15 @@ async fn services(
         .iter()
         .map(|listing| service(&cx, "cinder-backup", (&listing.identity.name, "internal"), None, Some(listing)));
     // A host name also matches without its backend.
-    let is_match =
-        |actual: &str, wanted: &str| actual == wanted || actual.strip_suffix(&format!("@{BACKEND}")) == Some(wanted);
+    let is_match = |actual: &str, wanted: &str| actual == wanted || actual.split('@').next() == Some(wanted);
     let wanted = |name: &str, service: &Value| {
         last(&pairs, name).is_none_or(|wanted| service[name].as_str().is_some_and(|actual| is_match(actual, wanted)))
     };
-    let shown =
-        volume.chain(scheduler).chain(backup).filter(|service| wanted("host", service) && wanted("binary", service));
+    let shown = volume
+        .chain(shared)
+        .chain(scheduler)
+        .chain(backup)
+        .filter(|service| wanted("host", service) && wanted("binary", service));
     Ok(Json(json!({ "services": shown.collect::<Vec<_>>() })))
 }
 
@@ -157,11 +171,47 @@ struct Host {
     host: String,
 }
 
-/// The node that a client names, with or without backend and pool.
-async fn node_of(cloud: &BlockStorage, host: &str) -> Result<String, Fault> {
-    let name = host.split(['@', '#']).next().unwrap_or_default();
-    let found = cloud.volumes.read(nodes).await??.into_iter().find(|node| node.name == name);
-    found.map(|node| node.name).ok_or_else(|| Fault::not_found(format!("Host {host:.64} could not be found.")))
+/// The storage behind a host name.
+enum Backend {
+    /// The disks of the node with this name.
+    Node(String),
+    /// The shared pool with this id.
+    Pool(String),
+}
+
+/// The backend that a client names as `host@backend#pool`. The name of a node is enough for its disks.
+async fn backend_of(cloud: &BlockStorage, host: &str) -> Result<Backend, Fault> {
+    let mut parts = host.split(['@', '#']);
+    let (name, backend) = (parts.next().unwrap_or_default(), parts.next());
+    let found = cloud.volumes.read(|reader| {
+        let is_named = |pool: &String| name == SHARED && backend == Some(display_name(pool));
+        let pool = config::pools::known(reader).into_iter().find(is_named).map(Backend::Pool);
+        let node = nodes(reader)?.into_iter().find(|node| node.name == name);
+        Ok::<_, DecodeError>(pool.or(node.map(|node| Backend::Node(node.name))))
+    });
+    found.await??.ok_or_else(|| Fault::not_found(format!("Host {host:.64} could not be found.")))
+}
+
+api::body! {
+    /// The service to change.
+    struct ServiceChange {
+        "host" => host: Text<1, 255>,
+        /// Ignored: every change is refused.
+        "*" => _others: IgnoredMembers,
+    }
+}
+
+/// `PUT /os-services/{action}`: a service has no state of its own.
+async fn change_service(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Body(request): Body<ServiceChange>,
+) -> Result<(), Fault> {
+    admin(&caller)?;
+    backend_of(&cloud, &request.host).await?;
+    Err(Fault::not_implemented(
+        "Changing a volume service is not supported. Disable or enable its node: `openstack compute service set`.",
+    ))
 }
 
 /// `GET /os-hosts/{host}`: the host's usage, in total and per project.
@@ -172,10 +222,13 @@ async fn host(
 ) -> Result<Json<Value>, Fault> {
     const ALL: &str = "(total)";
     admin(&caller)?;
-    let node = node_of(&cloud, &host).await?;
+    let backend = backend_of(&cloud, &host).await?;
     let hosted = cloud.volumes.read(|reader| {
         let all = reader.all::<VolumeRecord>().map(|found| found.map(|(volume, _)| volume));
-        let is_hosted = |volume: &VolumeRecord| volume.host() == Some(&node);
+        let is_hosted = |volume: &VolumeRecord| match &backend {
+            Backend::Node(node) => volume.host() == Some(node.as_str()),
+            Backend::Pool(pool) => volume.pool.as_ref() == Some(pool),
+        };
         all.filter(|found| found.as_ref().map_or(true, is_hosted)).collect::<Result<Vec<_>, DecodeError>>()
     });
     // Volumes, their GiB, snapshots, their GiB.
@@ -207,14 +260,18 @@ async fn capabilities(
     Path(Host { host }): Path<Host>,
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
-    let node = node_of(&cloud, &host).await?;
+    let backend = backend_of(&cloud, &host).await?;
+    let (host, name, storage_protocol) = match &backend {
+        Backend::Node(node) => (node.as_str(), BACKEND, BACKEND),
+        Backend::Pool(pool) => (SHARED, display_name(pool), protocol(pool)),
+    };
     Ok(Json(json!({
-        "namespace": format!("OS::Storage::Capabilities::{node}"),
-        "volume_backend_name": BACKEND,
-        "storage_protocol": BACKEND,
+        "namespace": format!("OS::Storage::Capabilities::{host}"),
+        "volume_backend_name": name,
+        "storage_protocol": storage_protocol,
         "vendor_name": VENDOR,
         "driver_version": env!("CARGO_PKG_VERSION"),
-        "pool_name": BACKEND,
+        "pool_name": name,
         "display_name": null,
         "description": null,
         "visibility": null,

@@ -6,6 +6,7 @@ use api::describe::Refused;
 
 const ACTION: &str = "POST /volumes/{id}/action";
 const UNMANAGE: &str = "Data cannot be handed over to a storage system.";
+const STATUSES: &str = "Any change but between `available` and `error`: other statuses follow the running operation.";
 const CIPHER_NAMES: &[&str] =
     &["encryption.provider", "encryption.cipher", "encryption.key_size", "encryption.control_location"];
 const CIPHERS: &str = "Anything but LUKS with aes-xts-plain64 and 256 or 512 bits, at the front end.";
@@ -28,6 +29,10 @@ pub(crate) const ALL: &[Refused] = &[
     ),
     (ACTION, &["os-migrate_volume", "os-migrate_volume_completion"], "Use `os-retype` with a migration policy."),
     (ACTION, &["os-unmanage"], UNMANAGE),
+    (ACTION, &["os-reset_status.status"], STATUSES),
+    ("POST /snapshots/{id}/action", &["os-reset_status.status"], STATUSES),
+    ("POST /backups/{id}/action", &["os-reset_status.status"], STATUSES),
+    ("POST /volumes", &["volume.volume_type"], "A type whose extra specs no backend satisfies, such as `multiattach`."),
     (
         ACTION,
         &["os-volume_upload_image.disk_format", "os-volume_upload_image.container_format"],

@@ -118,7 +118,7 @@ pub(crate) async fn delete<S: Collection>(
 api::body! {
     /// An action on a snapshot or a backup: exactly one member, whose name is the action. For administrators.
     pub(crate) struct Action {
-        /// Only `error` can be reset: other statuses are derived from the running operation.
+        /// Between `available` and `error` only: other statuses are derived from the running operation.
         "os-reset_status" => reset: Option<Reset>,
         /// Cancels a backup that is being created. Any other running operation still has to finish first.
         "os-force_delete" => force_delete: Option<IgnoredMembers>,

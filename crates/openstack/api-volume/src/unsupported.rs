@@ -32,6 +32,20 @@ pub(crate) const UNSUPPORTED: [(&str, &str); 5] = [
     ("/attachments", "Attaching through the volume API is not supported. Use `openstack server add volume`."),
 ];
 
+const NO_ADOPTION: &str =
+    "Adopting existing storage is not supported. Upload it as an image, and create a volume from that.";
+const NO_RECORDS: &str =
+    "Exporting and importing backup records is not supported. The cell's own backup contains them.";
+
+/// The same for paths without a list.
+pub(crate) const UNSUPPORTED_IMPORTS: [(&str, &str); 5] = [
+    ("/os-volume-manage", NO_ADOPTION),
+    ("/os-snapshot-manage", NO_ADOPTION),
+    ("/manageable_volumes", NO_ADOPTION),
+    ("/manageable_snapshots", NO_ADOPTION),
+    ("/backups/import_record", NO_RECORDS),
+];
+
 /// Alias and name of the fully implemented extensions.
 const EXTENSIONS: [(&str, &str); 14] = [
     ("backups", "Backups"),
@@ -56,11 +70,12 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
         routes = routes.get(&format!("{at}{path}"), list).is(Support::AlwaysEmpty);
     }
-    for (path, message) in UNSUPPORTED {
+    for (path, message) in UNSUPPORTED.into_iter().chain(UNSUPPORTED_IMPORTS) {
         let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)));
         routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless()).is(Support::Refused);
     }
-    routes
+    let refuse = |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(NO_RECORDS)));
+    routes.get(&format!("{at}/backups/{{id}}/export_record"), refuse).is(Support::Refused)
 }
 
 /// The default volume types of projects. Their paths never begin with a project's id.

@@ -172,10 +172,8 @@ fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, volume: &Volume) -
         out["consumes_quota"] = Value::Bool(true);
     }
     if caller.is_admin() {
-        out["os-vol-host-attr:host"] = {
-            let pool = record.pool.as_deref().filter(|_| record.node.is_some());
-            json!(record.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
-        };
+        out["os-vol-host-attr:host"] =
+            json!(record.host().map(host_name_of_node).or_else(|| record.pool.as_deref().map(host_name_of_pool)));
         out["migration_status"] = json!(info.migration_status());
         out["os-vol-mig-status-attr:migstat"] = json!(info.migration_status());
         out["os-vol-mig-status-attr:name_id"] = Value::Null;

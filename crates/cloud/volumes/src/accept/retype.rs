@@ -3,8 +3,10 @@
 use auth::Caller;
 use placement::Node;
 use placement::claim::Manifest;
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record};
+use store_format::mark::has_format;
 use telemetry::Cx;
 
 use crate::access::changeable;
@@ -15,7 +17,7 @@ use crate::create::{Storage, storage};
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RETYPE};
 use crate::workflow::relocate::{Host, Obstacle};
-use crate::{Attachment, ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
+use crate::{Attachment, Resource, ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
 
 impl Volumes {
     /// Changes a volume's type, and its quota charges with it. An attached server gets the new limits at its next
@@ -43,7 +45,15 @@ impl Volumes {
             let next = VolumeRecord { volume_type, updated: now, ..volume.clone() };
             let needs_migration = volume.node.is_some() && pool != volume.pool;
             if !needs_migration {
-                let next = VolumeRecord { pool, ..next };
+                let mut next = VolumeRecord { pool, ..next };
+                // The requested migration of a volume without data has nothing to copy.
+                if let Resource::Volume(details) = &mut next.resource
+                    && allow_migration
+                    && next.pool != volume.pool
+                    && has_format(reader, Format::V3)
+                {
+                    details.retype_succeeded = Some(true);
+                }
                 recharge(reader, txn, &volume, &next)?;
                 txn.replace(next.key(), revision, next.encode());
                 return Ok(());

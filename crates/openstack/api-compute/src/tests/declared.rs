@@ -36,7 +36,7 @@ fn every_body_that_is_read_is_declared() {
     let undeclared = with_body.filter(|route| matches!(route.about.body, None | Some(Schema::Any)));
     let undeclared: Vec<&str> = undeclared.map(|route| route.path.as_str()).collect();
     // The tag is in the path. The other routes answer "not supported yet" for any body.
-    let known = ["/servers/{id}/tags/{tag}", "/os-aggregates/{id}/images"];
+    let known = ["/servers/{id}/tags/{tag}", "/os-aggregates/{id}/images", "/os-assisted-volume-snapshots"];
     assert_eq!(undeclared, known);
 }
 

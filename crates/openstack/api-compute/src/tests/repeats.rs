@@ -114,6 +114,7 @@ async fn cases(cloud: &Cloud) -> Vec<Case> {
             "/security_group_rule/id",
         ),
         case(BLUE, "2.1", "/os-floating-ips", json!({ "pool": "outside" }), ""),
+        case(ADMIN, "2.1", "/os-assisted-volume-snapshots", json!({}), ""),
         case(BLUE, "2.1", "/os-volumes", json!({ "volume": { "size": 1 } }), "/volume/id"),
         case(BLUE, "2.1", "/os-snapshots", json!({ "snapshot": { "volume_id": volume } }), "/snapshot/id"),
     ]

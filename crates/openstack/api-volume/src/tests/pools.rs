@@ -31,6 +31,12 @@ impl Cloud {
         node
     }
 
+    /// Creates a type with the name of the pool that it selects.
+    async fn add_type_for(&self, pool: &str) {
+        let volume_type = json!({ "name": pool, "extra_specs": { "volume_backend_name": pool } });
+        self.call(ADMIN, "POST types", json!({ "volume_type": volume_type })).await.is(200);
+    }
+
     async fn pool_of_new_volume(&self, volume_type: &str) -> String {
         let volume = self.volume(BLUE, "a", json!({ "volume_type": volume_type })).await;
         let found = self.view.read(|reader| reader.get::<VolumeRecord>(&volume["id"].as_str().unwrap())).await;
@@ -71,4 +77,52 @@ async fn volume_gets_the_pool_with_most_free_space() {
     let shown =
         ["storage_protocol", "total_capacity_gb", "free_capacity_gb"].map(|name| two["capabilities"][name].clone());
     assert_eq!(Value::from(shown.to_vec()), json!(["nfs", 100, 40]));
+}
+
+#[tokio::test]
+async fn shared_pool_is_a_host_with_a_service() {
+    let cloud = Cloud::at_current_format().await;
+    cloud.set_nfs_pools().await.unwrap();
+    cloud.report("n1", "1-a", 1, [60, 40]).await;
+    cloud.add_type_for("two").await;
+    let volume = cloud.volume(BLUE, "a", json!({ "volume_type": "two", "size": 3 })).await;
+    let shown = cloud.get(ADMIN, &format!("volumes/{}", volume["id"].as_str().unwrap())).await.is(200);
+    assert_eq!(shown["volume"]["os-vol-host-attr:host"], "shared@two#two", "even before its first attachment");
+
+    let services = cloud.get(ADMIN, "os-services?host=shared&binary=cinder-volume").await.is(200);
+    let hosts: Vec<_> = services["services"].as_array().unwrap().iter().map(|it| it["host"].clone()).collect();
+    assert_eq!(hosts, ["shared@one", "shared@two"]);
+    for (host, gib) in [("shared@one", "0"), ("shared@two", "3"), ("n1@local", "0")] {
+        let usage = cloud.get(ADMIN, &format!("os-hosts/{host}")).await.is(200);
+        assert_eq!(usage["host"][0]["resource"]["total_volume_gb"], gib, "{host}");
+    }
+    let capabilities = cloud.get(ADMIN, "capabilities/shared@two%23two").await.is(200);
+    assert_eq!(capabilities["volume_backend_name"], "two");
+    assert_eq!(capabilities["storage_protocol"], "nfs");
+    for (host, status) in [("shared@two", 501), ("n1@local", 501), ("shared@three", 404), ("n2", 404)] {
+        cloud
+            .call(ADMIN, "PUT os-services/disable", json!({ "host": host, "binary": "cinder-volume" }))
+            .await
+            .is(status);
+    }
+}
+
+#[tokio::test]
+async fn retype_to_another_backend_has_a_migration_status() {
+    let cloud = Cloud::at_current_format().await;
+    cloud.set_nfs_pools().await.unwrap();
+    cloud.report("n1", "1-a", 1, [60, 40]).await;
+    for pool in ["one", "two"] {
+        cloud.add_type_for(pool).await;
+    }
+    let id = cloud.volume(BLUE, "a", json!({ "volume_type": "one" })).await["id"].as_str().unwrap().to_owned();
+    let retype = async |to: &str, policy: &str| {
+        let request = json!({ "os-retype": { "new_type": to, "migration_policy": policy } });
+        cloud.call(BLUE, &format!("POST volumes/{id}/action"), request).await.is(202);
+        cloud.get(ADMIN, &format!("volumes/{id}")).await.is(200)["volume"]["migration_status"].clone()
+    };
+    assert_eq!(retype("two", "never").await, Value::Null);
+    assert_eq!(retype("one", "on-demand").await, "success", "a volume without data migrates at once");
+    cloud.change(&id, |volume| volume.node = Some("n1".into())).await;
+    assert_eq!(retype("two", "on-demand").await, "migrating");
 }
