@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coordinator::record::running;
 use migration::node_plan::{Reason, ServerPlan, plan};
 use migration::volume_plan::{self, VolumePlan};
-use migration::{Migrations, NODE_DRAIN, NODE_FENCE, on_node};
+use migration::{Migrations, NODE_DRAIN, NODE_FENCE, balancer_plan, on_node};
 use names::Directory;
 use pki::Role;
 use placement::Node;
@@ -58,7 +58,34 @@ fn planned_volume(volume: VolumeRecord, plan: VolumePlan) -> wire::PlannedVolume
     wire::PlannedVolume { id: volume.id.to_string(), name: volume.name, kind, plan: plan.to_owned(), why }
 }
 
-fn plan_response(reader: &Reader<'_>, params: &wire::PlanRequest) -> Result<Option<wire::PlanResponse>, DecodeError> {
+fn is_alive(directory: &Directory, node: &str) -> bool {
+    directory.get(Role::Agent, node).is_some_and(|agent| agent.status == names::Status::Alive)
+}
+
+fn planned_balancers(
+    reader: &Reader<'_>,
+    directory: &Directory,
+    node: &str,
+) -> Result<Vec<wire::PlannedBalancer>, DecodeError> {
+    let (plan, why) = if balancer_plan::has_destination(reader, node, |other| is_alive(directory, other)) {
+        ("failover", "its open connections end")
+    } else {
+        ("stays", "no other enabled, connected node can run load balancers")
+    };
+    let planned = balancer_plan::on_node(reader, node)?.into_iter().map(|balancer| wire::PlannedBalancer {
+        id: balancer.id.to_string(),
+        name: balancer.common.name,
+        plan: plan.to_owned(),
+        why: why.to_owned(),
+    });
+    Ok(planned.collect())
+}
+
+fn plan_response(
+    reader: &Reader<'_>,
+    directory: &Directory,
+    params: &wire::PlanRequest,
+) -> Result<Option<wire::PlanResponse>, DecodeError> {
     if reader.get::<Node>(&params.node)?.is_none() {
         return Ok(None);
     }
@@ -72,11 +99,14 @@ fn plan_response(reader: &Reader<'_>, params: &wire::PlanRequest) -> Result<Opti
     let since = if params.since == 0 { revision } else { params.since };
     let all = plan(reader, &params.node, reason, since)?;
     let volumes = if reason == Reason::Drain { volume_plan::plan(reader, &params.node, since)? } else { Vec::new() };
+    let balancers =
+        if reason == Reason::Drain { planned_balancers(reader, directory, &params.node)? } else { Vec::new() };
     let is_under_way = running(reader, &on_node(kind, &params.node)).is_some();
     let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
     Ok(Some(wire::PlanResponse {
         servers: all.into_iter().map(|(server, _, plan)| planned(server, plan)).collect(),
         volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
+        balancers,
         revision,
         is_under_way,
         waits_for: if waits { "the fence program; `mainstay operation list` shows its output" } else { "" }.to_owned(),
@@ -94,7 +124,12 @@ fn check_concurrency(concurrency: u32) -> Result<u32, Status> {
 impl MaintenanceService for Service {
     async fn plan(&self, request: Request<wire::PlanRequest>) -> Result<Response<wire::PlanResponse>, Status> {
         let params = request.into_inner();
-        let found = self.migrations.view().read(|reader| plan_response(reader, &params)).await.map_err(unavailable)?;
+        let found = self
+            .migrations
+            .view()
+            .read(|reader| plan_response(reader, &self.directory, &params))
+            .await
+            .map_err(unavailable)?;
         let found = found.map_err(|error| Status::failed_precondition(error.to_string()))?;
         let mut plan = found.ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))?;
         let is_fence = matches!(params.reason(), wire::Reason::Fence | wire::Reason::FenceRebuild);
@@ -120,8 +155,7 @@ impl MaintenanceService for Service {
     async fn fence(&self, request: Request<wire::FenceRequest>) -> Result<Response<wire::FenceResponse>, Status> {
         let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
         let (node, by) = (&params.node, Some(params.by.as_str()).filter(|by| !by.is_empty()));
-        let is_alive = self.directory.get(Role::Agent, node).is_some_and(|it| it.status == names::Status::Alive);
-        if by.is_some() && is_alive {
+        if by.is_some() && is_alive(&self.directory, node) {
             return Err(Status::failed_precondition(format!("{node} is not off: its agent answers")));
         }
         let is_fenced = self.migrations.view().read(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));

@@ -24,7 +24,7 @@ use world::{BoxFuture, World};
 
 use crate::context::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX, Context, Operator, unavailable};
 use crate::lookup::{damaged, named, server};
-use crate::{operations, volumes};
+use crate::{load_balancers, operations, volumes};
 
 /// How many alternative hosts are shown beside the requested one.
 const BETTER_SHOWN: u32 = 4;
@@ -71,6 +71,15 @@ impl PlacementsService for Operator {
     ) -> Result<Response<wire::ExplainVolumeResponse>, Status> {
         let wanted = request.into_inner().volume;
         let read = self.0.view.read(|reader| volumes::explain(reader, &wanted));
+        read.await.map_err(unavailable)?.map(Response::new)
+    }
+
+    async fn explain_balancer(
+        &self,
+        request: Request<wire::ExplainBalancerRequest>,
+    ) -> Result<Response<wire::ExplainBalancerResponse>, Status> {
+        let wanted = request.into_inner().balancer;
+        let read = self.0.view.read(|reader| load_balancers::explain(reader, &wanted));
         read.await.map_err(unavailable)?.map(Response::new)
     }
 

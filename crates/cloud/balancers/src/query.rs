@@ -7,16 +7,19 @@ use std::sync::Arc;
 
 use networks::{ProjectId, Requester};
 use store::{DecodeError, Index, Key, Reader, Terms};
+use world::Wall;
 use world::ids::uuid::Uuid;
 
 use crate::choice::ProvisioningStatus;
 use crate::error::BalancerError;
 use crate::id::{BalancerId, ObjectKind};
-use crate::model::{Balancer, Health};
+use crate::model::{Balancer, Common, Health};
 use crate::tree::BalancerTree;
 
-/// Balancers by the ids of their objects, after a [`prefix`].
+/// Balancers by the kinds and ids of their objects.
 const OBJECTS: &str = "balancer objects";
+/// Balancers by the [`Position`] of each of their objects in every [`Scope`] that has it.
+const LISTS: &str = "balancer lists";
 /// Balancers by node. The empty term has those without one.
 const NODES: &str = "balancers by node";
 /// Balancers by provisioning status.
@@ -29,7 +32,10 @@ const PROBLEMS: &str = "balancer problems";
 /// The indexes that this crate reads. Pass them when opening a view.
 pub fn indexes() -> Vec<Index> {
     vec![
-        Index::of(OBJECTS, object_terms),
+        Index::of::<Balancer>(OBJECTS, |balancer, terms| {
+            terms.extend(objects(balancer).map(|(kind, id, _)| object_term(kind, id)));
+        }),
+        Index::of(LISTS, list_terms),
         Index::of::<Balancer>(NODES, |balancer, terms| terms.add(balancer.node.as_deref().unwrap_or_default())),
         Index::of::<Balancer>(STATUSES, |balancer, terms| terms.add(balancer.provisioning_status())),
         Index::of::<Balancer>(NAMES, |balancer, terms| {
@@ -39,27 +45,52 @@ pub fn indexes() -> Vec<Index> {
     ]
 }
 
-/// The start of the terms of a project's objects of one kind, or of all projects'.
-fn prefix(kind: ObjectKind, project: Option<&ProjectId>) -> String {
-    format!("{}/{}/", kind.name(), project.map_or("", ProjectId::as_str))
+/// The objects that a list has.
+#[derive(Clone, Copy, Debug)]
+pub struct Scope<'s> {
+    /// Their kind.
+    pub kind: ObjectKind,
+    /// Their project; `None`: any.
+    pub project: Option<&'s ProjectId>,
+    /// Their name; empty: any.
+    pub name: &'s str,
 }
 
-fn object_terms(balancer: &Balancer, terms: &mut Terms) {
-    let mut add = |kind: ObjectKind, id: &Uuid| {
-        terms.extend([None, Some(&balancer.project)].map(|project| format!("{}{id}", prefix(kind, project))));
-    };
-    add(ObjectKind::Balancer, balancer.id.as_uuid());
-    for listener in &balancer.listeners {
-        add(ObjectKind::Listener, listener.id.as_uuid());
+impl Scope<'_> {
+    /// The start of its terms. The name may contain any character, so its length precedes it.
+    fn prefix(self) -> String {
+        let project = self.project.map_or("", ProjectId::as_str);
+        format!("{}/{project}/{}/{}/", self.kind.name(), self.name.len(), self.name)
     }
-    for pool in &balancer.pools {
-        add(ObjectKind::Pool, pool.id.as_uuid());
-    }
-    for (_, monitor) in balancer.monitors() {
-        add(ObjectKind::Monitor, monitor.id.as_uuid());
-    }
-    for (_, policy) in balancer.policies() {
-        add(ObjectKind::L7Policy, policy.id.as_uuid());
+}
+
+/// The position of an object in lists: its creation time, and its id.
+pub type Position = (Wall, Uuid);
+
+fn list_term(prefix: &str, (created, id): Position) -> String {
+    format!("{prefix}{:016x}/{id}", created.as_micros())
+}
+
+fn object_term(kind: ObjectKind, id: &Uuid) -> String {
+    format!("{}/{id}", kind.name())
+}
+
+/// The indexed objects of a balancer, including itself.
+fn objects(balancer: &Balancer) -> impl Iterator<Item = (ObjectKind, &Uuid, &Common)> {
+    let listeners = balancer.listeners.iter().map(|it| (ObjectKind::Listener, it.id.as_uuid(), &it.common));
+    let pools = balancer.pools.iter().map(|it| (ObjectKind::Pool, it.id.as_uuid(), &it.common));
+    let monitors = balancer.monitors().map(|(_, it)| (ObjectKind::Monitor, it.id.as_uuid(), &it.common));
+    let policies = balancer.policies().map(|(_, it)| (ObjectKind::L7Policy, it.id.as_uuid(), &it.common));
+    let itself = (ObjectKind::Balancer, balancer.id.as_uuid(), &balancer.common);
+    std::iter::once(itself).chain(listeners).chain(pools).chain(monitors).chain(policies)
+}
+
+fn list_terms(balancer: &Balancer, terms: &mut Terms) {
+    for (kind, id, common) in objects(balancer) {
+        for name in Some(common.name.as_str()).filter(|name| !name.is_empty()).into_iter().chain([""]) {
+            let scopes = [None, Some(&balancer.project)].map(|project| Scope { kind, project, name });
+            terms.extend(scopes.map(|scope| list_term(&scope.prefix(), (common.created, *id))));
+        }
     }
 }
 
@@ -74,7 +105,7 @@ pub fn load(reader: &Reader<'_>, id: BalancerId) -> Result<Option<BalancerTree>,
 
 /// The balancer, of any project, that is or contains the object with this id.
 pub fn containing(reader: &Reader<'_>, kind: ObjectKind, id: &Uuid) -> Option<BalancerId> {
-    let term = format!("{}{id}", prefix(kind, None));
+    let term = object_term(kind, id);
     reader.keys_by(OBJECTS, &term).find_map(id_of)
 }
 
@@ -96,23 +127,22 @@ pub fn find(
     Ok(tree)
 }
 
-/// The ids of a project's objects of one kind, or of all projects', each with its balancer. They are in id order, after
-/// the id `from`; `back` reverses the direction. Each balancer is read once, when it is first needed.
+/// The ids of the objects in `scope`, each with its balancer. They are in the order of their creation, after `from`; `back`
+/// reverses the direction. Each balancer is read once, when it is first needed.
 pub fn list<'r, 'a>(
     reader: &'r Reader<'a>,
-    kind: ObjectKind,
-    project: Option<&ProjectId>,
-    from: Option<&str>,
+    scope: Scope<'_>,
+    from: Option<Position>,
     back: bool,
 ) -> impl Iterator<Item = Result<(Arc<BalancerTree>, Uuid), DecodeError>> + use<'r, 'a> {
-    let prefix = prefix(kind, project);
-    let from = from.map(|id| format!("{prefix}{id}"));
+    let prefix = scope.prefix();
+    let from = from.map(|position| list_term(&prefix, position));
     let bounds = if back { (None, from.as_deref()) } else { (from.as_deref(), None) };
-    let mut terms = reader.terms_under(OBJECTS, &prefix, bounds);
-    let objects = std::iter::from_fn(move || if back { terms.next_back() } else { terms.next() });
+    let mut terms = reader.terms_under(LISTS, &prefix, bounds);
+    let listed = std::iter::from_fn(move || if back { terms.next_back() } else { terms.next() });
     let mut trees: BTreeMap<BalancerId, Arc<BalancerTree>> = BTreeMap::new();
-    objects.filter_map(move |(term, key)| {
-        let (object, balancer) = (Uuid::try_parse(term.get(prefix.len()..)?).ok()?, id_of(key)?);
+    listed.filter_map(move |(term, key)| {
+        let (object, balancer) = (Uuid::try_parse(term.rsplit_once('/')?.1).ok()?, id_of(key)?);
         if let Some(tree) = trees.get(&balancer) {
             return Some(Ok((Arc::clone(tree), object)));
         }
@@ -124,7 +154,7 @@ pub fn list<'r, 'a>(
     })
 }
 
-/// The balancers of all projects that have this name.
+/// The balancers of all projects that have this name, unless it is empty.
 pub fn named(reader: &Reader<'_>, name: &str) -> impl Iterator<Item = Result<Balancer, DecodeError>> {
     reader.by::<Balancer>(NAMES, name).map(|found| found.map(|(balancer, _)| balancer))
 }

@@ -32,7 +32,7 @@ impl Quota {
     }
 }
 
-/// Removed with its last override.
+/// Removed with its last override, and with its project.
 impl Record for Quota {
     const TABLE: &'static str = "lb/quota/";
     const ABOUT: About<Quota> = About::new("load balancer quota", WrittenBy::Both, RecordLimit::Operators);

@@ -278,21 +278,27 @@ fn objects_are_found_only_by_their_project() {
     world_sim::run(async {
         let cell = Cell::new().await;
         let mut ids: Vec<Uuid> = Vec::new();
-        for _ in 0..3 {
-            ids.push(*cell.serving(ListenerProtocol::Tcp, 0).await.1.as_uuid());
+        let mut positions: Vec<query::Position> = Vec::new();
+        for name in ["web", "web/1", "web"] {
+            let mut new = new_listener(ListenerProtocol::Tcp, 80);
+            new.settings.attributes = named(name);
+            cell.world.sleep(std::time::Duration::from_millis(1)).await;
+            let created = cell.send(Request::CreateBalancer(cell.new_balancer(vec![new]))).await;
+            let listener = &created.tree.balancer.listeners[0];
+            ids.push(*listener.id.as_uuid());
+            positions.push((listener.common.created, *listener.id.as_uuid()));
         }
-        ids.sort_unstable();
-        let list = |project: Option<&str>, from: Option<Uuid>, back: bool| -> Vec<Uuid> {
-            let (project, from) = (project.map(|it| requester(it).project), from.map(|id| id.to_string()));
-            cell.view.peek(|reader| {
-                let found = query::list(reader, ObjectKind::Listener, project.as_ref(), from.as_deref(), back);
-                found.map(|entry| entry.unwrap().1).collect()
-            })
+        let list = |project: Option<&str>, name: &str, from: Option<usize>, back: bool| -> Vec<Uuid> {
+            let (project, from) = (project.map(|it| requester(it).project), from.map(|at| positions[at]));
+            let scope = query::Scope { kind: ObjectKind::Listener, project: project.as_ref(), name };
+            cell.view.peek(|reader| query::list(reader, scope, from, back).map(|entry| entry.unwrap().1).collect())
         };
-        assert_eq!([list(None, None, false), list(Some("blue"), None, false)], [ids.clone(), ids.clone()]);
-        assert_eq!(list(Some("blue"), Some(ids[0]), false), [ids[1], ids[2]]);
-        assert_eq!(list(None, Some(ids[2]), true), [ids[1], ids[0]]);
-        assert!(list(Some("blu"), None, false).is_empty());
+        assert_eq!([list(None, "", None, false), list(Some("blue"), "", None, false)], [ids.clone(), ids.clone()]);
+        assert_eq!(list(Some("blue"), "", Some(0), false), [ids[1], ids[2]]);
+        assert_eq!(list(None, "", Some(2), true), [ids[1], ids[0]]);
+        assert_eq!(list(None, "web", None, false), [ids[0], ids[2]]);
+        assert_eq!(list(Some("blue"), "web", Some(1), false), [ids[2]]);
+        assert!(list(Some("blu"), "", None, false).is_empty() && list(Some("red"), "web", None, false).is_empty());
 
         let foreign = cell.send_as("red", Request::DeleteListener(ListenerId::from_uuid(ids[0]))).await;
         assert!(matches!(foreign, Err(BalancerError::Forbidden(_))));

@@ -88,7 +88,8 @@ impl Identity {
         Arc::new(Identity { ledgers, ..self.clone() })
     }
 
-    /// Returns a copy that deletes a project's records in these tables with it. Their keys begin with its id and a slash.
+    /// Returns a copy that deletes a project's records in these tables with it. Their keys are its id, or begin
+    /// with it and a slash.
     #[must_use]
     pub fn with_project_tables(&self, project_tables: &'static [&'static str]) -> Arc<Identity> {
         Arc::new(Identity { project_tables, ..self.clone() })

@@ -15,7 +15,6 @@ use bytes::Bytes;
 use coordinator::record::{Operation, busy_key};
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use node_spec::balancer_instance::can_run_balancers;
 use placement::Node;
 use prost::Message;
 use proto::agent::v1::ListGuestsRequest;
@@ -30,6 +29,7 @@ use volumes::Attachment;
 use volumes::workflow::relocate::Host;
 use volumes::workflow::{migrate, relocate};
 
+use crate::balancer_plan;
 use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
 use crate::migrate::accept::{MigrationRequest, NewMigration, begin as begin_migration};
 use crate::node_plan::{Reason, ServerPlan, plan};
@@ -206,15 +206,11 @@ impl MigrateAll {
         Ok(if waits { None } else { done })
     }
 
-    /// Whether `node` has a load balancer that can fail over. The crate `balancer-workflows` starts that.
+    /// Whether `node` has a load balancer that can fail over.
     fn has_leaving_balancer(&self, reader: &Reader<'_>, node: &str) -> bool {
-        let is_destination = |(other, _): (Node, _)| {
-            other.disabled.is_none()
-                && can_run_balancers(&other.facts)
-                && self.context.sessions.target(&other.name).is_some()
-        };
+        let is_connected = |other: &str| self.context.sessions.target(other).is_some();
         !balancers::query::on_node(reader, node).is_empty()
-            && reader.all::<Node>().filter_map(Result::ok).any(is_destination)
+            && balancer_plan::has_destination(reader, node, is_connected)
     }
 }
 

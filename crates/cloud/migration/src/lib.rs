@@ -3,11 +3,13 @@
 //!
 //! - [`Migrations`] accepts the requests; [`workflows`] execute them.
 //! - `migrate`: the migration of one server, and the deletion of the stale copy that it leaves.
-//! - `drain`: starts the migrations that empty a node, as planned by [`node_plan`] and [`volume_plan`].
+//! - `drain`: starts the migrations that empty a node, as planned by [`node_plan`], [`volume_plan`] and
+//!   [`balancer_plan`].
 //!
 //! Out of scope: the migration and fence records, which `servers` defines because it reads them; the transfer itself,
 //! which nodes perform.
 
+pub mod balancer_plan;
 mod drain;
 mod migrate;
 pub mod node_plan;

@@ -14,10 +14,10 @@ use crate::floating;
 use crate::keys::PortTerm;
 use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, PortId, ProjectId, SubnetId};
-use crate::plan::{self, Plan};
+use crate::plan::{self, Plan, Requester};
 use crate::port::{self, BalancerPortRole, FixedIp, Holder, IpRequest, NewPort, Port};
 use crate::quota::{self, Resource};
-use crate::record::port::balancer_device;
+use crate::record::port::{BALANCER, balancer_device};
 use crate::record::subnet::Subnet;
 use crate::server::{free_port, permit_address};
 
@@ -124,13 +124,31 @@ fn create_vip(
 }
 
 /// The network of a subnet, if the caller may create ports on it.
-pub fn usable_network_of(plan: &Plan<'_>, subnet: SubnetId) -> Result<NetworkId, NetError> {
+fn usable_network_of(plan: &Plan<'_>, subnet: SubnetId) -> Result<NetworkId, NetError> {
     let missing = || NetError::missing(NetResourceKind::Subnet, &subnet);
     let (found, _) = plan.reader.shared::<Subnet>(&subnet)?.ok_or_else(missing)?;
     match plan::usable(plan.reader, plan.requester, found.network) {
         Err(NetError::NotFound { .. }) => Err(missing()),
         other => other.map(|_| found.network),
     }
+}
+
+/// The network of a subnet on which a load balancer of `project` is to reach members. Its port there is created with the
+/// project's rights, also if an administrator has named the subnet.
+pub fn member_network_of(plan: &Plan<'_>, project: &ProjectId, subnet: SubnetId) -> Result<NetworkId, NetError> {
+    let network = usable_network_of(plan, subnet)?;
+    let owner = Requester { project: project.clone(), admin: false };
+    let refusal = match plan::usable(plan.reader, &owner, network) {
+        Err(NetError::NotFound { .. } | NetError::Forbidden(_)) => {
+            format!("its network is not shared with the project {project}. Share it, or choose another subnet")
+        }
+        Err(error) => return Err(error),
+        Ok(_) if plan.reader.shared::<Subnet>(&subnet)?.is_some_and(|(it, _)| !it.is_for(BALANCER)) => {
+            format!("its service_types lack {BALANCER}. Choose another subnet")
+        }
+        Ok(_) => return Ok(network),
+    };
+    Err(NetError::Invalid(format!("The load balancer cannot use the subnet {subnet}: {refusal}.")))
 }
 
 fn new_port(network: NetworkId, name: String, address: IpRequest) -> NewPort {

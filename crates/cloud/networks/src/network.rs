@@ -14,6 +14,7 @@ use crate::policy::{self, Object, Policy};
 use crate::pool;
 use crate::qos;
 use crate::quota::{self, Resource};
+use crate::record::port::Port;
 use crate::segment;
 use crate::standard::Standard;
 
@@ -225,7 +226,9 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     let uses = keys::network_use(id);
     let ports = plan.reader.counter(&uses);
     if ports > 0 {
-        let by = format!("There are one or more ports still in use on the network ({ports} of them)");
+        let first = plan.reader.by::<Port>(keys::PORTS, &PortTerm::Network(id).text()).next().transpose()?;
+        let hint = first.map(|(port, _)| port.release_hint()).unwrap_or_default();
+        let by = format!("There are one or more ports still in use on the network ({ports} of them){hint}");
         return Err(NetError::in_use(NetResourceKind::Network, &id, by));
     }
     plan.txn.counter_is(uses.clone(), 0);

@@ -4,6 +4,7 @@
 //! choices. Dropping it releases its picks; see [`crate::picks`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use store::port::LIMITS;
@@ -183,12 +184,27 @@ pub struct Plan<'a> {
     pub(crate) picked: RequestPicks,
     /// The default security groups that this plan has looked up or created.
     pub(crate) defaults: BTreeMap<ProjectId, GroupId>,
+    /// The addresses that it does not choose, although no port has them.
+    pub(crate) avoided: BTreeSet<IpAddr>,
 }
 
 impl<'a> Plan<'a> {
     /// An empty plan.
     pub fn new(reader: &'a Reader<'a>, world: &'a World, picks: &Picks, requester: &'a Requester) -> Plan<'a> {
-        Plan { reader, world, requester, txn: Txn::new(), picked: picks.begin(), defaults: BTreeMap::new() }
+        Plan {
+            reader,
+            world,
+            requester,
+            txn: Txn::new(),
+            picked: picks.begin(),
+            defaults: BTreeMap::new(),
+            avoided: BTreeSet::new(),
+        }
+    }
+
+    /// Excludes `addresses` from those that it chooses for ports. A request may still name them.
+    pub fn avoid(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        self.avoided.extend(addresses);
     }
 
     /// The transaction, and the picks to keep until its outcome is known.

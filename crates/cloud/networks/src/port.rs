@@ -533,11 +533,8 @@ pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
             let by = format!("it holds the address of the floating IP {ip}; delete the floating IP instead");
             return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
-        Holder::Balancer { balancer, .. } => {
-            let by = format!(
-                "it belongs to the load balancer {balancer}, and is released when that is deleted and its hosts have \
-                 confirmed it"
-            );
+        Holder::Balancer { .. } => {
+            let by = format!("its device is a load balancer{}", port.release_hint());
             return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
     }

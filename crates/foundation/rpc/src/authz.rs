@@ -169,6 +169,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.OperatorService/Backup", &[Role::Operator]),
     rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.PlacementsService/ExplainVolume", &[Role::Operator]),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainBalancer", &[Role::Operator]),
     rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]),

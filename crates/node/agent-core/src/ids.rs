@@ -1,6 +1,7 @@
 //! The identifiers and counters that address, order and fence commands.
 
 use driver::{BalancerId, BalancerPlacement, GuestId, VolumeId};
+use node_spec::GENERATION_SHIFT;
 
 world::uuid_id! {
     /// An operation of the cell's coordinators.
@@ -14,8 +15,6 @@ pub struct Epoch(pub u64);
 /// The number of times the cell has switched to another store. Bits 40 and up of every epoch and revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
-
-const GENERATION_SHIFT: u32 = 40;
 
 impl Generation {
     /// The lowest epoch or revision of this generation.

@@ -13,6 +13,7 @@ mod announcer;
 mod blocks;
 mod claims;
 pub(crate) mod connections;
+mod fencing;
 mod floating;
 mod forwarding;
 mod interfaces;
@@ -143,7 +144,8 @@ impl Routers {
                     None => known.applied = None,
                 }
                 tables.ensure(&floating::table(plan.id(), &floating::of(plan, id)))?;
-                outside::set_addresses(agent, &router, known, &tables.answered(), fresh)
+                fencing::remove_former(&mut tables, plan.id(), plan.ports.iter().map(|port| port.state))?;
+                outside::set_addresses(agent, &router, known, &tables, fresh)
             })?;
         }
         Ok(())

@@ -7,7 +7,7 @@ use proto::agent::v1 as message;
 
 use crate::balancer::{BalancerId, BalancerSpec};
 use crate::guest::Nic;
-use crate::ids::GuestId;
+use crate::ids::{GENERATION_SHIFT, GuestId};
 use crate::message::{DecodeError, Result, all, decode_error};
 
 /// The fact of a node that can run load balancers. It describes the engine.
@@ -34,6 +34,13 @@ pub struct BalancerPlacement {
     pub epoch: u64,
     /// The store revision at which it was read, or at which it had ended.
     pub revision: u64,
+}
+
+impl BalancerPlacement {
+    /// Orders the placements of a balancer. A restored cell may assign an epoch again, in a later cell generation.
+    pub fn fencing_token(self) -> u128 {
+        (u128::from(self.revision >> GENERATION_SHIFT) << 64) | u128::from(self.epoch)
+    }
 }
 
 /// One generation of a balancer in one placement.

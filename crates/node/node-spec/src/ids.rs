@@ -64,3 +64,6 @@ world::uuid_id! {
     /// An L7 rule, as in the API.
     pub struct RuleId;
 }
+
+/// The position of the cell generation in a store revision, and in the epoch of an operation.
+pub const GENERATION_SHIFT: u32 = 40;

@@ -72,7 +72,7 @@ pub use documents::Documents;
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
-pub use ids::{GroupId, GuestId, ImageId, NetworkId, PortId, QuiesceId, VolumeId};
+pub use ids::{GENERATION_SHIFT, GroupId, GuestId, ImageId, NetworkId, PortId, QuiesceId, VolumeId};
 pub use inventory::{FoundGuest, Inventory, ObservedState, Run};
 pub use local_disk::LocalDisk;
 pub use location::{LocationDiff, LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase};

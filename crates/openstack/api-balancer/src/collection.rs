@@ -2,6 +2,7 @@
 
 use api::paging::{ResultPage, no_marker};
 use api::{Dialect, Fault, Json, QueryParams, Routes};
+use balancers::query::{Position, Scope};
 use balancers::{BalancerError, ObjectKind, Request, query};
 use http::StatusCode;
 use networks::ProjectId;
@@ -13,8 +14,8 @@ use crate::fault::missing;
 use crate::list::{ListParams, Query, ShowParams, fields};
 use crate::object::{Context, Entry};
 
-/// The balancers that are examined in one read, which blocks updates of the view.
-const SLICE_BALANCERS: usize = 32;
+/// The objects that are examined in one read, which blocks updates of the view.
+const SLICE_OBJECTS: usize = 32;
 
 /// The response to a creation.
 pub(crate) type Created = (StatusCode, Json<Value>);
@@ -133,14 +134,16 @@ impl Collection {
             let candidates = found(self.select_in(&call, named, selector).await)?;
             query.extend(&mut page, marker.as_ref(), candidates.unwrap_or_default());
         } else {
-            let mut from = None;
+            // In the order of the index, reading begins at the marker and ends with the page.
+            let is_indexed = query.is_in_creation_order();
+            let mut from = marker.as_ref().filter(|_| is_indexed).map(Entry::position);
             loop {
-                let (candidates, next) = self.slice(&call, &query, from.as_deref()).await?;
+                let candidates = self.slice(&call, &query, from).await?;
+                from = candidates.get(SLICE_OBJECTS - 1).map(Entry::position);
                 query.extend(&mut page, marker.as_ref(), candidates);
-                if next.is_none() {
+                if from.is_none() || (is_indexed && page.more) {
                     break;
                 }
-                from = next;
                 api::serve::offload().await;
             }
         }
@@ -159,28 +162,22 @@ impl Collection {
         filters.into_iter().find_map(|(attribute, kind)| Some((kind, query.only(attribute)?.parse().ok()?)))
     }
 
-    /// The objects of the next visible balancers after the id `from`, and the id at which to continue.
-    async fn slice(
-        &self,
-        call: &Call,
-        query: &Query,
-        from: Option<&str>,
-    ) -> Result<(Vec<Entry>, Option<String>), Fault> {
+    /// The next visible objects after `from`, in the direction of the page.
+    async fn slice(&self, call: &Call, query: &Query, from: Option<Position>) -> Result<Vec<Entry>, Fault> {
         let project: Option<ProjectId> = if call.requester.admin {
             query.only("project_id").and_then(|project| project.parse().ok())
         } else {
             Some(call.requester.project.clone())
         };
+        let scope = Scope { kind: self.kind, project: project.as_ref(), name: query.only("name").unwrap_or_default() };
         let slice = call.read(|reader| {
-            let (mut entries, all) = (Vec::new(), Selector { parent: None, id: None });
-            for (number, found) in (1..).zip(query::list(reader, ObjectKind::Balancer, project.as_ref(), from, false)) {
+            let mut entries = Vec::new();
+            for found in query::list(reader, scope, from, query.page.back).take(SLICE_OBJECTS) {
                 let (tree, id) = found?;
-                entries.extend(call.render(reader, &tree, |context| (self.select)(context, all))?);
-                if number == SLICE_BALANCERS {
-                    return Ok((entries, Some(id.to_string())));
-                }
+                let selector = Selector { parent: None, id: Some(id) };
+                entries.extend(call.render(reader, &tree, |context| (self.select)(context, selector))?);
             }
-            Ok::<_, BalancerError>((entries, None))
+            Ok::<_, BalancerError>(entries)
         });
         slice.await
     }

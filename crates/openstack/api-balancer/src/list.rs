@@ -118,6 +118,11 @@ impl Query {
         self.filters.get(attribute).filter(|values| values.len() == 1)?.first().map(String::as_str)
     }
 
+    /// Whether it has the default order.
+    pub(crate) fn is_in_creation_order(&self) -> bool {
+        self.page.order == Order::new(vec![("created_at".to_owned(), false)], false)
+    }
+
     /// Whether an object passes all filters.
     fn admits(&self, object: &Object) -> bool {
         let has_tag = |tag: &String| object.get("tags").is_some_and(|tags| matches(tags, tag));

@@ -57,6 +57,11 @@ impl Context<'_> {
 }
 
 impl Entry {
+    /// Its position in the default order of lists.
+    pub(crate) fn position(&self) -> balancers::query::Position {
+        (self.created, self.id)
+    }
+
     /// Its attributes that are named in `fields`, or all if that is empty.
     pub(crate) fn into_value(mut self, fields: &[String]) -> Value {
         if !fields.is_empty() {

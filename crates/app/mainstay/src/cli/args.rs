@@ -93,7 +93,7 @@ pub enum Command {
     Upgrade(Upgrade),
     /// Reserve capacity for future servers.
     Reservation(Reservations),
-    /// Explain where a server or a volume is, and why.
+    /// Explain where a server, a volume or a load balancer is, and why.
     Why(Why),
     /// Explain whether a node could host a server now, and if not, why.
     WhyNot(WhyNot),

@@ -14,7 +14,7 @@ use crate::home::{self, Home};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Returns `true` if no server or volume is left to migrate, or if the command did not wait. A plan fails if
+/// Returns `true` if no server, volume or load balancer is left, or if the command did not wait. A plan fails if
 /// the fence file has a problem.
 pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
@@ -112,6 +112,6 @@ fn progress(plan: &Value) -> String {
     if let Some(awaited) = plan["waits_for"].as_str().filter(|awaited| !awaited.is_empty()) {
         return format!("waiting for {awaited}\n");
     }
-    let all = ["servers", "volumes"].into_iter().filter_map(|list| plan[list].as_array()).flatten();
+    let all = ["servers", "volumes", "load_balancers"].into_iter().filter_map(|list| plan[list].as_array()).flatten();
     format!("{} still to migrate\n", all.filter(|it| it["plan"] != "stays" && it["plan"] != "with-server").count())
 }

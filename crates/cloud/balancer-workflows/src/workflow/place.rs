@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use balancers::{Balancer, BalancerId};
+use balancers::{Balancer, BalancerId, BalancerTree};
 use coordinator::{Advance, Effect, StepCx, StepError, UndoableStep};
 use networks::balancer::{bind, claim_member_port};
 use networks::{Plan, Requester, SubnetId};
@@ -70,7 +70,7 @@ impl ChooseNode {
         };
         if ports::has_capacity(&txn) {
             // The other members are served without this port.
-            if let Err(reason) = self.claim(cx, reader, &mut txn, &tree.balancer, (subnet, count), &mut state) {
+            if let Err(reason) = self.claim(cx, reader, &mut txn, &tree, (subnet, count), &mut state) {
                 state.failed_subnets.push(bytes(subnet.as_uuid()));
                 state.port_error = format!("it cannot reach its members on the subnet {subnet}: {reason}");
             }
@@ -117,16 +117,18 @@ impl ChooseNode {
         cx: &StepCx,
         reader: &Reader<'_>,
         txn: &mut Txn,
-        balancer: &Balancer,
+        tree: &BalancerTree,
         (subnet, count): (SubnetId, usize),
         state: &mut State,
     ) -> Result<(), String> {
         if count >= NICS_MAX {
             return Err(format!("a load balancer has at most {NICS_MAX} ports"));
         }
+        let balancer = &tree.balancer;
         // The network may no longer be shared with the project.
         let requester = Requester { project: balancer.project.clone(), admin: false };
         let mut plan = Plan::new(reader, cx.cx.world(), &self.0.picks, &requester);
+        plan.avoid(tree.all_members().map(|member| member.address));
         let port = claim_member_port(&mut plan, balancer.id, &balancer.project, subnet, &state.node);
         state.unconfirmed_ports.push(bytes(port.map_err(|error| error.to_string())?.id.as_uuid()));
         let (planned, picked) = plan.finish();

@@ -14,7 +14,7 @@ use crate::error::BalancerError;
 use crate::id::{BalancerId, ObjectKind};
 use crate::limits::ADDITIONAL_VIPS_MAX;
 use crate::model::Balancer;
-use crate::request::{Attributes, NewBalancer, NewListener};
+use crate::request::{Attributes, NewBalancer, NewListener, NewPool};
 use crate::tree::BalancerTree;
 
 /// A balancer before its first generation, with its VIP port claimed in `plan`.
@@ -34,6 +34,8 @@ pub(super) fn create(plan: &mut Plan<'_>, world: &World, new: &NewBalancer) -> R
         VipRequest { port: new.vip_port, network: new.vip_network, subnet: new.vip_subnet, address: new.vip_address };
     let additional: Vec<IpRequest> =
         new.additional_vips.iter().map(|vip| IpRequest { subnet: Some(vip.subnet), address: vip.address }).collect();
+    // A member need not have a port.
+    plan.avoid(nested_pools(new).flat_map(|pool| &pool.members).map(|member| member.address));
     let (port, vip) = claim_vip(plan, id, &project, &request, &additional).map_err(vip_error)?;
 
     let mut subnets = BTreeSet::from([vip.subnet]);
@@ -71,6 +73,10 @@ pub(super) fn create(plan: &mut Plan<'_>, world: &World, new: &NewBalancer) -> R
     Ok(BalancerTree { balancer, members: BTreeMap::new() })
 }
 
+fn nested_pools(new: &NewBalancer) -> impl Iterator<Item = &NewPool> {
+    new.pools.iter().chain(new.listeners.iter().flat_map(NewListener::nested_pools))
+}
+
 /// Octavia reports an unknown port, subnet or network of a VIP as an invalid request.
 fn vip_error(error: NetError) -> BalancerError {
     if let NetError::NotFound { kind, id } = &error {
@@ -81,7 +87,7 @@ fn vip_error(error: NetError) -> BalancerError {
 
 /// Creates the nested objects of a new balancer.
 pub(super) fn populate(edit: &mut Edit<'_, '_>, new: &NewBalancer) -> Result<BalancerId, BalancerError> {
-    pool::define(edit, new.pools.iter().chain(new.listeners.iter().flat_map(NewListener::nested_pools)))?;
+    pool::define(edit, nested_pools(new))?;
     for unnamed in new.pools.iter().filter(|new| pool::name_of(new).is_none()) {
         pool::create_for(edit, None, unnamed)?;
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use networks::SubnetId;
-use networks::balancer::usable_network_of;
+use networks::balancer::member_network_of;
 use node_spec::balancer::MEMBERS_MAX;
 
 use super::edit::{Edit, check_count, set_attributes, set_or_reset};
@@ -121,7 +121,7 @@ fn build(edit: &Edit<'_, '_>, new: &NewMember, existing: Option<&Member>) -> Res
 fn usable_subnet(edit: &Edit<'_, '_>, id: SubnetId) -> Result<MemberSubnet, BalancerError> {
     let balancer = &edit.tree.balancer;
     let has_vip = balancer.vips().any(|vip| vip.subnet == id);
-    let network = if has_vip { balancer.vip_network } else { usable_network_of(edit.plan, id)? };
+    let network = if has_vip { balancer.vip_network } else { member_network_of(edit.plan, &balancer.project, id)? };
     Ok(MemberSubnet { id, network })
 }
 

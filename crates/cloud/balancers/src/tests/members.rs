@@ -74,6 +74,31 @@ fn subnet_must_be_usable_and_must_not_overlap() {
 }
 
 #[test]
+fn administrator_cannot_add_a_subnet_of_another_project() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let (_, _, pool) = cell.serving(ListenerProtocol::Tcp, 0).await;
+        let subnet = cell.add_subnet("red", cell.add_network("red").await, "10.2.0.0/24").await;
+        let request = Request::CreateMember(pool, NewMember { subnet: Some(subnet), ..new_member("10.2.0.5", 80) });
+        let (admin, picks) = (Requester { admin: true, ..requester("red") }, Picks::default());
+        let decided =
+            cell.read(|reader| decide(&mut Plan::new(reader, &cell.world, &picks, &admin), &cell.world, &request));
+        assert_invalid(&decided.await.unwrap_err(), "not shared with the project blue");
+    });
+}
+
+#[test]
+fn chosen_vip_is_not_the_address_of_a_nested_member() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let members = (2..=253).map(|last| new_member(&format!("10.0.0.{last}"), 80)).collect();
+        let listener = listener_with(ListenerProtocol::Tcp, 80, NewPool { members, ..new_pool(PoolProtocol::Tcp, 0) });
+        let created = cell.send(Request::CreateBalancer(cell.new_balancer(vec![listener]))).await;
+        assert_eq!(created.tree.balancer.vip.address.to_string(), "10.0.0.254");
+    });
+}
+
+#[test]
 fn one_pool_holds_all_members_but_no_large_tags() {
     world_sim::run(async {
         let cell = Cell::new().await;

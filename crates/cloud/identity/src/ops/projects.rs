@@ -111,8 +111,10 @@ impl Identity {
             keys.extend(reader.range(ProjectEndpoint::of(&project.id)).map(|(key, _)| key.clone()));
             keys.extend(reader.keys_by(SECRETS_BY_PROJECT, project.id.as_str()).cloned());
             for table in self.project_tables {
-                let of_project = store::KeyRange::prefix(format!("{table}{}/", project.id).as_bytes());
-                keys.extend(reader.range(of_project).map(|(key, _)| key.clone()));
+                let own = format!("{table}{}", project.id);
+                let of_project = reader.range(store::KeyRange::prefix(own.as_bytes())).map(|(key, _)| key);
+                let is_own = |key: &&store::Key| key.as_bytes().get(own.len()).is_none_or(|next| *next == b'/');
+                keys.extend(of_project.filter(is_own).cloned());
             }
             Ok(keys)
         };

@@ -226,7 +226,7 @@ fn choose_among(plan: &mut Plan<'_>, network: &Network, subnets: &[&Subnet]) -> 
 
 /// Chooses a free address from the subnet's pools, and reserves it.
 fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet, search: Search) -> Option<IpAddr> {
-    let (reader, world, picked) = (plan.reader, plan.world, &mut plan.picked);
+    let (reader, world, avoided, picked) = (plan.reader, plan.world, &plan.avoided, &mut plan.picked);
     let host = network.host_address.map(IpAddr::V4);
     address::choose(
         &subnet.pools,
@@ -234,7 +234,7 @@ fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet, search: Searc
         |below| world.random_below(below),
         |address| {
             let key = keys::address(subnet.id, address);
-            Some(address) != host && reader.entry(&key).is_none() && picked.reserve(&key)
+            Some(address) != host && !avoided.contains(&address) && reader.entry(&key).is_none() && picked.reserve(&key)
         },
     )
 }

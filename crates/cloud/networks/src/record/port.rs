@@ -25,7 +25,7 @@ const ROUTER_GATEWAY: &str = "network:router_gateway";
 /// The `device_owner` of a floating IP's port.
 const FLOATING_IP: &str = "network:floatingip";
 /// The `device_owner` of a load balancer's port.
-const BALANCER: &str = "Octavia";
+pub(crate) const BALANCER: &str = "Octavia";
 
 /// An address of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,6 +206,16 @@ impl Port {
             | Holder::Gateway(_)
             | Holder::Floating(_) => None,
         }
+    }
+
+    /// For a load balancer's port, the sentences that follow a refusal because of it. Empty for any other.
+    pub(crate) fn release_hint(&self) -> String {
+        let Some((balancer, _)) = self.balancer() else { return String::new() };
+        format!(
+            ". The port {} belongs to the load balancer {balancer}: delete that first. If it is deleted, a host that ran \
+             it is unreachable, and an operator must reconnect or fence the host that `mainstay why {balancer}` names",
+            self.id
+        )
     }
 
     /// Its NIC index on its server.

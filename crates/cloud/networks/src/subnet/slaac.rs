@@ -85,7 +85,7 @@ fn users(plan: &Plan<'_>, subnet: &Subnet) -> Result<Vec<(Port, Revision)>, NetE
     let blocks =
         |port: &Port| !subnet.derives_addresses() || matches!(port.holder, Holder::Router(_) | Holder::Balancer { .. });
     if let Some((port, _)) = users.iter().find(|(port, _)| blocks(port)) {
-        let by = format!("{} ports have addresses in it, including {}", users.len(), port.id);
+        let by = format!("{} ports have addresses in it, including {}{}", users.len(), port.id, port.release_hint());
         return Err(NetError::in_use(NetResourceKind::Subnet, &subnet.id, by));
     }
     Ok(users)

@@ -45,6 +45,13 @@ async fn vip_port_is_open_and_cannot_be_taken() {
         attached,
     ];
     assert!(refusals.iter().all(|it| matches!(it, Err(NetError::InUse { .. }))), "{refusals:?}");
+    for refusal in [
+        cell.cloud.decide(&me, |plan| crate::subnet::delete(plan, v4.id)).await.map(drop),
+        cell.cloud.decide(&me, |plan| crate::network::delete(plan, network)).await.map(drop),
+    ] {
+        let text = refusal.unwrap_err().to_string();
+        assert!(text.contains(&format!("`mainstay why {id}`")), "{text}");
+    }
 
     let other = requester("p2");
     let foreign = cell.cloud.decide(&other, |plan| claim_member_port(plan, id, &other.project, slaac.id, NODE)).await;

@@ -51,7 +51,7 @@ impl NodeNet {
             netns::settings(&namespace, &SETTINGS)?;
             rtnetlink::apply(Some(&namespace), &[Change::SetLink("lo", vec![Setting::Up])])?;
         }
-        let ports = instance.nics.iter().map(|nic| self.plug_balancer_port(&namespace, nic, &found));
+        let ports = instance.nics.iter().map(|nic| self.plug_balancer_port(instance, &namespace, nic, &found));
         let ports = ports.collect::<Result<Vec<_>, _>>()?;
         balancer_routes::ensure(&namespace, &instance.spec.vips, &ports)?;
         // Connection tracking has a cost, and only forwarded datagrams need it.
@@ -61,7 +61,13 @@ impl NodeNet {
         Ok(netns::path(&namespace))
     }
 
-    fn plug_balancer_port(&self, namespace: &str, nic: &Nic, found: &Links) -> Result<AttachedPort, NetError> {
+    fn plug_balancer_port(
+        &self,
+        instance: &BalancerInstance,
+        namespace: &str,
+        nic: &Nic,
+        found: &Links,
+    ) -> Result<AttachedPort, NetError> {
         let unknown = || NetError::UnknownPort { network: nic.network, port: nic.port };
         let network = self.networks.of(&nic.network);
         let network = network.lock();
@@ -98,6 +104,7 @@ impl NodeNet {
             rtnetlink::link(Some(&bridged), &tap)?;
             announce(namespace, &attached, mac);
         }
+        self.routers.claim_floating_ips(&self.agent(), instance, port)?;
         Ok(attached)
     }
 

@@ -13,8 +13,8 @@ use ipnet::IpNet;
 
 use super::across::Peer;
 use super::blocks::Blocks;
-use super::tables::Table;
-use super::{Agent, Router, RouterRecord};
+use super::tables::{Table, Tables};
+use super::{Agent, Router, RouterRecord, fencing};
 use crate::error::NetError;
 use crate::names::{Mac, ROUTER_UPLINK as DEVICE, router_node_mac};
 use crate::rtnetlink::Setting::{Alias, MacAddress, Master, Mtu, Namespace, NoLinkLocal, Parent, Up};
@@ -150,22 +150,25 @@ pub(super) fn arp_table(outside: Option<&Uplink<'_>>) -> Table {
 /// An unreachable address that the device always has: the kernel would delete its routes along with its last address.
 const PLACEHOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-/// Sets the device's addresses to exactly these. If `fresh`, announces to neighbours those that this process has not
-/// yet announced: a new process cannot know whether its predecessor did, and repeating is harmless.
+/// Sets the device's addresses to those of `tables`. If `fresh`, announces to neighbours those that this process has
+/// not yet announced: a new process cannot know whether its predecessor did, and repeating is harmless.
 pub(super) fn set_addresses(
     agent: &Agent<'_>,
     namespace: &str,
     known: &mut RouterRecord,
-    addresses: &BTreeSet<IpAddr>,
+    tables: &Tables<'_>,
     fresh: bool,
 ) -> Result<(), NetError> {
     let Some(device) = rtnetlink::link(Some(namespace), DEVICE)? else { return Ok(()) };
+    let addresses = tables.answered();
     let wanted = addresses.iter().copied().chain([PLACEHOLDER]).map(IpNet::from);
     rtnetlink::apply(Some(namespace), &devices::addresses(DEVICE, &device.addresses, wanted))?;
     let Some(mac) = device.mac.filter(|_| fresh) else { return Ok(()) };
     // Addresses that the device did not have are new, even if they were announced for an earlier device.
     known.announced.retain(|(address, _)| device.addresses.contains(&IpNet::from(*address)));
-    let all: BTreeSet<(IpAddr, Mac)> = addresses.iter().map(|address| (*address, mac)).collect();
+    let unannounced = addresses.iter().copied().filter(|address| !known.announced.contains(&(*address, mac))).collect();
+    let fenced = fencing::fenced(namespace, tables, &unannounced)?;
+    let all: BTreeSet<(IpAddr, Mac)> = addresses.difference(&fenced).map(|address| (*address, mac)).collect();
     let new: Vec<Vec<u8>> =
         all.difference(&known.announced).map(|(address, mac)| advert::announcement(*mac, *address)).collect();
     if !new.is_empty() {

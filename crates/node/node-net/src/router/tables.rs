@@ -71,17 +71,28 @@ impl<'a> Tables<'a> {
         records.filter_map(|chain| address(chain.strip_prefix(ANSWERS)?)).collect()
     }
 
-    /// Installs or removes a table, and deletes the conntrack entries that it no longer translates.
-    pub(super) fn ensure(&mut self, table: &Table) -> Result<(), NetError> {
-        let Table { name, text, .. } = table;
-        let found = self.chains.remove(name).unwrap_or_default();
-        let records = table.records();
+    /// The families and names of the active tables that begin with `prefix`.
+    pub(super) fn names(&self, prefix: &str) -> BTreeSet<String> {
+        let active = self.chains.iter().filter(|(name, chains)| name.starts_with(prefix) && !chains.is_empty());
+        active.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether a table is in its desired state.
+    pub(super) fn has(&self, table: &Table) -> bool {
+        let (found, records) = (self.chains.get(&table.name), table.records());
         let is_record =
             |chain: &&String| [TEXT, ANSWERS, TRANSLATES, ENDING].iter().any(|kind| chain.starts_with(kind));
-        if found.iter().filter(is_record).eq(&records) && found.is_empty() == records.is_empty() {
-            self.chains.insert(name.clone(), found);
+        found.into_iter().flatten().filter(is_record).eq(&records)
+            && found.is_none_or(BTreeSet::is_empty) == records.is_empty()
+    }
+
+    /// Installs or removes a table, and deletes the conntrack entries that it no longer translates.
+    pub(super) fn ensure(&mut self, table: &Table) -> Result<(), NetError> {
+        if self.has(table) {
             return Ok(());
         }
+        let Table { name, text, .. } = table;
+        let (found, records) = (self.chains.remove(name).unwrap_or_default(), table.records());
         let ending: BTreeSet<&str> = found.iter().filter_map(|chain| ended(chain, &records)).collect();
         let marks = ending.iter().map(|address| format!("{ENDING}{address}"));
         let empty: String =

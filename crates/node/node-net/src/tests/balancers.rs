@@ -1,5 +1,6 @@
 //! Load balancers behind real bridges and routers. They need the Debian package haproxy.
 
+use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
@@ -7,13 +8,17 @@ use driver::balancer::{BalancerSpec, Listener, ListenerId, ListenerProtocol, Mem
 use driver::balancer::{Pool, PoolId, PoolProtocol};
 use driver::{BalancerId, BalancerInstance, BalancerPlacement, Nic, PortState};
 use node_balancer::{Balancers, Config};
+use socket2::Socket;
 use world::ids::uuid::Uuid;
 use world::os::OsHost;
 
 use super::hosts::Hosts;
-use super::lab::{Guest, TIMEOUT, echoes};
+use super::lab::{Guest, SILENCE, TIMEOUT, await_that, echoes};
 use super::physical::{Physical, assign_floating_ip, external_address, gateway, seen_as};
+use super::samples;
 use super::topology::Topology;
+use crate::names::{Mac, ROUTER_UPLINK};
+use crate::sys::frame_socket;
 use crate::{NodeNet, rtnetlink};
 
 const ID: BalancerId = BalancerId::from_uuid(Uuid::from_u128(0x6c00_0000_0000_4000_8000_0000_0000_0001));
@@ -89,7 +94,7 @@ fn serve(member: &Guest) {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let from = stream.peer_addr().unwrap().ip().to_canonical();
-            let _gone = std::io::Write::write_all(&mut stream, from.to_string().as_bytes());
+            let _gone = stream.write_all(from.to_string().as_bytes());
         }
     });
     let socket = member.run(|| UdpSocket::bind(("0.0.0.0", ECHO))).unwrap();
@@ -153,4 +158,68 @@ fn balancer_serves_clients_members_and_its_floating_ip() {
     drop(engine);
     hosts.first.net.unplug_balancer(ID).unwrap();
     assert!(taps().is_empty() && rtnetlink::links(Some(&inside.namespace)).is_err());
+}
+
+#[test]
+fn stale_host_stops_answering_for_the_floating_ip() {
+    let mut hosts = Hosts::new("lg", &["node-2"]);
+    let world = Physical::new(&hosts, &[0, 1]);
+    // Each host has a port with the floating IP: the first has not learnt of the failover.
+    let mut topology = Topology::new(164, &[&[0, 1]], 2);
+    gateway(&mut topology, "10", 1);
+    assign_floating_ip(&mut topology, (0, 0), 50);
+    assign_floating_ip(&mut topology, (0, 1), 50);
+    topology.ensure(&hosts);
+    let ports = topology.networks[0].0.ports.clone();
+    let plug = |hosts: &Hosts, host: usize, epoch: u64| {
+        let placement = BalancerPlacement { epoch, revision: 1 };
+        let placed = BalancerInstance { placement, ..instance(&[&*ports[host]], external_address(1)) };
+        hosts.on(host, |lab| lab.net.plug_balancer(&placed)).unwrap();
+    };
+    let uplink = |hosts: &Hosts, host: usize| {
+        let router = hosts.on(host, |lab| lab.net.tag().router(&topology.router.id));
+        rtnetlink::link(Some(&router), ROUTER_UPLINK).unwrap().unwrap().mac.unwrap()
+    };
+    let macs = [uplink(&hosts, 0), uplink(&hosts, 1)];
+    let is_answered_by = |wanted: &[Mac]| arp_responders(&world.0, [203, 0, 113, 50]) == wanted;
+
+    plug(&hosts, 0, 1);
+    plug(&hosts, 1, 2);
+    await_that("only the new host answers", || is_answered_by(&macs[1..]));
+    hosts.first.restart();
+    topology.ensure(&hosts);
+    plug(&hosts, 0, 1);
+    await_that("a restarted agent stays fenced, and fences no other", || is_answered_by(&macs[1..]));
+
+    plug(&hosts, 0, 3);
+    await_that("a new placement replaces the stale one", || is_answered_by(&macs[..1]));
+
+    // The second host's port gets the address again, without a load balancer.
+    samples::edit(&mut topology.networks[0].0, 0).floating.clear();
+    samples::edit(&mut topology.networks[0].0, 1).floating.clear();
+    topology.ensure(&hosts);
+    assign_floating_ip(&mut topology, (0, 1), 50);
+    topology.ensure(&hosts);
+    for host in 0..2 {
+        hosts.on(host, |lab| lab.net.unplug_balancer(ID)).unwrap();
+    }
+    await_that("the fence ends with the association", || is_answered_by(&macs[1..]));
+}
+
+/// The senders of the replies to one ARP request of the upstream router.
+fn arp_responders(world: &Guest, address: [u8; 4]) -> Vec<Mac> {
+    let own = rtnetlink::link(Some(&world.namespace), "br0").unwrap().unwrap().mac.unwrap();
+    let mut socket = Socket::from(world.run(|| frame_socket("br0", true)).unwrap());
+    socket.set_nonblocking(false).unwrap();
+    socket.set_read_timeout(Some(SILENCE)).unwrap();
+    let kind = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
+    let request = [&[0xff; 6], &own.0[..], &kind, &own.0, &[203, 0, 113, 1], &[0; 6], &address].concat();
+    socket.write_all(&request).unwrap();
+    let (mut frame, mut senders) = ([0; 128], Vec::new());
+    while socket.read(&mut frame).is_ok() {
+        if frame[12..14] == [8, 6] && frame[20..22] == [0, 2] && frame[28..32] == address {
+            senders.push(Mac(frame[22..28].try_into().unwrap()));
+        }
+    }
+    senders
 }

@@ -65,4 +65,15 @@ async fn links_lead_through_more_than_one_slice() {
     assert_eq!((&first.1["previous"], &last.1["next"]), (&Value::Null, &Value::Null));
     assert_eq!(follow(&last.1, "previous").await, second);
     assert_eq!(follow(&second.1, "previous").await, first);
+
+    // The default order is read from the index, with the same result as a sort by the same key.
+    let (all, _) = cloud.page("loadbalancers?sort=project_id").await;
+    let first = cloud.page("loadbalancers?limit=2").await;
+    let second = follow(&first.1, "next").await;
+    assert_eq!([first.0.as_slice(), &second.0].concat(), all[..4]);
+    assert_eq!(follow(&second.1, "previous").await, first);
+    let long = cloud.page("loadbalancers?limit=32").await;
+    assert_eq!([long.0.as_slice(), &follow(&long.1, "next").await.0].concat(), all);
+    assert_eq!(cloud.page("loadbalancers?limit=2&page_reverse=true").await.0, all[34..]);
+    assert_eq!(cloud.page("loadbalancers?name=45").await.0, ["45"]);
 }

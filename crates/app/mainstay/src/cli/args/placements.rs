@@ -12,7 +12,7 @@ use crate::cli::request::{PlacementsRequest, Request};
 pub struct Why {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The name or id of a server, or of a volume, a snapshot or a backup.
+    /// The name or id of a server, or of a volume, a snapshot, a backup or a load balancer.
     pub server: String,
 }
 

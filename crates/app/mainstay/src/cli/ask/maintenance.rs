@@ -32,7 +32,13 @@ fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
     };
     let volume_rows: Vec<_> = plan.volumes.iter().map(volume_row).collect();
     let volume = |it: &wire::PlannedVolume| json!({ "id": it.id, "name": it.name, "kind": it.kind, "plan": it.plan, "why": it.why });
+    let balancer_row = |it: &wire::PlannedBalancer| {
+        vec![it.id.clone(), it.name.escape_debug().to_string(), it.plan.clone(), it.why.clone()]
+    };
+    let balancer_rows: Vec<_> = plan.balancers.iter().map(balancer_row).collect();
+    let balancer = |it: &wire::PlannedBalancer| json!({ "id": it.id, "name": it.name, "plan": it.plan, "why": it.why });
     let value = json!({
+        "load_balancers": plan.balancers.iter().map(balancer).collect::<Vec<_>>(),
         "volumes": plan.volumes.iter().map(volume).collect::<Vec<_>>(),
         "servers": plan.servers.iter().map(one).collect::<Vec<_>>(),
         "revision": plan.revision,
@@ -43,5 +49,6 @@ fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
     });
     let table = |head: &[&str], rows: &[Vec<String>]| if rows.is_empty() { String::new() } else { columns(head, rows) };
     let servers = table(&["SERVER", "NAME", "PLAN", "WHY"], &rows);
-    (servers + &table(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], &volume_rows), value)
+    let volumes = table(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], &volume_rows);
+    ([servers, volumes, table(&["LOAD BALANCER", "NAME", "PLAN", "WHY"], &balancer_rows)].concat(), value)
 }

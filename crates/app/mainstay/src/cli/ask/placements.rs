@@ -25,13 +25,7 @@ pub(super) async fn ask(channel: Channel, request: PlacementsRequest, now: Wall)
                     (why(&placement, now), why_json(&placement))
                 }
                 Err(no_server) if no_server.code() == Code::NotFound => {
-                    let volume = client.explain_volume(wire::ExplainVolumeRequest { volume: server }).await;
-                    // A control process of an earlier release does not support volumes.
-                    let unknown = [Code::NotFound, Code::Unimplemented];
-                    let volume =
-                        volume.map_err(|error| if unknown.contains(&error.code()) { no_server } else { error });
-                    let volume = volume?.into_inner();
-                    (why_volume(&volume), why_volume_json(&volume))
+                    return why_other(&mut client, server).await?.ok_or(no_server);
                 }
                 Err(error) => return Err(error),
             }
@@ -55,6 +49,27 @@ pub(super) async fn ask(channel: Channel, request: PlacementsRequest, now: Wall)
             (shadow(&response, now), policies_json(&response))
         }
     })
+}
+
+/// Explains a volume, or else a load balancer. `None`: there is neither.
+async fn why_other(
+    client: &mut PlacementsServiceClient<Channel>,
+    wanted: String,
+) -> Result<Option<(String, Value)>, Status> {
+    if let Some(volume) = found(client.explain_volume(wire::ExplainVolumeRequest { volume: wanted.clone() }).await)? {
+        return Ok(Some((why_volume(&volume), why_volume_json(&volume))));
+    }
+    let balancer = found(client.explain_balancer(wire::ExplainBalancerRequest { balancer: wanted }).await)?;
+    Ok(balancer.map(|balancer| (why_balancer(&balancer), why_balancer_json(&balancer))))
+}
+
+/// The response, unless the resource is unknown. A control process of an earlier release lacks the method.
+fn found<T>(response: Result<tonic::Response<T>, Status>) -> Result<Option<T>, Status> {
+    match response {
+        Ok(response) => Ok(Some(response.into_inner())),
+        Err(error) if [Code::NotFound, Code::Unimplemented].contains(&error.code()) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 fn or_dash(text: &str) -> &str {
@@ -139,6 +154,33 @@ fn why_volume(response: &wire::ExplainVolumeResponse) -> String {
     }
     line("fault", &response.fault);
     response.reasons.iter().for_each(|reason| line("so", reason));
+    out
+}
+
+fn why_balancer(response: &wire::ExplainBalancerResponse) -> String {
+    let mut out = String::new();
+    let mut line = |name: &str, text: &str| {
+        if !text.is_empty() {
+            let _infallible = writeln!(out, "{name:<9}{text}");
+        }
+    };
+    line("balancer", &format!("{} {} {}", response.id, response.name.escape_debug(), response.status));
+    line("project", &response.project);
+    line("node", or_dash(&response.node));
+    for port in &response.ports {
+        line("port", &format!("{} {} {}", port.id, port.mac, port.addresses.join(" ")));
+    }
+    if !response.operation.is_empty() {
+        line(
+            "running",
+            &format!("{}: `mainstay operation show {}` shows its progress", response.operation, response.id),
+        );
+    }
+    line("fault", &response.fault);
+    for node in &response.stale_nodes {
+        let fix = format!("Reconnect {node}, or run `mainstay node fence {node}`");
+        line("stale", &format!("{node} has not confirmed its removal, so no port is released. {fix}"));
+    }
     out
 }
 
@@ -331,6 +373,15 @@ fn why_volume_json(response: &wire::ExplainVolumeResponse) -> Value {
         "id": response.id, "name": response.name, "kind": response.kind, "gib": response.gib, "project": response.project,
         "node": response.node, "taken": response.taken.iter().map(taken).collect::<Vec<_>>(), "server": response.server,
         "phase": response.phase, "work": response.work, "doing": response.doing, "fault": response.fault, "reasons": response.reasons,
+    })
+}
+
+fn why_balancer_json(response: &wire::ExplainBalancerResponse) -> Value {
+    let port = |port: &wire::ServerPort| json!({ "id": port.id, "mac": port.mac, "addresses": port.addresses });
+    json!({
+        "id": response.id, "name": response.name, "kind": "load balancer", "status": response.status,
+        "project": response.project, "node": response.node, "ports": response.ports.iter().map(port).collect::<Vec<_>>(),
+        "operation": response.operation, "fault": response.fault, "stale_nodes": response.stale_nodes,
     })
 }
 
