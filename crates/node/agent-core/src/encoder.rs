@@ -87,6 +87,7 @@ fn put_port(port: &VersionedState<PortState>, into: &mut Vec<u8>) {
         dhcpv6_options,
         floating,
         qos,
+        trunk,
     } = &*port.value;
     if *stateless
         || !dhcpv6_options.is_empty()
@@ -94,6 +95,7 @@ fn put_port(port: &VersionedState<PortState>, into: &mut Vec<u8>) {
         || !dhcp_options.is_empty()
         || !floating.is_empty()
         || qos.is_some()
+        || trunk.is_some()
     {
         return wire::PortState::from(port).encode_raw(into);
     }

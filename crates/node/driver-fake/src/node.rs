@@ -50,6 +50,7 @@ impl FakeDriver {
             facts: BTreeMap::from([
                 ("acceleration".into(), "none: guests are not run".into()),
                 (driver::balancer_instance::FACT.into(), "simulated".into()),
+                (driver::trunk::FACT.into(), "simulated".into()),
                 (CEPH.into(), "none: pools are simulated".into()),
                 (driver::pool::SIMULATED.into(), "nfs".into()),
                 (ENCRYPTION.into(), "none: encryption is simulated".into()),

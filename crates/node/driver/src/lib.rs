@@ -36,6 +36,7 @@ pub use node_spec::pci;
 pub use node_spec::pool;
 pub use node_spec::qos;
 pub use node_spec::security::{self, FirmwareState, Security};
+pub use node_spec::trunk;
 pub use node_spec::{
     Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, Encryption, Exporter,
     FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,

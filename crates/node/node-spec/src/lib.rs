@@ -14,6 +14,7 @@
 //! - [`network`], [`port`], [`rule`], [`group`]: separate because they change independently. The cost of adding a
 //!   server does not grow with the number of servers. [`dhcpv6`]: a port's extra DHCPv6 options.
 //! - [`qos`]: the shaping and marking of a port's traffic. [`forwarding`]: forwarded ports of floating IPs.
+//!   [`trunk`]: the ports that a NIC carries as VLANs.
 //! - [`underlay`], [`router`], [`router_nodes`], [`location`]: connectivity between this node and others. [`packed`]: the
 //!   compact form of updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
 //! - [`balancer`]: a load balancer's configuration, health and statistics; [`balancer_instance`]: its placement on a node.
@@ -59,6 +60,7 @@ pub mod shared_vec;
 mod sorted_set;
 #[cfg(test)]
 mod tests;
+pub mod trunk;
 pub mod underlay;
 pub mod volume;
 

@@ -17,6 +17,7 @@ use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, text
 use crate::qos::PortQos;
 use crate::router::FloatingAddress;
 use crate::rule::Rule;
+use crate::trunk::TrunkRole;
 
 /// One port that is bound to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub struct PortState {
     pub floating: Vec<FloatingAddress>,
     /// The rules of its QoS policy. Boxed, since most ports have none.
     pub qos: Option<Box<PortQos>>,
+    /// Its role in a trunk. Boxed, since most ports have none.
+    pub trunk: Option<Box<TrunkRole>>,
 }
 
 /// Addresses that a port may use in addition to its own.
@@ -196,6 +199,7 @@ impl From<&VersionedState<PortState>> for message::PortState {
             dhcpv6_options: value.dhcpv6_options.iter().map(Into::into).collect(),
             floating: value.floating.iter().map(Into::into).collect(),
             qos: value.qos.as_deref().map(Into::into),
+            trunk: value.trunk.as_deref().map(Into::into),
         }
     }
 }
@@ -236,6 +240,7 @@ impl PortState {
             dhcpv6_options: all(port.dhcpv6_options)?,
             floating: all(port.floating)?,
             qos: port.qos.map(PortQos::try_from).transpose()?.map(Box::new),
+            trunk: port.trunk.map(TrunkRole::try_from).transpose()?.map(Box::new),
         };
         Ok(VersionedState::new(port.revision, value))
     }

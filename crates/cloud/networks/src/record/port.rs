@@ -279,6 +279,7 @@ impl Port {
             dhcpv6_options: self.dhcp.options_v6().collect(),
             floating: Vec::new(),
             qos: None,
+            trunk: None,
         }
     }
 

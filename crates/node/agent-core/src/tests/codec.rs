@@ -85,6 +85,7 @@ fn plain_port(document_bytes: usize) -> VersionedState<PortState> {
         dhcpv6_options: Vec::new(),
         stateless: false,
         qos: None,
+        trunk: None,
         metadata,
         ..(*port_with_foreign_pair().value).clone()
     };
@@ -347,6 +348,7 @@ fn encoder_writes_every_field_of_action_and_port() {
         foreign_pairs: Vec::new(),
         floating: Vec::new(),
         qos: None,
+        trunk: None,
         domain: "example.net".into(),
         project: "p1".into(),
         packed_metadata: bytes::Bytes::new(),

@@ -128,6 +128,7 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> VersionedState
         stateless: false,
         floating: Vec::new(),
         qos: None,
+        trunk: None,
     };
     VersionedState { revision, value: Arc::new(value) }
 }

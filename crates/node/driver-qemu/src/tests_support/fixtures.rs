@@ -90,6 +90,7 @@ pub(crate) fn network(guest: &GuestSpec) -> NetworkState {
             stateless: false,
             floating: Vec::new(),
             qos: None,
+            trunk: None,
         })]
         .into(),
         groups: BTreeMap::new(),

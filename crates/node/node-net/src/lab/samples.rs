@@ -87,6 +87,7 @@ pub fn port(number: u16, last: u8) -> PortState {
         stateless: false,
         floating: Vec::new(),
         qos: None,
+        trunk: None,
     }
 }
 
