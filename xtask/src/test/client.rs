@@ -11,9 +11,11 @@
 //! cell.
 
 pub(super) mod ansible;
+mod balancer;
 mod cell;
 mod compute;
 pub(super) mod consoles;
+mod extensions;
 mod families;
 pub(super) mod flood;
 mod guest;

@@ -20,12 +20,13 @@ const CONFIGURATION: &str = include_str!("terraform/main.tf");
 /// The change that a user makes to the configuration.
 const CHANGED: [&str; 2] = ["-var=stage=live", "-var=open_ports=[22,443,8080]"];
 /// The resources that are removed from Terraform's state and imported again.
-const IMPORTED: [&str; 9] = [
+const IMPORTED: [&str; 10] = [
     "openstack_networking_network_v2.shop",
     "openstack_networking_subnet_v2.shop",
     "openstack_networking_router_v2.shop",
     "openstack_networking_secgroup_v2.shop",
     "openstack_networking_port_v2.shop",
+    "openstack_networking_qos_policy_v2.shop",
     "openstack_compute_servergroup_v2.shop",
     "openstack_lb_loadbalancer_v2.shop",
     "openstack_lb_listener_v2.shop",

@@ -1,4 +1,5 @@
 # A typical first configuration: an image, a key, a network with a router, a security group, a port, a server and a load balancer.
+# The port has a QoS policy and a forwarded port of a floating IP, and is the parent of a trunk.
 
 terraform {
   required_providers {
@@ -56,8 +57,20 @@ resource "openstack_networking_subnet_v2" "shop" {
   }
 }
 
+resource "openstack_networking_network_v2" "outside" {
+  name     = "outside"
+  external = true
+}
+
+resource "openstack_networking_subnet_v2" "outside" {
+  network_id  = openstack_networking_network_v2.outside.id
+  cidr        = "198.51.100.0/24"
+  enable_dhcp = false
+}
+
 resource "openstack_networking_router_v2" "shop" {
-  name = "shop"
+  name                = "shop"
+  external_network_id = openstack_networking_subnet_v2.outside.network_id
 }
 
 resource "openstack_networking_router_interface_v2" "shop" {
@@ -82,14 +95,83 @@ resource "openstack_networking_secgroup_rule_v2" "shop" {
   security_group_id = openstack_networking_secgroup_v2.shop.id
 }
 
+resource "openstack_networking_address_group_v2" "office" {
+  name      = "office"
+  addresses = ["192.0.2.0/28", var.stage == "test" ? "192.0.2.64/28" : "192.0.2.128/28"]
+}
+
+resource "openstack_networking_secgroup_rule_v2" "office" {
+  direction               = "ingress"
+  ethertype               = "IPv4"
+  remote_address_group_id = openstack_networking_address_group_v2.office.id
+  security_group_id       = openstack_networking_secgroup_v2.shop.id
+}
+
+resource "openstack_networking_qos_policy_v2" "shop" {
+  name        = "shop"
+  description = "of ${var.stage}"
+}
+
+resource "openstack_networking_qos_bandwidth_limit_rule_v2" "shop" {
+  qos_policy_id = openstack_networking_qos_policy_v2.shop.id
+  max_kbps      = var.stage == "test" ? 10000 : 100000
+}
+
+resource "openstack_networking_qos_dscp_marking_rule_v2" "shop" {
+  qos_policy_id = openstack_networking_qos_policy_v2.shop.id
+  dscp_mark     = 26
+}
+
 resource "openstack_networking_port_v2" "shop" {
   name               = "shop"
   network_id         = openstack_networking_network_v2.shop.id
   security_group_ids = [openstack_networking_secgroup_v2.shop.id]
+  qos_policy_id      = openstack_networking_qos_policy_v2.shop.id
 
   fixed_ip {
     subnet_id  = openstack_networking_subnet_v2.shop.id
     ip_address = "10.77.0.150"
+  }
+}
+
+resource "openstack_networking_floatingip_v2" "ssh" {
+  pool       = openstack_networking_network_v2.outside.name
+  depends_on = [openstack_networking_router_interface_v2.shop]
+}
+
+resource "openstack_networking_portforwarding_v2" "ssh" {
+  floatingip_id       = openstack_networking_floatingip_v2.ssh.id
+  protocol            = "tcp"
+  external_port       = var.stage == "test" ? 2201 : 2202
+  internal_port       = 22
+  internal_port_id    = openstack_networking_port_v2.shop.id
+  internal_ip_address = "10.77.0.150"
+}
+
+resource "openstack_networking_network_v2" "storage" {
+  name = "storage"
+}
+
+resource "openstack_networking_subnet_v2" "storage" {
+  network_id = openstack_networking_network_v2.storage.id
+  cidr       = "10.78.0.0/24"
+}
+
+resource "openstack_networking_port_v2" "storage" {
+  name       = "storage"
+  network_id = openstack_networking_subnet_v2.storage.network_id
+}
+
+resource "openstack_networking_trunk_v2" "shop" {
+  name           = "shop"
+  port_id        = openstack_networking_port_v2.shop.id
+  admin_state_up = true
+  tags           = ["shop", var.stage]
+
+  sub_port {
+    port_id           = openstack_networking_port_v2.storage.id
+    segmentation_type = "vlan"
+    segmentation_id   = var.stage == "test" ? 100 : 200
   }
 }
 
@@ -111,7 +193,7 @@ resource "openstack_compute_instance_v2" "shop" {
   }
 
   network {
-    port = openstack_networking_port_v2.shop.id
+    port = openstack_networking_trunk_v2.shop.port_id
   }
 
   scheduler_hints {
@@ -125,6 +207,12 @@ resource "openstack_lb_loadbalancer_v2" "shop" {
   vip_subnet_id = openstack_networking_subnet_v2.shop.id
   vip_address   = "10.77.0.160"
   tags          = ["shop", var.stage]
+}
+
+resource "openstack_networking_floatingip_v2" "shop" {
+  pool       = openstack_networking_network_v2.outside.name
+  port_id    = openstack_lb_loadbalancer_v2.shop.vip_port_id
+  depends_on = [openstack_networking_router_interface_v2.shop]
 }
 
 resource "openstack_lb_listener_v2" "shop" {
