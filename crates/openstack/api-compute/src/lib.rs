@@ -30,6 +30,7 @@ mod refused;
 mod security_groups;
 mod servers;
 mod services;
+mod unsupported;
 mod usage;
 mod versions;
 mod volumes_proxy;
@@ -136,5 +137,6 @@ pub fn routes() -> Routes<Arc<Compute>> {
         .merge(floating_proxy::routes())
         .merge(volumes_proxy::routes())
         .merge(security_groups::routes())
+        .merge(unsupported::routes())
         .refusing("", refused::ALL)
 }

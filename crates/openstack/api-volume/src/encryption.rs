@@ -30,6 +30,7 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         .put(&path("/{key}"), update)
         .delete(&path("/{key}"), remove)
         .get(&format!("{at}/volumes/{{id}}/encryption"), of_volume)
+        .get(&format!("{at}/volumes/{{id}}/encryption/{{key}}"), item_of_volume)
 }
 
 fn shown(volume_type: &VolumeType) -> Value {
@@ -63,7 +64,7 @@ async fn show(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<I
     Ok(Json(shown(&find_type(&cloud, &caller, &id).await?)))
 }
 
-/// A member of the encryption of a type, or its id.
+/// A member of the encryption of a type or a volume, or its id.
 #[derive(Deserialize)]
 struct Item {
     id: String,
@@ -180,4 +181,15 @@ async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): P
         "key_size": bits.map_or_else(|| spec["key_size"].clone(), |bits| json!(bits)),
         "control_location": CONTROL_LOCATION,
     })))
+}
+
+/// `GET /volumes/{id}/encryption/{key}`: the bare value, as in Cinder.
+async fn item_of_volume(
+    state: Cloud,
+    caller: ScopedCaller,
+    Path(Item { id, key }): Path<Item>,
+) -> Result<Json<Value>, Fault> {
+    let missing = VolumeError::Missing { resource: "Encryption item", id: format!("{key:.64} of {id:.64}") };
+    let Json(shown) = of_volume(state, caller, Path(Id { id })).await?;
+    shown.get(&key).cloned().map(Json).ok_or_else(|| fault::volume(missing))
 }

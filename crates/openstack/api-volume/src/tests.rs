@@ -584,6 +584,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         cloud.call(ADMIN, "POST types", json!({ "volume_type": { "name": secret } })).await.is(200);
         cases.extend(crate::unsupported::UNSUPPORTED.map(|(path, _)| case(path, json!({}), "")));
         cases.extend(crate::unsupported::UNSUPPORTED_IMPORTS.map(|(path, _)| case(path, json!({}), "")));
+        cases.extend(["/attachments/any/action", "/workers/cleanup"].map(|path| case(path, json!({}), "")));
         for place in ["/os-volume-transfer", "/volume-transfers"] {
             let [kept, taken] = ["kept", "taken"].map(|name| cloud.volume(BLUE, name, json!({})));
             let (kept, taken) = (kept.await["id"].clone(), taken.await["id"].clone());

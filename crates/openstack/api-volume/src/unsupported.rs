@@ -10,7 +10,7 @@ use crate::BlockStorage;
 use crate::common::ScopedCaller;
 
 /// The paths of the lists, and their keys in the responses.
-const LISTS: [(&str, &str); 8] = [
+const LISTS: [(&str, &str); 11] = [
     ("/groups", "groups"),
     ("/groups/detail", "groups"),
     ("/group_snapshots", "group_snapshots"),
@@ -18,18 +18,24 @@ const LISTS: [(&str, &str); 8] = [
     ("/group_types", "group_types"),
     ("/consistencygroups", "consistencygroups"),
     ("/consistencygroups/detail", "consistencygroups"),
+    ("/cgsnapshots", "cgsnapshots"),
+    ("/cgsnapshots/detail", "cgsnapshots"),
     ("/clusters", "clusters"),
+    ("/clusters/detail", "clusters"),
 ];
 
 const NO_GROUPS: &str = "Volume groups are not supported.";
+const NO_ATTACHING: &str = "Attaching through the volume API is not supported. Use `openstack server add volume`.";
+const NO_SERVICES: &str = "Volume services have no state of their own. Use `openstack compute service set`.";
 
 /// The create paths, each with its error message.
-pub(crate) const UNSUPPORTED: [(&str, &str); 5] = [
+pub(crate) const UNSUPPORTED: [(&str, &str); 6] = [
     ("/groups", NO_GROUPS),
     ("/group_snapshots", NO_GROUPS),
     ("/group_types", NO_GROUPS),
     ("/consistencygroups", NO_GROUPS),
-    ("/attachments", "Attaching through the volume API is not supported. Use `openstack server add volume`."),
+    ("/cgsnapshots", NO_GROUPS),
+    ("/attachments", NO_ATTACHING),
 ];
 
 const NO_ADOPTION: &str =
@@ -74,8 +80,19 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)));
         routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless()).is(Support::Refused);
     }
-    let refuse = |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(NO_RECORDS)));
-    routes.get(&format!("{at}/backups/{{id}}/export_record"), refuse).is(Support::Refused)
+    let refuse = |message: &'static str| {
+        move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)))
+    };
+    let no_cleanup = "Interrupted operations resume by themselves, and need no cleanup.";
+    let others = Routes::new(Dialect::Cinder)
+        .get(&format!("{at}/backups/{{id}}/export_record"), refuse(NO_RECORDS))
+        .put(&format!("{at}/attachments/{{id}}"), refuse(NO_ATTACHING))
+        .post(&format!("{at}/attachments/{{id}}/action"), refuse(NO_ATTACHING), Repeat::harmless())
+        .put(&format!("{at}/clusters/enable"), refuse(NO_SERVICES))
+        .put(&format!("{at}/clusters/disable"), refuse(NO_SERVICES))
+        .put(&format!("{at}/os-hosts/{{host}}"), refuse(NO_SERVICES))
+        .post(&format!("{at}/workers/cleanup"), refuse(no_cleanup), Repeat::harmless());
+    routes.merge(others.all_are(Support::Refused))
 }
 
 /// The default volume types of projects. Their paths never begin with a project's id.
@@ -90,7 +107,13 @@ pub(crate) fn default_types() -> Routes<Arc<BlockStorage>> {
         std::future::ready(Err::<(), Fault>(Fault::not_implemented(message)))
     };
     let routes = Routes::new(Dialect::Cinder).get("/default-types", list).is(Support::AlwaysEmpty);
-    routes.get(ONE, missing).is(Support::AlwaysEmpty).put(ONE, refuse).is(Support::Refused)
+    routes
+        .get(ONE, missing)
+        .is(Support::AlwaysEmpty)
+        .put(ONE, refuse)
+        .is(Support::Refused)
+        .delete(ONE, refuse)
+        .is(Support::Refused)
 }
 
 /// `GET /extensions`

@@ -1,5 +1,6 @@
 //! Bodies and parameters follow their declarations, and the API description documents them.
 
+use api::Support;
 use api::schema::Schema;
 use http::Method;
 use serde_json::{Value, json};
@@ -32,12 +33,12 @@ async fn body_fields_depend_on_microversion() {
 #[test]
 fn every_body_that_is_read_is_declared() {
     let routes = crate::routes().described();
-    let with_body = routes.iter().filter(|route| [Method::POST, Method::PUT].contains(&route.method));
+    let served = routes.iter().filter(|route| route.about.support != Support::Refused);
+    let with_body = served.filter(|route| [Method::POST, Method::PUT].contains(&route.method));
     let undeclared = with_body.filter(|route| matches!(route.about.body, None | Some(Schema::Any)));
     let undeclared: Vec<&str> = undeclared.map(|route| route.path.as_str()).collect();
-    // The tag is in the path. The other routes answer "not supported yet" for any body.
-    let known = ["/servers/{id}/tags/{tag}", "/os-aggregates/{id}/images", "/os-assisted-volume-snapshots"];
-    assert_eq!(undeclared, known);
+    // The tag is in the path.
+    assert_eq!(undeclared, ["/servers/{id}/tags/{tag}"]);
 }
 
 #[tokio::test]

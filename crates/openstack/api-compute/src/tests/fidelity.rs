@@ -59,3 +59,12 @@ async fn description_lists_refused_members_and_routes() {
     }
     assert_eq!(paths["/os-services/{what}"]["delete"]["x-support"], "refused");
 }
+
+#[tokio::test]
+async fn topology_is_refused_only_for_a_visible_server() {
+    let cloud = Cloud::new().await;
+    let path = format!("/servers/{}/topology", cloud.server(BLUE, "web", json!({})).await);
+    for (token, version, status) in [(BLUE, "2.78", 501), (BLUE, "2.77", 404), ("red:member", "2.78", 404)] {
+        cloud.get(token, version, &path).await.is(status);
+    }
+}

@@ -115,6 +115,9 @@ async fn cases(cloud: &Cloud) -> Vec<Case> {
         ),
         case(BLUE, "2.1", "/os-floating-ips", json!({ "pool": "outside" }), ""),
         case(ADMIN, "2.1", "/os-assisted-volume-snapshots", json!({}), ""),
+        case(ADMIN, "2.1", "/os-baremetal-nodes", json!({}), ""),
+        case(ADMIN, "2.1", "/os-server-external-events", json!({}), ""),
+        case(ADMIN, "2.1", "/os-volumes_boot", json!({}), ""),
         case(BLUE, "2.1", "/os-volumes", json!({ "volume": { "size": 1 } }), "/volume/id"),
         case(BLUE, "2.1", "/os-snapshots", json!({ "snapshot": { "volume_id": volume } }), "/snapshot/id"),
     ]

@@ -33,6 +33,9 @@ async fn type_sets_the_encryption_of_its_volumes() {
     let id = volume["id"].as_str().unwrap();
     cloud.get(BLUE, &format!("volumes/{id}/encryption")).await.is(403);
     assert_eq!(cloud.get(ADMIN, &format!("volumes/{id}/encryption")).await.is(200)["key_size"], 512);
+    assert_eq!(cloud.get(ADMIN, &format!("volumes/{id}/encryption/key_size")).await.is(200), 512);
+    cloud.get(BLUE, &format!("volumes/{id}/encryption/key_size")).await.is(403);
+    cloud.get(ADMIN, &format!("volumes/{id}/encryption/key")).await.is(404);
 
     // A volume with data cannot be retyped to an encrypted type.
     let plain = plain["id"].as_str().unwrap();

@@ -51,7 +51,8 @@ pub(super) fn page() -> String {
         refused.extend(routes.iter().map(|route| refusals(prefix, route)));
     }
     page += "\n## Refused\n\nOpenStack accepts these actions, parameters and members of bodies. Here a request with one fails, and \
-             the error names it. For compute and block storage, the list is checked against OpenStack's schemas.\n\n\
+             the error names it. So does a request with an unknown member or scheduler hint, which OpenStack sometimes \
+             ignores. For compute and block storage, the list is checked against OpenStack's schemas.\n\n\
              | request | name | why, or which values |\n| --- | --- | --- |\n";
     page += &refused;
     page += "\n## Taken without effect\n\nOpenStack documents these parameters and headers. Requests may have them, and they change \
