@@ -72,6 +72,14 @@ impl FakeDriver {
         Arc::new(FakeDriver { capacity, ..self.clone() })
     }
 
+    /// A copy of this driver that reports its host's boot time, in seconds since 1970.
+    #[must_use]
+    pub fn with_boot_time(&self, booted: Option<u64>) -> Arc<FakeDriver> {
+        let mut capacity = self.capacity.clone();
+        capacity.facts.extend(booted.map(|booted| ("booted".to_owned(), booted.to_string())));
+        Arc::new(FakeDriver { capacity, ..self.clone() })
+    }
+
     /// A copy of this driver that runs `hook` around each call that can have a fault injected.
     #[must_use]
     pub fn with_hook(&self, hook: Arc<dyn CallHook>) -> Arc<FakeDriver> {

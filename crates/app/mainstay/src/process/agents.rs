@@ -161,7 +161,7 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     let (mut members, mut nodes, mut samplers, mut certificates) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
-            Some(machine) => Driver::new(machine.driver(name)),
+            Some(machine) => Driver::new(machine.driver(name).with_boot_time(qemu::host::booted())),
             None => {
                 let driver =
                     qemu_driver(world, home, dir, process.boot.id.clone(), plan.share.clone(), &plan.cpu).await?;

@@ -47,6 +47,24 @@ async fn resized_server_keeps_its_volumes_before_format_3() {
 }
 
 #[tokio::test]
+async fn seventeenth_virtio_volume_is_refused_with_403() {
+    let cloud = Cloud::new().await;
+    let (server, _) = server_with_volume(&cloud).await;
+    let path = format!("/servers/{server}/os-volume_attachments");
+    let attach = async |volume: &str| {
+        cloud.send(BLUE, "2.1", "POST", &path, json!({ "volumeAttachment": { "volumeId": volume } })).await
+    };
+    for _ in 1..16 {
+        let volume = cloud.volume(1).await;
+        attach(&volume).await.is(200);
+        change(&cloud, &volume, |it: &mut Attachment| it.phase = Phase::Attached).await;
+        cloud.build(&server).await;
+    }
+    let refused = attach(&cloud.volume(1).await).await.is(403);
+    assert!(refused.to_string().contains("hw_disk_bus=scsi"), "{refused}");
+}
+
+#[tokio::test]
 async fn image_adds_no_volumes_before_format_3() {
     let cloud = Cloud::new().await;
     let mappings = json!([{ "source_type": "blank", "destination_type": "volume", "volume_size": 1 }]);
