@@ -4,6 +4,7 @@
 //! Then all faults are healed and the requests stop: within bounded simulated time all operations must have ended, and
 //! the [`invariants`] must hold. After that the cell is left idle, and must not write.
 
+mod address_groups;
 pub(crate) mod balancing;
 pub(crate) mod client;
 mod faults;
@@ -144,6 +145,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("mover", migrator::run(Arc::clone(&storm)));
     world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("balancers", balancing::run(Arc::clone(&storm)));
+    world.spawn("address groups", address_groups::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));

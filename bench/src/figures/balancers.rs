@@ -3,9 +3,10 @@
 //!
 //! Clients and members are in this process's namespace, on the external network, so no guest takes CPU time. Each
 //! balancer has a floating IP. The baseline is HAProxy with one thread, in the balancer's namespace and thus on the same
-//! path; the benchmark `packets` measures that path.
+//! path; the benchmark `packets` measures that path. A second cell, with etcd and NATS, loses hosts.
 
 mod bare;
+mod host_loss;
 mod traffic;
 
 use std::net::SocketAddr;
@@ -101,7 +102,7 @@ impl Site {
 pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ensure!(settings.inside, "this benchmark needs its own network namespace: run it as root");
     let _bridge = Bridge::create()?;
-    let members = [traffic::serve()?, traffic::serve()?];
+    let members = [traffic::serve(HOST)?, traffic::serve(HOST)?];
     let cell = Cell::settled(settings, Plan { driver: "qemu", nodes: 2 }).await?;
     let mut site = Site::new(&cell).await?;
     let (mut balancers, mut seconds) = (Vec::new(), Vec::new());
@@ -129,6 +130,11 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     rows.push(changes(&mut site, &balancers[0], members).await?);
     rows.push(failover(&mut site, &balancers[0]).await?);
     cell.end().await?;
+    // All cells on several hosts of one process have the same binary.
+    if settings.against_binary.is_none() {
+        let (binary, dir) = (settings.binary.clone(), settings.dir.clone());
+        rows.extend(tokio::task::spawn_blocking(move || host_loss::measure(&binary, &dir)).await??);
+    }
     Ok(rows)
 }
 
@@ -195,6 +201,5 @@ async fn failover(site: &mut Site, balancer: &Balancer) -> anyhow::Result<Row> {
         tokio::time::sleep(SPAN / 4).await;
         outages.push(load.stop().longest_gap.as_secs_f64());
     }
-    let row = Row::new("the outage in a requested failover", median(&outages), "s");
-    Ok(row.against("the loss of a host adds the time to detect it"))
+    Ok(Row::new("the outage in a requested failover", median(&outages), "s"))
 }

@@ -29,7 +29,8 @@ fn kubernetes_service_gets_and_loses_its_balancer() {
     let (network, external) = routed_network(&cell, &admin, &admin);
     let subnet = admin.get(&format!("/network/v2.0/subnets?network_id={network}")).is(200).text("/subnets/0/id");
     let member = |host: u8| {
-        let address = format!("192.168.77.{host}");
+        // Outside the subnet, so that it is never the VIP.
+        let address = format!("192.168.78.{host}");
         json!({ "name": format!("node-{host}"), "address": address, "protocol_port": 31_080, "subnet_id": subnet })
     };
     let body = json!({ "loadbalancer": {
@@ -76,6 +77,18 @@ fn kubernetes_service_gets_and_loses_its_balancer() {
     put(&admin, &format!("{path}/failover"), None).is(202);
     is_active();
     cell.audits_clean(WITHIN);
+
+    let explained = cell.operator(&["why", "kube_service_kubernetes_default_web"]);
+    assert_eq!((&explained["status"], &explained["ports"][0]["id"]), (&json!("ACTIVE"), &json!(port)), "{explained}");
+    let plan = cell.operator(&["node", "drain", explained["node"].as_str().expect("its node"), "--plan"]);
+    let planned = &plan["load_balancers"][0];
+    assert_eq!((&planned["id"], &planned["plan"]), (&explained["id"], &json!("failover")), "{plan}");
+
+    let project = admin.post("/identity/v3/projects", &json!({ "project": { "name": "blue" } })).is(201);
+    let project = project.text("/project/id");
+    put(&admin, &format!("{API}/quotas/{project}"), Some(&json!({ "quota": { "loadbalancer": 3 } }))).is(202);
+    admin.delete(&format!("/identity/v3/projects/{project}")).is(204);
+    assert_eq!(admin.get(&format!("{API}/quotas")).is(200).body["quotas"], json!([]), "it is deleted with its project");
 
     admin.delete(&path).is(400);
     admin.delete(&format!("{path}?cascade=true")).is(204);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::{HOST, PAUSE};
+use super::PAUSE;
 
 const SMALL_BYTES: usize = 2;
 const LARGE_BYTES: usize = 1 << 20;
@@ -26,9 +26,9 @@ pub(super) enum Pattern {
     Downloads,
 }
 
-/// Starts a member, and returns its port.
-pub(super) fn serve() -> io::Result<u16> {
-    let listener = TcpListener::bind((HOST, 0))?;
+/// Starts a member at `address`, and returns its port.
+pub(super) fn serve(address: &str) -> io::Result<u16> {
+    let listener = TcpListener::bind((address, 0))?;
     let port = listener.local_addr()?.port();
     let response = |bytes: usize| format!("HTTP/1.1 200 OK\r\ncontent-length: {bytes}\r\n\r\n{}", "x".repeat(bytes));
     let responses = Arc::new([SMALL_BYTES, LARGE_BYTES].map(response));
@@ -72,7 +72,11 @@ impl Client {
 
     /// One request on a new connection, which fails quickly.
     pub(super) fn probe(address: SocketAddr) -> io::Result<()> {
-        Client::connect(address, PROBE_TIMEOUT)?.get("/", &mut [0; SMALL_BYTES]).map(drop)
+        Client::probe_within(address, PROBE_TIMEOUT)
+    }
+
+    pub(super) fn probe_within(address: SocketAddr, timeout: Duration) -> io::Result<()> {
+        Client::connect(address, timeout)?.get("/", &mut [0; SMALL_BYTES]).map(drop)
     }
 
     /// Fills `body`, and returns whether the connection stays open.

@@ -33,12 +33,6 @@ pub(crate) fn elements(table: &str, set: &str) -> Result<Vec<Vec<Value>>, NetErr
     Ok(elements.filter_map(|element| element["concat"].as_array().cloned()).collect())
 }
 
-/// Whether a set in `namespace` has an element. `table` is a family and a name.
-pub(crate) fn has_elements(namespace: &str, table: &str, set: &str) -> Result<bool, NetError> {
-    let sets = objects(&run(Some(namespace), "nft", &["-j", "list", "set", table, set], "")?, "set")?;
-    Ok(sets.iter().any(|set| set["elem"].as_array().is_some_and(|elements| !elements.is_empty())))
-}
-
 /// The objects of one kind in the JSON output of `nft`.
 fn objects(output: &str, kind: &str) -> Result<Vec<Value>, NetError> {
     let output: Value = serde_json::from_str(output).map_err(|error| NetError::Tool {

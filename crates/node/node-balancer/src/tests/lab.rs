@@ -15,6 +15,8 @@ use node_spec::balancer::{
     Monitor, MonitorType, Pool, PoolId, PoolProtocol,
 };
 use qemu::{Cgroups, Result};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use socket2::{Domain, Socket, Type};
 use world::World;
 
@@ -160,6 +162,30 @@ impl Lab {
         std::thread::spawn(move || {
             while let Ok((_, client)) = udp.recv_from(&mut [0; 64]) {
                 let _may_be_unreachable = udp.send_to(format!("{port} {}", client.ip()).as_bytes(), client);
+            }
+        });
+        Server { member: Member::new(MemberId::random(&self.world), at.ip(), port), status }
+    }
+
+    /// A member that serves HTTPS to clients that name `example.com`.
+    pub(super) fn tls_server(&self, address: &str, port: u16) -> Server {
+        let certified = rcgen::generate_simple_self_signed(vec!["example.com".to_owned()]).unwrap();
+        let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let tls = tls.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap();
+        let (tls, at) = (Arc::new(tls), SocketAddr::new(ip(address), port));
+        let (tcp, status) = (self.peers.enter(|| TcpListener::bind(at)).unwrap(), Arc::new(AtomicU16::new(200)));
+        let shared = Arc::clone(&status);
+        std::thread::spawn(move || {
+            for stream in tcp.incoming().flatten() {
+                let mut stream = StreamOwned::new(ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
+                if read_head(&mut BufReader::new(&mut stream)).is_ok()
+                    && stream.conn.server_name() == Some("example.com")
+                {
+                    let head = format!("HTTP/1.1 {} OK\r\ncontent-length: 0\r\n\r\n", shared.load(Ordering::SeqCst));
+                    let _client_has_gone = stream.write_all(head.as_bytes());
+                }
             }
         });
         Server { member: Member::new(MemberId::random(&self.world), at.ip(), port), status }

@@ -65,6 +65,29 @@ fn pool_without_a_listener_is_checked() {
 }
 
 #[test]
+fn tls_monitors_restore_members_that_speak_tls() {
+    let lab = Lab::new();
+    let servers = [lab.tls_server(PEERS[0], 8443), lab.tls_server(PEER6, 8443)];
+    let mut spec = lab.spec(ListenerProtocol::Tcp, lab.pool(PoolProtocol::Tcp, &[&servers[0]]));
+    spec.pools.push(lab.pool(PoolProtocol::Tcp, &[&servers[1]]));
+    for (pool, kind) in spec.pools.iter_mut().zip([MonitorType::Https, MonitorType::TlsHello]) {
+        let mut check = monitor(kind);
+        check.http.domain_name = Some(DomainName::new("example.com").unwrap());
+        pool.monitor = Some(check);
+    }
+    // New members count as healthy, so only a recovery shows that a check has passed.
+    let mut closed = spec.clone();
+    closed.pools.iter_mut().for_each(|pool| pool.members[0].monitor_port = Some(9));
+    lab.ensure(&closed);
+    lab.await_failed(&[servers[0].member.id, servers[1].member.id]);
+    lab.ensure(&spec);
+    lab.await_failed(&[]);
+
+    servers.iter().for_each(|server| server.set_health(503));
+    lab.await_failed(&[servers[0].member.id]);
+}
+
+#[test]
 fn ping_monitor_removes_and_restores_a_member() {
     let mut lab = Lab::new();
     let (a, b) = (lab.server(PEER6, 8001), lab.server(PEERS[0], 8002));

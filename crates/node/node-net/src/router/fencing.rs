@@ -7,7 +7,6 @@
 //!
 //! Each floating IP of a load balancer's port has a table, which is removed when the port loses the address.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -19,7 +18,7 @@ use crate::error::NetError;
 use crate::names::{Mac, ROUTER_UPLINK};
 use crate::plan::v4;
 use crate::sys::{frame_socket, in_namespace};
-use crate::{advert, netns, nft, rtnetlink};
+use crate::{advert, netns, rtnetlink};
 
 const PREFIX: &str = "arp fencing_";
 /// The set that has the address once a higher token has arrived.
@@ -104,14 +103,14 @@ fn claim(agent: &Agent<'_>, namespace: &str, table: &Table, token: &Token) -> Re
     }
     let mut frames = vec![token.frame(mac)];
     if !tables.has(table) {
-        tables.ensure(table)?;
         // The address is not new if this placement replaces a stale one, but the neighbours know another node.
         frames.push(advert::announcement(mac, address));
     }
     let socket = in_namespace(&netns::path(namespace), || frame_socket(ROUTER_UPLINK, false));
     let socket = socket.map_err(NetError::io(format!("announce a floating IP of {namespace}")))?;
     agent.services.announce(File::from(socket), frames);
-    Ok(())
+    // Last, since the table also records the announcement.
+    tables.ensure(table)
 }
 
 /// Removes the tables of `network` whose floating IP is no longer that of one of `ports`.
@@ -129,19 +128,7 @@ pub(super) fn remove_former<'p>(
     former.iter().try_for_each(|name| tables.ensure(&Table::new(name, String::new())))
 }
 
-/// Those of `addresses` for which a higher token has arrived.
-pub(super) fn fenced(
-    namespace: &str,
-    tables: &Tables<'_>,
-    addresses: &BTreeSet<IpAddr>,
-) -> Result<BTreeSet<IpAddr>, NetError> {
-    let mut fenced = BTreeSet::new();
-    for table in tables.names(PREFIX) {
-        if let Some(address) = address_in(&table).filter(|address| addresses.contains(address))
-            && nft::has_elements(namespace, &table, FENCED)?
-        {
-            fenced.insert(address);
-        }
-    }
-    Ok(fenced)
+/// The floating IPs that placements have claimed, and thereby announced.
+pub(super) fn claimed(tables: &Tables<'_>) -> Vec<IpAddr> {
+    tables.names(PREFIX).iter().map(String::as_str).filter_map(address_in).collect()
 }

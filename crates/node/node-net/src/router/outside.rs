@@ -166,9 +166,15 @@ pub(super) fn set_addresses(
     let Some(mac) = device.mac.filter(|_| fresh) else { return Ok(()) };
     // Addresses that the device did not have are new, even if they were announced for an earlier device.
     known.announced.retain(|(address, _)| device.addresses.contains(&IpNet::from(*address)));
-    let unannounced = addresses.iter().copied().filter(|address| !known.announced.contains(&(*address, mac))).collect();
-    let fenced = fencing::fenced(namespace, tables, &unannounced)?;
-    let all: BTreeSet<(IpAddr, Mac)> = addresses.difference(&fenced).map(|address| (*address, mac)).collect();
+    for address in fencing::claimed(tables) {
+        // A new process may have a stale load balancer, and must not draw its traffic away from the current node.
+        if device.addresses.contains(&IpNet::from(address))
+            && known.announced.iter().all(|(other, _)| *other != address)
+        {
+            known.announced.insert((address, mac));
+        }
+    }
+    let all: BTreeSet<(IpAddr, Mac)> = addresses.iter().map(|address| (*address, mac)).collect();
     let new: Vec<Vec<u8>> =
         all.difference(&known.announced).map(|(address, mac)| advert::announcement(*mac, *address)).collect();
     if !new.is_empty() {

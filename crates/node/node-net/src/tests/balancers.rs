@@ -165,7 +165,7 @@ fn stale_host_stops_answering_for_the_floating_ip() {
     let mut hosts = Hosts::new("lg", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);
     // Each host has a port with the floating IP: the first has not learnt of the failover.
-    let mut topology = Topology::new(164, &[&[0, 1]], 2);
+    let mut topology = Topology::new(174, &[&[0, 1]], 2);
     gateway(&mut topology, "10", 1);
     assign_floating_ip(&mut topology, (0, 0), 50);
     assign_floating_ip(&mut topology, (0, 1), 50);

@@ -60,7 +60,7 @@ pub(super) const RESOURCES: &[(&str, &str)] = &[
         "members",
         concat!(
             "POST /load-balancer/v2/lbaas/pools/@pools@/members\n\n",
-            r#"{"member":{"address":"10.9.0.8","protocol_port":80}}"#
+            r#"{"member":{"address":"192.0.2.8","protocol_port":80}}"#
         ),
     ),
     (
