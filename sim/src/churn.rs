@@ -15,6 +15,7 @@ mod oracle;
 mod planner;
 pub mod requests;
 mod storage;
+pub(crate) mod trunking;
 mod unknown_guests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,6 +147,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("balancers", balancing::run(Arc::clone(&storm)));
     world.spawn("address groups", address_groups::run(Arc::clone(&storm)));
+    world.spawn("trunks", trunking::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
@@ -287,11 +289,13 @@ fn pending_nodes(cell: &Cell) -> Vec<String> {
     pending
 }
 
-/// Ports whose location other nodes do not know yet.
+/// Ports whose location other nodes do not know yet, and subports that their node has not applied.
 fn pending_port_locations(cell: &Cell) -> Vec<String> {
     let ports = cell.store.durable().range(&Port::all(), usize::MAX).entries;
     let ports: Vec<Port> = ports.iter().filter_map(|(_, entry)| Some(Port::decode_entry(entry).ok()?.0)).collect();
-    invariants::remote_ports::wrong(&ports, &cell.machine)
+    let mut pending = invariants::remote_ports::wrong(&ports, &cell.machine);
+    pending.extend(invariants::trunks::wrong(&ports, &cell.machine, cell.nodes().iter()));
+    pending
 }
 
 /// Imports that have not ended.

@@ -17,6 +17,7 @@ mod parts;
 pub(crate) mod remote_ports;
 mod runs;
 mod server_images;
+pub(crate) mod trunks;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -107,6 +108,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         affinity::check,
         runs::check,
         server_images::check,
+        trunks::check,
         writers::check,
     ];
     checks.into_iter().flat_map(|check| check(scene)).collect()

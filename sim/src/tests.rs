@@ -123,6 +123,15 @@ fn balancer_scripts_reach_their_results() {
     }
 }
 
+/// The suite `sweep` injects faults into them.
+#[test]
+fn trunk_scripts_reach_their_results() {
+    for script in Script::all().filter(|script| matches!(script, Script::Trunk(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
 #[test]
 fn erase_neither_trusts_nor_awaits_a_removed_node() {
     use crate::sweep::script::RemovedNodeCase::{Destination, NfsErase};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use networks::{AddressGroup, Port, Remote, SecurityGroup};
 
-use super::{Scene, all};
+use super::{Scene, all, trunks};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let (Ok(ports), Ok(groups)) = (all::<Port>(scene.reader), all::<SecurityGroup>(scene.reader)) else {
@@ -16,6 +16,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         return vec!["address groups cannot be read".to_owned()];
     };
     members.extend(address_groups.into_iter().map(|group| (group.id.on_nodes(), group.addresses)));
+    let nodes: BTreeMap<_, _> = trunks::located(&ports).map(|(port, node)| (port.id, node)).collect();
     for port in &ports {
         for group in groups.iter().filter(|group| port.groups.contains(&group.id)) {
             let pairs = port.allowed_pairs.iter().map(|pair| pair.address.trunc());
@@ -27,7 +28,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
                     Remote::AddressGroup(remote) => remote.on_nodes(),
                     Remote::Any | Remote::Prefix(_) => continue,
                 };
-                named.extend(port.node().map(|node| (node, port.network, remote)));
+                named.extend(nodes.get(&port.id).map(|node| (*node, port.network, remote)));
             }
         }
     }

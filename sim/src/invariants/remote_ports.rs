@@ -7,7 +7,7 @@ use driver::{NetworkId, PortId};
 use driver_fake::FakeMachine;
 use networks::Port;
 
-use super::{Scene, all};
+use super::{Scene, all, trunks};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let Ok(ports) = all::<Port>(scene.reader) else { return vec!["ports cannot be read".to_owned()] };
@@ -17,10 +17,8 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
 /// The differences between the nodes' knowledge and `ports`.
 pub(crate) fn wrong(ports: &[Port], machine: &FakeMachine) -> Vec<String> {
     let mut locations: BTreeMap<NetworkId, BTreeMap<PortId, &str>> = BTreeMap::new();
-    for port in ports {
-        if let Some(node) = port.node() {
-            locations.entry(port.network).or_default().insert(port.id, node);
-        }
+    for (port, node) in trunks::located(ports) {
+        locations.entry(port.network).or_default().insert(port.id, node);
     }
     let mut complaints = Vec::new();
     for (network, ports) in &locations {

@@ -19,6 +19,7 @@ mod root_disks;
 mod schedules;
 mod server_backups;
 mod streamed;
+mod trunks;
 mod wide;
 
 use std::sync::Arc;
@@ -45,6 +46,7 @@ use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
 pub use streamed::StreamedCase;
 use telemetry::Cx;
+pub use trunks::TrunkCase;
 pub use wide::Wide;
 
 use super::trial;
@@ -86,6 +88,7 @@ impl Script {
             Script::Balancer(case) => case.prepare(cell).await,
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Device(case) => case.prepare(cell, oracle).await,
+            Script::Trunk(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
             Script::RemovedNode(case) => case.prepare(cell, oracle).await,
@@ -259,6 +262,7 @@ impl Script {
             Script::Balancer(case) => case.missed(cell),
             Script::Dedicated(case) => case.missed(cell),
             Script::Device(case) => case.missed(cell),
+            Script::Trunk(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
             Script::RemovedNode(case) => case.missed(cell),
@@ -406,6 +410,7 @@ impl Script {
             Script::Balancer(case) => case.execute(cell).await,
             Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Device(case) => case.execute(cell, oracle).await,
+            Script::Trunk(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,
             Script::RemovedNode(case) => case.execute(cell, oracle).await,

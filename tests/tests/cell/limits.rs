@@ -82,6 +82,9 @@ fn counts_are_limited(cell: &Cell, admin: &Client, member: &Client, user: &str) 
         member.post(path, body).is(201);
         assert_limit(member.post(path, body), status, key);
     }
+    set(cell, "trunks", 0);
+    let parent = member.get("/network/v2.0/ports").is(200).text("/ports/0/id");
+    assert_limit(member.post("/network/v2.0/trunks", &json!({ "trunk": { "port_id": parent } })), 409, "trunks");
     set(cell, "application_credentials", 1);
     let create = |name: &str| {
         let body = json!({ "application_credential": { "name": name } });

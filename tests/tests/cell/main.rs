@@ -52,6 +52,7 @@ mod status;
 mod take_over;
 mod tenant;
 mod tls;
+mod trunks;
 mod unreadable;
 mod upgrade;
 mod usage;

@@ -320,6 +320,7 @@ fn port(number: usize) -> Port {
         requested_node: String::new(),
         binding_profile: String::new(),
         is_direct: false,
+        trunk: None,
         qos_policy: None,
         holder,
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use networks::reach::{self, End, Obstacle, Permit, Reach, Traffic, TrafficPath};
+use networks::trunk::Subport;
 use networks::{NetError, Port, Router, SecurityGroup};
 use proto::operator::v1 as wire;
 use proto::operator::v1::reach_service_server::{ReachService, ReachServiceServer};
@@ -103,8 +104,12 @@ fn tries(
             (result.reached, result.stopped_by_tenants) = (verdict.is_served, !verdict.is_served);
             result.because.push(verdict.reason);
         }
+        result.because.extend([sender, port].into_iter().filter_map(|port| {
+            let Subport { parent, vlan, .. } = port.subport()?;
+            Some(format!("port {} is a subport: its guest must use VLAN {vlan} on the NIC of port {parent}", port.id))
+        }));
         if result.reached {
-            pairs.extend(PortLocation::of(sender).zip(PortLocation::of(port)));
+            pairs.extend(PortLocation::of(reader, sender)?.zip(PortLocation::of(reader, port)?));
         }
         tries.push(result);
         tries.extend(forwarded(reader, from, (port, target), traffic)?);

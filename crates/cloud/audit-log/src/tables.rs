@@ -129,6 +129,7 @@ static ROWS: &[(&str, Class)] = &[
     ("address-group/", resource!(network::AddressGroup, |it| Summary::standard(it.standard))),
     ("subnetpool/", resource!(network::SubnetPool, |it| Summary::standard(it.standard))),
     ("addressscope/", resource!(network::AddressScope, |it| Summary::standard(it.standard))),
+    ("trunk/", resource!(network::Trunk, |it| Summary::standard(it.standard))),
     ("net-qos/", resource!(network::QosPolicy, |it| Summary::standard(it.standard))),
     ("net-rbac/", resource!(network::Policy, |it| Summary::of(String::new(), it.project).and(PROJECT, it.target))),
     ("net-quota/", resource!(network::Quota, |it| of_project(it.project))),

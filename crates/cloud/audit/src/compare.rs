@@ -139,6 +139,9 @@ impl Comparer<'_> {
     /// Checks that a port with a tap here is bound here.
     fn check_bound(&mut self, id: PortId) -> Result<(), DecodeError> {
         let port = self.reader.get::<Port>(&id)?.map(|(port, _)| port);
+        // A subport is wherever its parent is bound.
+        let parent = port.as_ref().and_then(Port::subport).map(|subport| self.reader.get::<Port>(&subport.parent));
+        let port = parent.transpose()?.flatten().map(|(parent, _)| parent).or(port);
         let about = format!("tap of the port {id}");
         match &port {
             Some(port) if port.node() == Some(self.node) => {}

@@ -29,6 +29,7 @@ mod reservations;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod trunks;
 
 use std::collections::BTreeMap;
 
@@ -65,6 +66,7 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
     ports::post_all(&snapshot, &mut ledger);
     groups::check(reader, &snapshot, &mut ledger);
     network_references::check(reader, &snapshot, &mut ledger);
+    trunks::check(reader, &snapshot, &mut ledger);
     load_balancers::check(reader, &snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {
         count(&snapshot, key, entry, &mut ledger);

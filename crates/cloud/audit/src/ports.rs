@@ -52,6 +52,7 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
 fn holder(snapshot: &RecordSnapshot, port: &Port) -> Holder {
     match &port.holder {
         PortHolder::Free { .. } => Holder::Consumer(format!("port {}", port.id)),
+        PortHolder::Subport(subport) => Holder::Consumer(format!("trunk {}", subport.trunk)),
         PortHolder::Floating(ip) => Holder::Consumer(format!("floating IP {ip}")),
         PortHolder::Balancer { balancer, .. } => Holder::Consumer(format!("load balancer {balancer}")),
         PortHolder::Router(router) | PortHolder::Gateway(router) => Holder::Consumer(format!("router {router}")),

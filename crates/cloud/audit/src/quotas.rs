@@ -86,9 +86,10 @@ fn port_holder(snapshot: &RecordSnapshot, port: &Port) -> Option<Holder> {
         PortHolder::Balancer { role, .. } => {
             (*role != BalancerPortRole::Members).then(|| Holder::Consumer(format!("port {}", port.id)))
         }
-        PortHolder::Server { created_for_server: false, .. } | PortHolder::Free { .. } | PortHolder::Router(_) => {
-            Some(Holder::Consumer(format!("port {}", port.id)))
-        }
+        PortHolder::Server { created_for_server: false, .. }
+        | PortHolder::Free { .. }
+        | PortHolder::Router(_)
+        | PortHolder::Subport(_) => Some(Holder::Consumer(format!("port {}", port.id))),
         // It belongs to no project.
         PortHolder::Gateway(_) | PortHolder::Floating(_) => None,
     }

@@ -98,6 +98,7 @@ fn port(id: u128, behind: PortHolder) -> Port {
         requested_node: String::new(),
         binding_profile: String::new(),
         is_direct: false,
+        trunk: None,
         qos_policy: None,
         holder: behind,
     }
@@ -508,4 +509,19 @@ fn missing_address_group_and_mixed_port_are_found() {
         cell.put(&mixed);
     };
     breaks(put_all, FindingKind::NoHolder, &mixed.key().to_string(), "stateful and stateless");
+}
+
+#[test]
+fn broken_trunk_references_are_found() {
+    use networks::trunk::Subport;
+    let (id, parent) = (networks::TrunkId::from_uuid(Uuid::from_u128(0xc0)), networks::PortId::from_uuid(Uuid::nil()));
+    let subports = [8, 9].map(|number| port(number, PortHolder::Subport(Subport { trunk: id, parent, vlan: 7 })));
+    let trunk = networks::Trunk { id, standard: subports[0].standard.clone(), parent, admin_state_up: true };
+    breaks(|cell| cell.put(&trunk), FindingKind::NotHeld, "trunk/", "its parent port");
+    breaks(|cell| cell.put(&subports[0]), FindingKind::NoHolder, "port/", "a subport of the trunk");
+    let put_all = |cell: &mut Cell| {
+        cell.put(&trunk);
+        subports.iter().for_each(|port| cell.put(port));
+    };
+    breaks(put_all, FindingKind::NoHolder, &subports[1].key().to_string(), "VLAN id 7");
 }

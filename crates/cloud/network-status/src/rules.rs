@@ -6,7 +6,9 @@ use config::Settings;
 use names::{Directory, Status};
 use networks::keys::PortTerm;
 use networks::router_nodes::{KnownIndex, StoredNodes};
-use networks::{FloatingIp, Holder, NetError, Network, Port, Router, RouterId, RouterNodes, plan, usage};
+use networks::{
+    FloatingIp, Holder, NetError, Network, Port, PortId, Router, RouterId, RouterNodes, Trunk, plan, trunk, usage,
+};
 use nodes::confirmation::Confirmation;
 use parking_lot::Mutex;
 use pki::Role;
@@ -18,7 +20,7 @@ use telemetry::Ring;
 use crate::follow::Follower;
 use crate::reports::Reports;
 
-/// Decides whether ports, routers and floating IPs are active. Cloning is cheap.
+/// Decides whether ports, trunks, routers and floating IPs are active. Cloning is cheap.
 #[derive(Clone)]
 pub struct Statuses {
     directory: Arc<Directory>,
@@ -62,15 +64,12 @@ impl Statuses {
             | Holder::Balancer { node: None, .. } => Ok(false),
             Holder::Balancer { node: Some(node), .. } => Ok(self.is_alive(node)
                 && self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true)),
-            Holder::Server { server, node: Some(node), .. } => {
-                // The node's reply to the command that builds the guest or attaches the NIC confirms the port. The
-                // server names its node only after that reply.
-                let is_built = |(server, _): (Server, _)| server.node.as_ref() == Some(node);
-                Ok(self.is_alive(node)
-                    && (port.is_direct
-                        || self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true))
-                    && reader.get::<Server>(server)?.is_some_and(is_built)
-                    && !servers::is_attaching(reader, port.id))
+            Holder::Server { node: Some(node), .. } => Ok(self.is_alive(node)
+                && (port.is_direct
+                    || self.reports.lock().confirm(node, 0, |it| it.covers(port.id.as_uuid())).unwrap_or(true))
+                && is_plugged(reader, port)?),
+            Holder::Subport(subport) => {
+                self.parent_confirms(reader, subport.parent, &port.key(), |it| it.covers(port.id.as_uuid()))
             }
             Holder::Gateway(router) => self.is_router_active(reader, *router),
             Holder::Router(router) => {
@@ -83,6 +82,28 @@ impl Statuses {
                 Ok(usage::any_node(reader, port.network, |node| self.confirms(node, revision, covers)))
             }
         }
+    }
+
+    /// Whether a trunk is active: a server has the NIC of its parent, and its node has applied the current subports.
+    pub fn is_trunk_active(&self, reader: &Reader<'_>, trunk: &Trunk) -> Result<bool, NetError> {
+        self.parent_confirms(reader, trunk.parent, &trunk.key(), |it| it.covers(trunk.id.as_uuid()))
+    }
+
+    /// Whether the node of a trunk's parent has its NIC, and has a confirmation that passes `test`. `key` is that of the
+    /// trunk or a subport.
+    fn parent_confirms(
+        &self,
+        reader: &Reader<'_>,
+        parent: PortId,
+        key: &Key,
+        test: impl Fn(&Confirmation) -> bool,
+    ) -> Result<bool, NetError> {
+        let Some((parent, parent_revision)) = reader.shared::<Port>(&parent)? else { return Ok(false) };
+        // A change of the subports writes both records, so it is no newer than either.
+        let revision = modified_at(reader, key).min(parent_revision.as_u64());
+        Ok(parent.node().is_some_and(|node| self.confirms(node, revision, test))
+            && is_plugged(reader, &parent)?
+            && servers::trunks::missing_support(reader, &parent)?.is_none())
     }
 
     /// Whether a router is active: on its gateway node if it has a gateway, else on any node. It is also active while
@@ -118,7 +139,9 @@ impl Statuses {
         let Some((port, port_revision)) = reader.get::<Port>(&target.port)? else { return Ok(false) };
         let Some(router_nodes) = StoredNodes::of(reader, target.router)? else { return Ok(false) };
         let is_routed = reader.get::<Router>(&target.router)?.is_some_and(|(router, _)| router.admin_state_up);
-        let has_device = port.server().is_some() || port.balancer().is_some();
+        let has_device = port.server().is_some()
+            || port.balancer().is_some()
+            || trunk::parent_of(reader, &port)?.is_some_and(|parent| parent.server().is_some());
         if !is_routed || (has_device && !self.is_port_active(reader, &port)?) {
             return Ok(false);
         }
@@ -130,7 +153,7 @@ impl Statuses {
             let bridge = |physical| nodes::underlay::bridge(reader, &self.settings, node, physical);
             provider.as_ref().and_then(|provider| bridge(&provider.physical)).is_some()
         };
-        match port.node().filter(has_bridge) {
+        match trunk::node_of(reader, &port)?.as_deref().filter(has_bridge) {
             Some(node) => {
                 Ok(self.confirms(node, revision, covers)
                     && router_nodes.index_of(node, KnownIndex::default())?.is_some())
@@ -164,6 +187,14 @@ impl Statuses {
     fn is_alive(&self, node: &str) -> bool {
         self.directory.get(Role::Agent, node).is_some_and(|agent| agent.status == Status::Alive)
     }
+}
+
+/// Whether the node of a server's port has replied to the command that builds the guest or attaches the NIC, which confirms
+/// the port. The server names its node only after that reply.
+fn is_plugged(reader: &Reader<'_>, port: &Port) -> Result<bool, NetError> {
+    let Some(server) = port.server() else { return Ok(false) };
+    let is_built = |(server, _): (Server, _)| server.node.as_deref() == port.node();
+    Ok(reader.get::<Server>(&server)?.is_some_and(is_built) && !servers::is_attaching(reader, port.id))
 }
 
 /// The revision at which a router got its first node.

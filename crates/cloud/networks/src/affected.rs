@@ -4,9 +4,11 @@
 //! security groups and source addresses. It is fed every commit in order and is otherwise pure. The caller opens it on
 //! a view's state and then watches the store from that revision.
 //!
-//! A newly bound port is not described to its own node, since the command that creates its guest does that. The locations
-//! of a network's ports and the members of a group are [topics](Topic): their changes are recorded once, not per node,
-//! and sent as differences. The ranges of an address group are tracked as the members of a group.
+//! A newly bound port is not described to its own node, since the command that creates its guest does that. A migrated
+//! one is, since it may have changed after that command.
+//!
+//! The locations of a network's ports and the members of a group are [topics](Topic): their changes are recorded once, not
+//! per node, and sent as differences. The ranges of an address group are tracked as the members of a group.
 
 mod activation;
 mod assignment;
@@ -19,6 +21,7 @@ mod node_plan;
 mod qos;
 mod topics;
 mod tracked;
+mod trunks;
 mod uplinks;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -53,6 +56,7 @@ pub use node_plan::NodePlan;
 use qos::QosUsers;
 use topics::{Subject, Topics};
 use tracked::{Profiles, TrackedPort};
+use trunks::Subports;
 use uplinks::Uplinks;
 
 /// The undecoded records that a [`Tracker`] starts from. Copying them blocks a view far shorter than decoding them.
@@ -109,6 +113,7 @@ pub struct Tracker {
     /// The routers of the floating IPs that have port forwardings.
     forwarding: BTreeMap<FloatingIpId, RouterId>,
     qos: QosUsers,
+    subports: Subports,
     activations: Activations,
 }
 
@@ -142,9 +147,11 @@ impl Tracker {
         for bytes in records.ports {
             let port = Port::decode(&bytes)?;
             tracker.qos.ports.note(port.id, port.qos_policy);
+            tracker.subports.note(port.id, port.subport());
             let (id, tracked) = (port.id, tracker.track(port));
             tracker.count_port(id, None, Some(&tracked), &mut ignored());
             tracker.ports.insert(id, tracked);
+            tracker.follow_parent(id, &mut ignored());
         }
         for bytes in records.floating_ips {
             let ip = FloatingIp::decode(&bytes)?;
@@ -349,7 +356,10 @@ impl Tracker {
     }
 
     fn track(&mut self, port: Port) -> TrackedPort {
-        let node = port.tap_node().map(|node| self.node_name(node));
+        let node = match port.subport() {
+            Some(subport) => self.node_of(subport.parent),
+            None => port.tap_node().map(|node| self.node_name(node)),
+        };
         self.profiles.track(port, node)
     }
 
@@ -431,7 +441,15 @@ impl Tracker {
     }
 
     fn port(&mut self, id: PortId, port: Option<Port>, out: &mut ChangeSet) {
-        let (old, new) = (self.ports.remove(&id), port.map(|port| self.track(port)));
+        let subport = port.as_ref().and_then(Port::subport);
+        let new = port.map(|port| self.track(port));
+        self.replace_port(id, new, out);
+        self.subport_changed(id, subport, out);
+        self.follow_parent(id, out);
+    }
+
+    fn replace_port(&mut self, id: PortId, new: Option<TrackedPort>, out: &mut ChangeSet) {
+        let old = self.ports.remove(&id);
         let (before, now) = (old.as_ref(), new.as_ref());
         for profile in before.into_iter().chain(now).map(|port| &port.profile) {
             if let Some(router) = profile.gateway_of {
@@ -447,7 +465,7 @@ impl Tracker {
             if is_first_on_node {
                 self.add_remote_state(network, out.on(node, urgency_of_binding(now)));
             }
-            if before.is_some_and(|before| before.node.as_ref() == Some(node)) {
+            if before.is_some_and(|before| before.node.as_ref() == Some(node) || before.profile.has_server) {
                 out.on(node, Urgency::Prompt).ports.insert(id);
             }
         }

@@ -74,6 +74,7 @@ fn requests_subnet(requests: &[IpRequest], subnet: SubnetId) -> bool {
 
 fn adopt(plan: &mut Plan<'_>, balancer: BalancerId, id: PortId) -> Result<Port, NetError> {
     let (mut port, revision) = free_port(plan.reader, plan.requester, id)?;
+    crate::trunk::refuse_parent(&port)?;
     if port.is_direct {
         return Err(NetError::Invalid(format!(
             "The port {id} is of binding:vnic_type 'direct', and cannot be a VIP port."

@@ -3,6 +3,7 @@
 mod group;
 mod pool;
 mod routing;
+mod trunk;
 
 use std::net::IpAddr;
 
@@ -11,6 +12,7 @@ use store::{CommitError, DecideError, DecodeError, ReadError};
 pub use self::group::GroupError;
 pub use self::pool::PoolError;
 pub use self::routing::RoutingError;
+pub use self::trunk::TrunkError;
 use crate::kind::{NetResourceKind, Resource};
 use crate::name::NetworkId;
 
@@ -134,6 +136,9 @@ pub enum NetError {
     /// A routing error.
     #[error(transparent)]
     Routing(#[from] RoutingError),
+    /// A trunk error.
+    #[error(transparent)]
+    Trunk(#[from] TrunkError),
     /// Several networks match.
     #[error("multiple possible networks found: specify one")]
     AmbiguousNetwork,

@@ -103,7 +103,8 @@ pub(crate) fn for_gateway_node(
     for (ip, _) in by_term(reader, FloatingTerm::Router(router))? {
         let Some(target) = &ip.target else { continue };
         let port = reader.shared::<Port>(&target.port)?;
-        if !port.is_some_and(|(port, _)| port.node().is_some_and(&has_uplink)) {
+        let node = port.map(|(port, _)| crate::trunk::node_of(reader, &port)).transpose()?.flatten();
+        if !node.as_deref().is_some_and(&has_uplink) {
             mappings.extend(mapping(&ip));
         }
     }

@@ -5,11 +5,12 @@ use store::{Index, IndexJoin, Key, Record, Terms};
 
 use crate::keys::{
     ADDRESS_GROUPS, EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm,
-    PortTerm, QOS_POLICIES, ROUTERS, SCOPES, SHARED, SUBNETS, from_pool, in_scope, named, named_in, with_qos_policy,
+    PortTerm, QOS_POLICIES, ROUTERS, SCOPES, SHARED, SUBNETS, TRUNKS, from_pool, in_scope, named, named_in,
+    with_qos_policy,
 };
 use crate::{
     AddressGroup, AddressScope, FloatingIp, Holder, Network, Policy, Port, QosPolicy, Remote, Router, SecurityGroup,
-    Standard, Subnet, SubnetPool,
+    Standard, Subnet, SubnetPool, Trunk,
 };
 
 /// The indexes that this crate reads. Pass them when opening a view.
@@ -41,6 +42,9 @@ pub fn indexes() -> Vec<Index> {
         Index::new(ROUTERS, Router::TABLE, |_, bytes| {
             let Ok(Router { standard, .. }) = Router::decode(bytes) else { return Vec::new() };
             [standard.project.to_string()].into_iter().chain(names(&standard)).collect()
+        }),
+        Index::new(TRUNKS, Trunk::TABLE, |_, bytes| {
+            Trunk::decode(bytes).map(|trunk| sharable(&trunk.standard, false)).unwrap_or_default()
         }),
         Index::new(FLOATING, FloatingIp::TABLE, floating_terms),
         Index::new(POLICIES, Policy::TABLE, |_, bytes| {
@@ -113,6 +117,9 @@ fn port_terms(port: &Port, terms: &mut Terms) {
         }
         Holder::Gateway(router) => terms.add(PortTerm::Gateway(*router)),
         Holder::Floating(_) => {}
+        Holder::Subport(subport) => {
+            terms.extend([PortTerm::Subports(subport.parent), PortTerm::Behind(port.network, subport.parent)]);
+        }
         Holder::Balancer { node, .. } => terms.extend(node.as_deref().map(|node| PortTerm::At(port.network, node))),
     }
 }

@@ -137,6 +137,8 @@ pub const GROUPS: &str = "networks.sg";
 pub const ADDRESS_GROUPS: &str = "networks.address_group";
 /// Routers by project and by name.
 pub const ROUTERS: &str = "networks.router";
+/// Trunks by project and by name.
+pub const TRUNKS: &str = "networks.trunk";
 /// Floating IPs; see [`FloatingTerm`].
 pub const FLOATING: &str = "networks.fip";
 /// Policies; see [`PolicyTerm`].
@@ -199,6 +201,10 @@ pub enum PortTerm<'a> {
     Interfaces(NetworkId),
     /// Network and node.
     At(NetworkId, &'a str),
+    /// The parent port whose subport it is.
+    Subports(PortId),
+    /// The network and the parent port of a subport.
+    Behind(NetworkId, PortId),
     /// Its `device_id` in the API.
     Device(&'a str),
 }
@@ -222,6 +228,8 @@ impl Display for PortTerm<'_> {
             PortTerm::Gateway(router) => write!(f, "o:{router}"),
             PortTerm::Interfaces(network) => write!(f, "l:{network}"),
             PortTerm::At(network, node) => write!(f, "{LOCATIONS}{network}@{node}"),
+            PortTerm::Subports(parent) => write!(f, "t:{parent}"),
+            PortTerm::Behind(network, parent) => write!(f, "{PARENTS}{network}@{parent}"),
             PortTerm::Device(device) => write!(f, "d:{device}"),
         }
     }
@@ -331,6 +339,9 @@ pub fn rules_of(project: &ProjectId) -> String {
 
 /// Term prefix of all networks on nodes: see [`PortTerm::At`].
 pub const LOCATIONS: &str = "a:";
+
+/// Term prefix of all networks with subports: see [`PortTerm::Behind`].
+pub const PARENTS: &str = "b:";
 
 /// Term prefix of all rules: see [`GroupTerm::Rule`].
 pub const RULES: &str = "r:";

@@ -33,6 +33,8 @@ pub enum NetResourceKind {
     QosPolicy,
     /// A rule of a QoS policy.
     QosRule,
+    /// A trunk.
+    Trunk,
     /// An availability zone.
     Zone,
     /// The agent of a node.
@@ -59,6 +61,7 @@ impl std::fmt::Display for NetResourceKind {
             NetResourceKind::PortForwarding => "port forwarding",
             NetResourceKind::QosPolicy => "QoS policy",
             NetResourceKind::QosRule => "QoS rule",
+            NetResourceKind::Trunk => "trunk",
             NetResourceKind::Zone => "availability zone",
             NetResourceKind::Agent => "agent",
             NetResourceKind::Policy => "RBAC policy",
@@ -90,11 +93,13 @@ pub enum Resource {
     RbacPolicy,
     /// Address scopes. They have no usage counter.
     AddressScope,
+    /// Trunks.
+    Trunk,
 }
 
 impl Resource {
     /// All of them.
-    pub const ALL: [Resource; 10] = [
+    pub const ALL: [Resource; 11] = [
         Resource::Network,
         Resource::Subnet,
         Resource::Port,
@@ -105,6 +110,7 @@ impl Resource {
         Resource::SubnetPool,
         Resource::RbacPolicy,
         Resource::AddressScope,
+        Resource::Trunk,
     ];
 
     /// Its name in the API and in keys. Persisted.
@@ -120,6 +126,7 @@ impl Resource {
             Resource::SubnetPool => "subnetpool",
             Resource::RbacPolicy => "rbac_policy",
             Resource::AddressScope => "address_scope",
+            Resource::Trunk => "trunk",
         }
     }
 
@@ -132,7 +139,11 @@ impl Resource {
             | Resource::Router
             | Resource::SecurityGroup
             | Resource::SecurityRule => false,
-            Resource::FloatingIp | Resource::SubnetPool | Resource::RbacPolicy | Resource::AddressScope => true,
+            Resource::FloatingIp
+            | Resource::SubnetPool
+            | Resource::RbacPolicy
+            | Resource::AddressScope
+            | Resource::Trunk => true,
         }
     }
 
@@ -148,7 +159,7 @@ impl Resource {
             Resource::Port => Some(500),
             Resource::Router | Resource::SecurityGroup | Resource::RbacPolicy => Some(10),
             Resource::FloatingIp => Some(50),
-            Resource::SubnetPool | Resource::AddressScope => None,
+            Resource::SubnetPool | Resource::AddressScope | Resource::Trunk => None,
         }
     }
 

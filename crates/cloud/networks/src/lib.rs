@@ -23,7 +23,7 @@
 //!  - Subnets of one pool are serialised through its counter `pool-use/<pool>`, which each of them updates, and pools
 //!    of one address scope through `scope-use/<scope>`.
 //!  - Each assignment of a QoS policy updates its counter `qos-use/<policy>`, whose revision a deletion requires.
-//!
+//!  - The subports of a trunk are serialised through the record of its parent port: see [`trunk`].
 //!  - The VNI of a network or router ([`segment`]) is a key that must be absent.
 //!
 //! Out of scope: HTTP, JSON and node devices (crates `api-network` and `node-net`).
@@ -64,12 +64,13 @@ mod standard;
 pub mod subnet;
 #[cfg(test)]
 mod tests;
+pub mod trunk;
 pub mod usage;
 
 pub use address_group::AddressGroup;
 pub use bootstrap::{SHARED_NETWORK, free_ranges};
 pub use cloud::Networks;
-pub use error::{GroupError, NetError, PoolError, RoutingError};
+pub use error::{GroupError, NetError, PoolError, RoutingError, TrunkError};
 pub use floating::FloatingIp;
 pub use group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
 pub use index::indexes;
@@ -77,7 +78,7 @@ pub use kind::NetResourceKind;
 pub use ledger::NetworkQuotas;
 pub use name::{
     AddressGroupId, AddressScopeId, FloatingIpId, ForwardingId, GroupId, Mac, NetworkId, PolicyId, PortId, ProjectId,
-    QosPolicyId, QosRuleId, RouterId, RuleId, SubnetId, SubnetPoolId,
+    QosPolicyId, QosRuleId, RouterId, RuleId, SubnetId, SubnetPoolId, TrunkId,
 };
 pub use network::{Network, Provider};
 pub use picks::{Picks, RequestPicks};
@@ -97,9 +98,10 @@ pub use server::{
 };
 pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
+pub use trunk::Trunk;
 
 store::tables! {
     /// All tables of this crate.
     pub TABLES: Network, Subnet, Port, SecurityGroup, AddressGroup, Router, FloatingIp, Policy, SubnetPool, AddressScope,
-        Segment, RouterNodes, QosPolicy, quota::Quota, quota::DefaultQuota
+        Segment, RouterNodes, QosPolicy, Trunk, quota::Quota, quota::DefaultQuota
 }

@@ -70,6 +70,11 @@ world::uuid_id! {
     pub struct QosRuleId;
 }
 
+world::uuid_id! {
+    /// A trunk, as in the API.
+    pub struct TrunkId;
+}
+
 /// A MAC address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mac([u8; 6]);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use node_spec::network::RouterInterface;
+use node_spec::trunk::{TrunkPeer, TrunkRole};
 use node_spec::{Documents, FloatingAddress, Gateway, GuestId, NetworkSpec, PortState, Protocol, RouterState, Rule};
 use store::{Reader, Revision};
 
@@ -28,6 +29,7 @@ use crate::router::{Router, gateway_port};
 use crate::router_nodes::{KnownIndex, RouterNodes, StoredNodes};
 use crate::segment;
 use crate::subnet::{Ipv6Mode, Subnet};
+use crate::trunk;
 
 /// Describes parts of one state, decoding each record once. Descriptions of one resource are ordered by the revision of
 /// their source state.
@@ -162,10 +164,12 @@ impl<'a> Describer<'a> {
     }
 
     /// The description of a port for its guest's node. `None` if it has no tap. The caller supplies the metadata
-    /// documents. A load balancer's port names the load balancer as its guest.
+    /// documents. A load balancer's port names the load balancer as its guest, and a subport its parent's server.
     pub fn port(&mut self, port: &Port, metadata: Documents) -> Result<Option<PortState>, NetError> {
         let balancer = port.balancer().map(|(balancer, _)| GuestId::from_uuid(*balancer.as_uuid()));
-        let Some(guest) = port.server().filter(|_| !port.is_direct).or(balancer) else { return Ok(None) };
+        let parent = trunk::parent_of(self.reader, port)?;
+        let server = parent.as_deref().unwrap_or(port).server();
+        let Some(guest) = server.filter(|_| !port.is_direct).or(balancer) else { return Ok(None) };
         let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
         // A port that is down passes nothing: filtering is on, with no rules.
         let up = port.admin_state_up && network.admin_state_up;
@@ -186,6 +190,7 @@ impl<'a> Describer<'a> {
         let secured = port.port_security || !up;
         let mut described = port.described(guest, addresses, (secured, rules), metadata);
         described.stateless = stateless;
+        described.trunk = trunk_role(self.reader, port, parent.as_deref())?.map(Box::new);
         described.floating = floating::of_port(self.reader, port.id)?.into_iter().map(floating_address).collect();
         if let Some(id) = qos_policy {
             described.qos =
@@ -227,6 +232,18 @@ impl<'a> Describer<'a> {
 
 fn cached_ports(reader: &Reader<'_>, term: PortTerm<'_>) -> Result<Vec<(Arc<Port>, Revision)>, NetError> {
     Ok(reader.shared_by::<Port>(PORTS, &term.text()).collect::<Result<Vec<_>, _>>()?)
+}
+
+/// The role of `port` in a trunk. `parent` is that of a subport.
+fn trunk_role(reader: &Reader<'_>, port: &Port, parent: Option<&Port>) -> Result<Option<TrunkRole>, NetError> {
+    let peer = |peer: &Port, subport: &Port| {
+        subport.subport().map(|subport| TrunkPeer { port: peer.id, network: peer.network, vlan: subport.vlan })
+    };
+    if port.trunk.is_none() {
+        return Ok(parent.and_then(|parent| peer(parent, port)).map(TrunkRole::Subport));
+    }
+    let subports = trunk::subports_of(reader, port.id)?;
+    Ok(Some(TrunkRole::Parent(subports.iter().filter_map(|(subport, _)| peer(subport, subport)).collect())))
 }
 
 fn floating_address((address, fixed, router): floating::FloatingMapping) -> FloatingAddress {

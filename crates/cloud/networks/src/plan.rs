@@ -26,6 +26,7 @@ use crate::record::qos::QosPolicy;
 use crate::record::router::Router;
 use crate::record::scope::AddressScope;
 use crate::record::subnet::Subnet;
+use crate::record::trunk::Trunk;
 use crate::sharing;
 use crate::standard::{OwnedResource, Standard};
 
@@ -88,6 +89,7 @@ owned!(SecurityGroup, SecurityGroup, sharing::is_group_shared);
 owned!(AddressGroup, AddressGroup, sharing::is_address_group_shared);
 owned!(Router, Router);
 owned!(FloatingIp, FloatingIp);
+owned!(Trunk, Trunk);
 owned!(QosPolicy, QosPolicy, |_, policy, _| policy.shared);
 owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
 owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);

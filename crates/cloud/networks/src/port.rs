@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::{GroupError, NetError};
+use crate::error::{GroupError, NetError, TrunkError};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
@@ -24,6 +24,7 @@ use crate::qos;
 use crate::quota::{self, Resource};
 use crate::standard::{OwnedResource, Standard};
 use crate::subnet::Subnet;
+use crate::trunk;
 use addresses::{AddressAllocator, derived};
 
 pub use crate::record::dhcp::Dhcp;
@@ -228,6 +229,7 @@ pub(crate) fn build(
         binding_profile: new.binding_profile,
         is_direct: new.is_direct,
         qos_policy: None,
+        trunk: None,
         holder,
     };
     qos::set_on_port(plan, &mut port, new.qos_policy)?;
@@ -401,7 +403,8 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
         | Holder::Router(_)
         | Holder::Gateway(_)
         | Holder::Floating(_)
-        | Holder::Balancer { .. }) => owner,
+        | Holder::Balancer { .. }
+        | Holder::Subport(_)) => owner,
     };
     port.standard.touch(plan.now());
     // A concurrent group deletion must notice that a port may have joined.
@@ -445,6 +448,16 @@ fn permit_change(plan: &Plan<'_>, network: &Network, port: &Port, change: &Chang
         ),
         Holder::Balancer { balancer, .. } if other_device || changes_interface(port, change) => {
             let by = format!("it belongs to the load balancer {balancer}, so its addresses and its device are fixed");
+            Err(NetError::in_use(NetResourceKind::Port, &port.id, by))
+        }
+        Holder::Subport(subport) => {
+            let is_attached = trunk::parent_of(plan.reader, port)?.is_some_and(|parent| parent.server().is_some());
+            let fixed = match (other_device, change.mac.is_some_and(|mac| mac != port.mac) && is_attached) {
+                (true, _) => "its device is fixed",
+                (false, true) => "its MAC address is fixed while a server has the parent port",
+                (false, false) => return Ok(()),
+            };
+            let by = format!("it is a subport of the trunk {}, so {fixed}", subport.trunk);
             Err(NetError::in_use(NetResourceKind::Port, &port.id, by))
         }
         Holder::Server { .. }
@@ -509,11 +522,13 @@ pub(crate) fn change_addresses(
     Ok(())
 }
 
-/// Deletes a port that no server, router, floating IP or load balancer uses.
+/// Deletes a port that no server, router, floating IP, load balancer or trunk uses.
 pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
     let (port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
+    trunk::refuse_parent(&port)?;
     match &port.holder {
         Holder::Free { .. } => {}
+        Holder::Subport(subport) => return Err(TrunkError::IsSubport(id, subport.trunk).into()),
         Holder::Server { server, .. } => {
             return Err(NetError::in_use(
                 NetResourceKind::Port,

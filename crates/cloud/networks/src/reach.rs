@@ -5,6 +5,8 @@
 //!
 //! Replies pass wherever the first packet did, so only the return route is checked. The exception is a port with
 //! stateless groups, whose rules must also allow the replies.
+//!
+//! A subport of a trunk is on its parent's node. Neither the parent's rules nor its `admin_state_up` apply to it.
 
 mod forwarded;
 
@@ -26,6 +28,7 @@ use crate::plan;
 use crate::port::{Holder, Port};
 use crate::router::Router;
 use crate::subnet::Subnet;
+use crate::trunk;
 
 pub use forwarded::{ask_forwarded, ask_inbound};
 
@@ -159,10 +162,8 @@ pub fn ask(
             port.id
         )));
     }
-    let (Some(here), Some(there)) = (from.node(), to.node()) else {
-        let end = if from.node().is_none() { End::From } else { End::To };
-        return Ok(Reach::No(Obstacle::NoServer(end)));
-    };
+    let Some(here) = trunk::node_of(reader, from)? else { return Ok(Reach::No(Obstacle::NoServer(End::From))) };
+    let Some(there) = trunk::node_of(reader, to)? else { return Ok(Reach::No(Obstacle::NoServer(End::To))) };
     for (port, end) in [(from, End::From), (to, End::To)] {
         let network = reader.get::<Network>(&port.network)?;
         if !port.admin_state_up || !network.is_some_and(|(network, _)| network.admin_state_up) {
@@ -183,7 +184,7 @@ pub fn ask(
         };
         TrafficPath::Routed { there, back }
     };
-    if let Some(why) = apart(here, there) {
+    if let Some(why) = apart(&here, &there) {
         return Ok(Reach::No(Obstacle::OtherHost(why)));
     }
     let Some(into) = permit(reader, to, RuleDirection::Ingress, source, traffic)? else {

@@ -12,3 +12,4 @@ pub(crate) mod qos;
 pub(crate) mod router;
 pub(crate) mod scope;
 pub(crate) mod subnet;
+pub(crate) mod trunk;

@@ -184,6 +184,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
             format!("it is attached to the device {}", port.device_id()),
         ));
     }
+    crate::trunk::refuse_parent(&port)?;
     if port.qos_policy.is_some() {
         return Err(NetError::Invalid(format!(
             "The port {id} has a QoS policy, which a router interface cannot have. Remove it first."

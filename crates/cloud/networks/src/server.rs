@@ -280,8 +280,9 @@ pub struct ReleasedPorts {
 }
 
 /// Releases a server's ports from the last NIC backwards, as many as fit in a transaction of `max_operations` but at
-/// least one. Ports created for it are deleted with their addresses; the others are detached. Call only after the node
-/// has confirmed that the guest is gone, since until then it could still use the addresses.
+/// least one. Ports created for it are deleted with their addresses, unless a trunk needs them; the others are
+/// detached. Call only after the node has confirmed that the guest is gone, since until then it could still use the
+/// addresses.
 pub fn release_ports(reader: &Reader<'_>, server: GuestId, max_operations: usize) -> Result<ReleasedPorts, NetError> {
     let mut ports = ports_of(reader, server)?;
     let mut released = ReleasedPorts::default();
@@ -316,11 +317,16 @@ pub fn release_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<
 }
 
 /// Deletes a port after its NIC was detached from `server`, and releases its quota. The server's deletion may have freed
-/// the port meanwhile; if it has another holder by now, it stays.
+/// the port meanwhile; if it has another holder by now, it stays. If it has become the parent of a trunk, it is only freed.
 pub fn delete_detached_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<Txn, NetError> {
     let mut txn = Txn::new();
     let Some((port, revision)) = reader.get::<Port>(&id)? else { return Ok(txn) };
-    if port.server() == Some(server) || matches!(port.holder, Holder::Free { .. }) {
+    let is_attached = port.server() == Some(server);
+    if port.trunk.is_some() {
+        if is_attached {
+            release(reader, &mut txn, port, revision)?;
+        }
+    } else if is_attached || matches!(port.holder, Holder::Free { .. }) {
         floating::disassociate(reader, &mut txn, id, |_| true)?;
         quota::release(&mut txn, &port.standard.project, Resource::Port, 1);
         port::remove(&mut txn, &port, revision);
@@ -339,7 +345,7 @@ pub fn touch_other_ports(reader: &Reader<'_>, server: GuestId, but: PortId, now:
 }
 
 fn release(reader: &Reader<'_>, txn: &mut Txn, mut port: Port, revision: Revision) -> Result<bool, NetError> {
-    let created = matches!(port.holder, Holder::Server { created_for_server: true, .. });
+    let created = matches!(port.holder, Holder::Server { created_for_server: true, .. }) && port.trunk.is_none();
     if created {
         floating::disassociate(reader, txn, port.id, |_| true)?;
         port::remove(txn, &port, revision);

@@ -11,6 +11,7 @@ mod policies;
 mod pools;
 mod qos;
 mod slaac;
+mod trunks;
 mod virtual_ip;
 mod wide;
 
@@ -466,7 +467,9 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     assert_eq!(changes.nodes, [on("node-1", both(first.id)), on("node-3", both(third.id))].into());
 
     cell.migrate(migrant, "node-1").await;
-    assert_eq!(topics(&follower.next().await), [(ports, Urgency::Prompt)]);
+    let changes = follower.next().await;
+    assert_eq!(topics(&changes), [(ports, Urgency::Prompt)]);
+    assert_eq!(changes.nodes["node-1"].ports, [third.id].into(), "it may have changed during the migration");
 
     // A running guest that leaves a group loses its access without waiting for a sweep.
     let leave = port::Change { groups: Some(Vec::new()), ..port::Change::default() };
@@ -603,6 +606,10 @@ async fn records_are_read_as_they_were_written() {
     check(cell.subnet(&me, network.id, "fd00:1::/64").await);
     let (server, port) = cell.server(&me, network.id, NODE).await;
     check(port.clone());
+    let (id, standard) = (TrunkId::random(&cell.world), port.standard.clone());
+    check(Trunk { id, standard, parent: port.id, admin_state_up: true });
+    let holder = Holder::Subport(trunk::Subport { trunk: id, parent: port.id, vlan: 4094 });
+    check(Port { holder, trunk: Some(id), ..port.clone() });
     check(Port { holder: Holder::Router(RouterId::from_uuid(Uuid::nil())), ..port.clone() });
     let pair = AllowedPair { address: "10.9.0.0/24".parse().unwrap(), mac: Some(port.mac), with_length: true };
     check(Port { allowed_pairs: vec![pair], ..port });

@@ -3,6 +3,8 @@
 //! An allocated address has a claim. A derived address has none, but exactly one port. So both can be counted without
 //! decoding ports.
 
+use std::collections::BTreeSet;
+
 use store::{KeyRange, Reader};
 
 use crate::address::Pool;
@@ -10,6 +12,7 @@ use crate::error::NetError;
 use crate::keys::{self, PortTerm};
 use crate::name::NetworkId;
 use crate::plan;
+use crate::record::port::Port;
 use crate::subnet::Subnet;
 
 /// The address usage of one subnet.
@@ -41,18 +44,37 @@ pub fn addresses(reader: &Reader<'_>, subnet: &Subnet) -> Result<Addresses, NetE
 
 /// The nodes with servers on `network`, by name.
 pub fn nodes(reader: &Reader<'_>, network: NetworkId) -> Vec<String> {
-    term_suffixes(reader, &PortTerm::At(network, "").text()).map(str::to_owned).collect()
+    let mut nodes: BTreeSet<String> = subport_nodes(reader, network).collect();
+    nodes.extend(term_suffixes(reader, &PortTerm::At(network, "").text()).map(str::to_owned));
+    nodes.into_iter().collect()
 }
 
 /// Whether any of those nodes passes `test`. The search ends with the first.
-pub fn any_node(reader: &Reader<'_>, network: NetworkId, test: impl FnMut(&str) -> bool) -> bool {
-    term_suffixes(reader, &PortTerm::At(network, "").text()).any(test)
+pub fn any_node(reader: &Reader<'_>, network: NetworkId, mut test: impl FnMut(&str) -> bool) -> bool {
+    term_suffixes(reader, &PortTerm::At(network, "").text()).any(&mut test)
+        || subport_nodes(reader, network).any(|node| test(&node))
 }
 
 /// The networks of the servers of `node`.
 pub fn networks(reader: &Reader<'_>, node: &str) -> Vec<NetworkId> {
     let locations = term_suffixes(reader, keys::LOCATIONS).filter_map(|location| location.split_once('@'));
-    locations.filter(|(_, located_on)| *located_on == node).filter_map(|(network, _)| network.parse().ok()).collect()
+    let parents = term_suffixes(reader, keys::PARENTS).filter_map(|term| term.split_once('@'));
+    let own = locations.filter(|(_, located_on)| *located_on == node);
+    let trunked = parents.filter(|(_, parent)| node_of_parent(reader, parent).is_some_and(|bound| bound == node));
+    let networks: BTreeSet<NetworkId> = own.chain(trunked).filter_map(|(network, _)| network.parse().ok()).collect();
+    networks.into_iter().collect()
+}
+
+/// The node of each trunk that has subports on `network`.
+fn subport_nodes(reader: &Reader<'_>, network: NetworkId) -> impl Iterator<Item = String> {
+    let prefix = format!("{}{network}@", keys::PARENTS);
+    let parents: Vec<&str> = term_suffixes(reader, &prefix).collect();
+    parents.into_iter().filter_map(move |parent| node_of_parent(reader, parent))
+}
+
+/// A parent that cannot be decoded counts as unbound here; the reader reports it.
+fn node_of_parent(reader: &Reader<'_>, parent: &str) -> Option<String> {
+    reader.shared::<Port>(&parent).ok()??.0.node().map(str::to_owned)
 }
 
 /// The suffixes of port index terms with `prefix`. The cost depends on the number of terms, not of ports.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::Settings;
 use networks::node::{Describer, NodeList};
-use networks::{NetError, NetworkId, Port, PortId, RouterId};
+use networks::{NetError, NetworkId, Port, PortId, RouterId, trunk};
 use node_spec::{Documents, VersionedState};
 use prost::Message;
 use proto::agent::v1 as wire;
@@ -40,6 +40,24 @@ pub fn port(
     Ok(port.map(|port| (&VersionedState::new(reader.revision().as_u64(), port)).into()))
 }
 
+/// Adds the subports of the trunk parents among `nics` to the ports of a command, and their networks to its networks.
+pub fn add_subports(
+    reader: &Reader<'_>,
+    describer: &mut Describer<'_>,
+    nics: &[Port],
+    (networks, ports): (&mut Vec<wire::NetworkState>, &mut Vec<wire::PortState>),
+) -> Result<(), NetError> {
+    let mut further = BTreeSet::new();
+    for subport in trunk::subports_of_all(reader, nics)? {
+        ports.extend(port(reader, describer, &subport, Documents::default())?);
+        let is_described = nics.iter().any(|nic| !nic.is_direct && nic.network == subport.network);
+        if !is_described && further.insert(subport.network) {
+            networks.extend(network(reader, describer, subport.network)?);
+        }
+    }
+    Ok(())
+}
+
 /// The descriptions of routers for `node`.
 pub(crate) fn routers(
     reader: &Reader<'_>,
@@ -73,20 +91,24 @@ pub(crate) fn on_node(
     metadata: MetadataOf,
 ) -> Result<NodeDescriptions, NetError> {
     let mut describer = Describer::new(reader);
-    let networks = networks.iter().map(|id| network(reader, &mut describer, *id));
-    let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
+    let mut networks = networks.clone();
     let (mut described, mut ports_handled, mut bytes) = (Vec::with_capacity(ports.len()), 0_usize, 0_usize);
     while bytes < PORT_BYTES_AT_ONCE
         && let Some(id) = ports.get(ports_handled)
     {
         ports_handled += 1;
-        let Some((found, _)) = reader.shared::<Port>(id)?.filter(|(port, _)| port.node() == Some(node)) else {
+        let Some((found, _)) = reader.shared::<Port>(id)? else { continue };
+        if trunk::node_of(reader, &found)?.as_deref() != Some(node) {
             continue;
-        };
+        }
+        // No command may have described the network of a subport.
+        networks.extend(found.subport().map(|_| found.network));
         if let Some(state) = port(reader, &mut describer, &found, metadata(reader, &found))? {
             bytes += state.encoded_len();
             described.push(state);
         }
     }
+    let networks = networks.iter().map(|id| network(reader, &mut describer, *id));
+    let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     Ok(NodeDescriptions { networks, ports: described, ports_handled })
 }

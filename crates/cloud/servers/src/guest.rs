@@ -87,13 +87,14 @@ fn describe(
     crate::request_groups::assign(reader, server, consumer, &mut spec.assignment)?;
     let networks = surroundings.networks.keys().filter(|network| with_taps().any(|port| port.network == **network));
     let networks = networks.map(|network| description::network(reader, &mut describer, *network));
-    let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
+    let mut networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
     for (port, (documents, packed_metadata)) in ports.iter().zip(std::iter::repeat_n((documents, packed), ports.len()))
     {
         let port = description::port(reader, &mut describer, port, documents)?;
         described.extend(port.map(|port| wire::PortState { packed_metadata, ..port }));
     }
+    description::add_subports(reader, &mut describer, &ports, (&mut networks, &mut described))?;
     Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described })
 }
 
@@ -187,17 +188,14 @@ fn nic(port: &Port, mtu: u16) -> Nic {
     Nic { port: port.id, network: port.network, mac: port.mac.to_string(), mtu }
 }
 
-/// The command to hot-plug the NIC of `port`, including the descriptions of the port and its network.
+/// The command to hot-plug the NIC of `port`, including the descriptions of the port, its subports and their networks.
 pub(crate) fn plug(reader: &Reader<'_>, port: &Port) -> Result<wire::Plug, GuestError> {
     let mut describer = Describer::new(reader);
-    let networks = description::network(reader, &mut describer, port.network)?;
-    let ports = description::port(reader, &mut describer, port, documents_of(reader, port))?;
+    let mut networks = Vec::from_iter(description::network(reader, &mut describer, port.network)?);
+    let mut ports = Vec::from_iter(description::port(reader, &mut describer, port, documents_of(reader, port))?);
+    description::add_subports(reader, &mut describer, std::slice::from_ref(port), (&mut networks, &mut ports))?;
     let (mtu, _) = describer.mtu_and_subnets(port.network)?;
-    Ok(wire::Plug {
-        nic: Some((&nic(port, mtu)).into()),
-        networks: networks.into_iter().collect(),
-        ports: ports.into_iter().collect(),
-    })
+    Ok(wire::Plug { nic: Some((&nic(port, mtu)).into()), networks, ports })
 }
 
 /// The server's volumes, boot volume first.

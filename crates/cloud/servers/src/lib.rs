@@ -66,6 +66,7 @@ pub mod reservation;
 pub mod server;
 pub mod step;
 mod ticket;
+pub mod trunks;
 mod user_data;
 mod volume;
 pub mod workflow;

@@ -214,6 +214,7 @@ mod tests {
             requested_node: String::new(),
             binding_profile: String::new(),
             is_direct: false,
+            trunk: None,
             qos_policy: None,
             holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
         }

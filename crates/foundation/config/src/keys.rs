@@ -166,6 +166,8 @@ table! {
     /// The maximum number of subnet pools of a project whose quota subnetpool is not set.
     LIMIT_SUBNET_POOLS: u64 = "limits.subnet_pools",
         integer("subnet pools", 0, 1_000_000_000, 1000), schema 1, CELL;
+    /// The maximum number of trunks of a project whose quota trunk is not set.
+    LIMIT_TRUNKS: u64 = "limits.trunks", integer("trunks", 0, 1_000_000_000, 1000), schema 1, CELL;
     /// The maximum number of trusts of a trustor.
     LIMIT_TRUSTS: u64 = "limits.trusts",
         integer("trusts", 0, 1_000_000_000, 10_000), schema 1, CELL;

@@ -71,6 +71,7 @@ pub(crate) const RECORDS: &[(&str, &str)] = &[
     ("srv/user-data/", "mainstay.compute.state.v1.UserData"),
     ("subnet/", "mainstay.network.state.v1.Subnet"),
     ("subnetpool/", "mainstay.network.state.v1.SubnetPool"),
+    ("trunk/", "mainstay.network.state.v1.Trunk"),
     ("vol/attachment/", "mainstay.volume.state.v1.Attachment"),
     ("vol/message/", "mainstay.volume.state.v1.UserMessage"),
     ("vol/qos/", "mainstay.volume.state.v1.Qos"),

@@ -70,6 +70,7 @@ pub(crate) fn network(error: NetError) -> Fault {
         NetError::Forbidden(_) | NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::forbidden(message),
         NetError::InUse { .. }
         | NetError::Group(_)
+        | NetError::Trunk(_)
         | NetError::Changed { .. }
         | NetError::MacInUse(_)
         | NetError::NoAddress(_)

@@ -52,6 +52,7 @@ const RESOURCES: &[About] = &[
     about::<SubnetPool>(),
     about::<AddressScope>(),
     about::<Port>(),
+    about::<networks::Trunk>(),
     about::<Router>(),
     about::<FloatingIp>(),
     about::<networks::QosPolicy>(),

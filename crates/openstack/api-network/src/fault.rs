@@ -2,7 +2,7 @@
 
 use api::Fault;
 use http::StatusCode;
-use networks::{GroupError, NetError, NetResourceKind, PoolError, Provider, RoutingError};
+use networks::{GroupError, NetError, NetResourceKind, PoolError, Provider, RoutingError, TrunkError};
 
 /// The Neutron fault for an error.
 pub(crate) fn fault(error: NetError) -> Fault {
@@ -39,6 +39,7 @@ pub(crate) fn fault(error: NetError) -> Fault {
         NetError::Group(GroupError::AddressesMissing { .. }) => Fault::not_found(text).kind("AddressesNotFound"),
         NetError::Pool(error) => pool(&error, text),
         NetError::Routing(error) => routing(&error, text),
+        NetError::Trunk(error) => trunk(&error, text),
         NetError::AmbiguousNetwork => Fault::conflict(text).kind("NetworkAmbiguous"),
         NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::over_quota(text).kind("OverQuota"),
         NetError::Item { error, .. } => {
@@ -74,6 +75,21 @@ fn routing(error: &RoutingError, text: String) -> Fault {
         RoutingError::Bad(_) => (Fault::bad_request, "BadRequest"),
         RoutingError::ExternalInUse(_) => (Fault::conflict, "ExternalNetworkInUse"),
         RoutingError::DefaultExists => (Fault::conflict, "DefaultExternalNetworkExists"),
+    };
+    fault(text).kind(kind)
+}
+
+fn trunk(error: &TrunkError, text: String) -> Fault {
+    let (fault, kind): (fn(String) -> Fault, _) = match error {
+        TrunkError::Disabled(_) => (Fault::conflict, "TrunkDisabled"),
+        TrunkError::ParentInUse(..) => (Fault::conflict, "ParentPortInUse"),
+        TrunkError::SubportInUse(..) => (Fault::conflict, "TrunkPortInUse"),
+        TrunkError::DuplicateVlan(_) => (Fault::conflict, "DuplicateSubPort"),
+        TrunkError::Mtu { .. } => (Fault::conflict, "SubPortMtuGreaterThanTrunkPortMtu"),
+        TrunkError::UnsupportedHost(_) => (Fault::conflict, "SubPortBindingError"),
+        TrunkError::NoSubport(..) => (Fault::not_found, "SubPortNotFound"),
+        TrunkError::IsParent(..) => (Fault::conflict, "PortInUseAsTrunkParent"),
+        TrunkError::IsSubport(..) => (Fault::conflict, "PortInUseAsSubPort"),
     };
     fault(text).kind(kind)
 }
@@ -116,6 +132,7 @@ pub(crate) fn not_found(kind: NetResourceKind) -> &'static str {
         NetResourceKind::PortForwarding => "PortForwardingNotFound",
         NetResourceKind::QosPolicy => "QosPolicyNotFound",
         NetResourceKind::QosRule => "QosRuleNotFound",
+        NetResourceKind::Trunk => "TrunkNotFound",
         NetResourceKind::Zone => "AvailabilityZoneNotFound",
         NetResourceKind::Agent => "AgentNotFound",
         NetResourceKind::Policy => "RbacPolicyNotFound",
@@ -136,6 +153,7 @@ fn in_use(kind: NetResourceKind) -> &'static str {
         NetResourceKind::SubnetPool => "SubnetPoolInUse",
         NetResourceKind::AddressScope => "AddressScopeInUse",
         NetResourceKind::QosPolicy => "QosPolicyInUse",
+        NetResourceKind::Trunk => "TrunkInUse",
         NetResourceKind::FloatingIp
         | NetResourceKind::PortForwarding
         | NetResourceKind::QosRule

@@ -49,7 +49,8 @@ pub(crate) async fn routers(
                     | Holder::Server { .. }
                     | Holder::Gateway(_)
                     | Holder::Floating(_)
-                    | Holder::Balancer { .. } => {}
+                    | Holder::Balancer { .. }
+                    | Holder::Subport(_) => {}
                 }
             }
         }

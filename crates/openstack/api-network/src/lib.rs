@@ -41,6 +41,7 @@ mod subnet;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod trunk;
 mod zone;
 
 use std::sync::Arc;
@@ -120,6 +121,7 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/security-group-rules/{id}", common::show::<Rule>)
         .delete("/v2.0/security-group-rules/{id}", rule::delete)
         .merge(address_group::routes())
+        .merge(trunk::routes())
         .get("/v2.0/routers", common::list::<Router>)
         .merge(edit::routes::<Router>())
         .put("/v2.0/routers/{id}/add_router_interface", router::add_interface)

@@ -11,7 +11,7 @@ use networks::plan::Plan;
 use networks::port::{self as decide, Change, DhcpChange, IpRequest, NewPort};
 use networks::{
     AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, QosPolicyId, Requester,
-    SubnetId,
+    SubnetId, trunk,
 };
 use serde_json::{Value, json};
 
@@ -67,9 +67,13 @@ impl ApiObject for Port {
             "binding:vnic_type" => |it| if it.is_direct { "direct" } else { "normal" },
         ],
         &[
-            Field::for_admins("binding:host_id", |it, _| Ok(json!(it.node().unwrap_or(&it.requested_node)))),
-            Field::for_admins("binding:vif_type", |it, _| {
-                Ok(json!(it.node().map_or("unbound", |_| if it.is_direct { "hw_veb" } else { "bridge" })))
+            Field::optional("trunk_details", crate::trunk::details),
+            Field::for_admins("binding:host_id", |it, context| {
+                Ok(json!(trunk::node_of(context.reader, it)?.unwrap_or_else(|| it.requested_node.clone())))
+            }),
+            Field::for_admins("binding:vif_type", |it, context| {
+                let node = trunk::node_of(context.reader, it)?;
+                Ok(json!(node.map_or("unbound", |_| if it.is_direct { "hw_veb" } else { "bridge" })))
             }),
             Field::for_admins("binding:vif_details", vif_details),
             Field::for_admins("binding:profile", |it, _| {

@@ -29,7 +29,7 @@ impl<'a> RenderContext<'a> {
     }
 }
 
-/// The status of a port, a router or a floating IP.
+/// The status of a port, a trunk, a router or a floating IP.
 pub(crate) fn status_word(is_active: bool) -> &'static str {
     if is_active { "ACTIVE" } else { "DOWN" }
 }
@@ -42,6 +42,8 @@ pub(crate) struct Field<T> {
     pub(crate) for_admins: bool,
     /// Usable as a filter, but not shown.
     pub(crate) is_hidden: bool,
+    /// Omitted while it is null.
+    is_optional: bool,
 }
 
 impl<T> Field<T> {
@@ -49,7 +51,7 @@ impl<T> Field<T> {
         name: &'static str,
         value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
     ) -> Field<T> {
-        Field { name, value, for_admins: false, is_hidden: false }
+        Field { name, value, for_admins: false, is_hidden: false, is_optional: false }
     }
 
     pub(crate) const fn for_admins(
@@ -64,6 +66,13 @@ impl<T> Field<T> {
         value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
     ) -> Field<T> {
         Field { is_hidden: true, ..Field::new(name, value) }
+    }
+
+    pub(crate) const fn optional(
+        name: &'static str,
+        value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
+    ) -> Field<T> {
+        Field { is_optional: true, ..Field::new(name, value) }
     }
 }
 
@@ -102,7 +111,14 @@ pub(crate) trait ApiObject: Sized + 'static {
     fn object(&self, context: &RenderContext<'_>, wanted: &[String]) -> Result<Object, NetError> {
         let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
         let fields = Self::fields(context.requester).filter(|field| !field.is_hidden && is_wanted(field.name));
-        fields.map(|field| Ok((field.name.to_owned(), (field.value)(self, context)?))).collect()
+        let mut object = Object::new();
+        for field in fields {
+            let value = (field.value)(self, context)?;
+            if !(field.is_optional && value.is_null()) {
+                object.insert(field.name.to_owned(), value);
+            }
+        }
+        Ok(object)
     }
 }
 

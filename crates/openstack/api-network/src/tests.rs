@@ -10,6 +10,7 @@ mod policies;
 mod pools;
 mod qos;
 mod revisions;
+mod trunks;
 
 use std::sync::Arc;
 
@@ -260,7 +261,7 @@ async fn errors_match_neutron() {
         (OTHER, "DELETE networks/{n}", Value::Null, "404 NetworkNotFound"),
         (OTHER, "POST ports", port(json!({})), "404 NetworkNotFound"),
         (ME, "GET networks/nonsense", Value::Null, "404 NetworkNotFound"),
-        (ME, "GET trunks", Value::Null, "404 HTTPNotFound"),
+        (ME, "GET segments", Value::Null, "404 HTTPNotFound"),
         (ME, "GET floatingips/nonsense", Value::Null, "404 FloatingIPNotFound"),
         (ME, "POST floatingips", json!({ "floatingip": {} }), "400 HTTPBadRequest"),
         (ME, "PATCH networks/{n}", Value::Null, "405 HTTPMethodNotAllowed"),
@@ -509,7 +510,10 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     let minimum = json!({ "minimum_bandwidth_rule": { "min_kbps": 100 } });
     let mark = json!({ "dscp_marking_rule": { "dscp_mark": 26 } });
     let (forwardings, forwarding) = site.forwarding_request().await;
+    let parent = site.free_port(ME, &site.network().await, json!({})).await;
     let cases = [
+        case(ME, "trunks", json!({ "trunk": { "port_id": parent } }), "/trunk/id"),
+        case(ME, &format!("trunks/{network}/tags"), json!({ "tags": ["red"] }), ""),
         case(ME, "networks", json!({ "network": { "name": "n" } }), "/network/id"),
         case(ME, "networks", json!({ "networks": [{ "name": "a" }, { "name": "b" }] }), "/networks/0/id"),
         case(ME, "subnets", subnet, "/subnet/id"),

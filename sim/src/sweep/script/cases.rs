@@ -2,7 +2,7 @@
 
 use super::{
     BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RemovedNodeCase,
-    RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, Wide,
+    RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
 };
 
 /// A case to sweep.
@@ -153,6 +153,8 @@ pub enum Script {
     Schedule(ScheduleCase),
     /// A load balancer changes, or its node does.
     Balancer(BalancerCase),
+    /// A server's port is the parent of a trunk.
+    Trunk(TrunkCase),
 }
 
 impl Script {
@@ -169,6 +171,7 @@ impl Script {
         let all = all.chain(RelocationCase::ALL.map(Script::Relocation));
         let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
         let all = all.chain(BalancerCase::ALL.map(Script::Balancer));
+        let all = all.chain(TrunkCase::ALL.map(Script::Trunk));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -240,6 +243,7 @@ impl Script {
             Script::Data(data) => data.name(),
             Script::ManyVolumes(many) => many.name(),
             Script::Balancer(case) => case.name(),
+            Script::Trunk(case) => case.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),

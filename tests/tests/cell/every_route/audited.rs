@@ -61,6 +61,9 @@ const CREATES: &[(&str, &str, &str)] = &[
         r#"{"l7policy":{"listener_id":"$listeners","action":"REJECT"}}"#,
         "/l7policy/id",
     ),
+    // The trunk's parent is on that network too, since it cannot be deleted before the trunk.
+    ("/network/v2.0/ports", r#"{"port":{"network_id":"$networks"}}"#, "/port/id"),
+    ("/network/v2.0/trunks", r#"{"trunk":{"port_id":"$ports"}}"#, "/trunk/id"),
     ("/network/v2.0/networks", r#"{"network":{"name":"own"}}"#, "/network/id"),
     (
         "/network/v2.0/subnets",

@@ -20,6 +20,7 @@ const PROJECT_OWNED: &[&str] = &[
     "security-groups",
     "security-group-rules",
     "address-groups",
+    "trunks",
     "routers",
     "loadbalancers",
     "listeners",
@@ -153,6 +154,7 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
     let subnet = json!({ "network_id": network, "cidr": "10.9.0.0/24", "ip_version": 4 });
     let subnet = create("/network/v2.0/subnets", "subnet", subnet);
     let port = create("/network/v2.0/ports", "port", json!({ "network_id": network }));
+    let parent = create("/network/v2.0/ports", "port", json!({ "network_id": network }));
     let group = create("/network/v2.0/security-groups", "security_group", json!({ "name": "own" }));
     let rule = json!({ "security_group_id": group, "direction": "ingress", "protocol": "icmp" });
     let rule = create("/network/v2.0/security-group-rules", "security_group_rule", rule);
@@ -177,6 +179,7 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
         ("security-groups", group),
         ("security-group-rules", rule),
         ("address-groups", create("/network/v2.0/address-groups", "address_group", json!({ "name": "own" }))),
+        ("trunks", create("/network/v2.0/trunks", "trunk", json!({ "port_id": parent }))),
         ("routers", router),
         ("os-server-groups", server_group),
         ("os-keypairs", "own".to_owned()),

@@ -12,7 +12,7 @@ use store::{Entry, Key, KeyRange, Reader, Record, View};
 pub(super) type StoreEntry = (Key, Entry);
 
 /// The tables whose keys are ids.
-pub(super) const BY_ID: [&str; 22] = [
+pub(super) const BY_ID: [&str; 23] = [
     "srv/server/",
     "srv/deleted/",
     "srv/group/",
@@ -26,6 +26,7 @@ pub(super) const BY_ID: [&str; 22] = [
     "router/",
     "floatingip/",
     "net-qos/",
+    "trunk/",
     "lb/balancer/",
     "lb/members/",
     "lb/health/",
@@ -82,6 +83,8 @@ fn lookup(reader: &Reader<'_>, id: &str) -> (Vec<StoreEntry>, Vec<String>) {
     if let Ok(port) = id.parse() {
         let term = FloatingTerm::Port(port).text();
         referrers.extend(reader.keys_by(FLOATING, &term).filter_map(last_segment));
+        let term = PortTerm::Subports(port).text();
+        referrers.extend(reader.keys_by(PORTS, &term).take(CHILDREN_MAX).filter_map(last_segment));
     }
     (entries, referrers)
 }

@@ -12,7 +12,7 @@ use crate::lookup::{self, damaged};
 
 pub(super) struct Endpoint {
     pub(super) summary: wire::ReachEnd,
-    /// A load balancer's VIP port is the first.
+    /// A load balancer's VIP port is the first. A server's subports follow its NICs.
     ports: Vec<Port>,
     pub(super) balancer: Option<BalancerTree>,
 }
@@ -39,7 +39,10 @@ impl Endpoint {
             }
             Err(error) => return Err(error),
         };
-        Ok(Endpoint { summary, ports: ports.map_err(failed)?.into_iter().map(|(port, _)| port).collect(), balancer })
+        let mut ports: Vec<Port> = ports.map_err(failed)?.into_iter().map(|(port, _)| port).collect();
+        let subports = networks::trunk::subports_of_all(reader, &ports).map_err(damaged)?;
+        ports.extend(subports.iter().map(|port| Port::clone(port)));
+        Ok(Endpoint { summary, ports, balancer })
     }
 
     /// The addresses at which it accepts traffic, each with its port.

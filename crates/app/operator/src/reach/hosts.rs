@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use networks::{NetworkId, Port, PortId};
+use networks::{NetError, NetworkId, Port, PortId, trunk};
 use proto::agent::v1::{FindPortRequest, FindPortResponse};
+use store::Reader;
 
 use crate::context::{CONCURRENT_QUERIES_MAX, Context};
 
@@ -19,8 +20,9 @@ pub(super) struct PortLocation {
 
 impl PortLocation {
     /// The location of `port`; `None` if it is not bound to a host yet.
-    pub(super) fn of(port: &Port) -> Option<PortLocation> {
-        Some(PortLocation { host: port.node()?.into(), network: port.network, port: port.id })
+    pub(super) fn of(reader: &Reader<'_>, port: &Port) -> Result<Option<PortLocation>, NetError> {
+        let host = trunk::node_of(reader, port)?;
+        Ok(host.map(|host| PortLocation { host: host.into(), network: port.network, port: port.id }))
     }
 }
 

@@ -75,6 +75,8 @@ impl Receive {
         }
         (spec.placement_epoch, spec.migration_state) =
             (records.migration.placement_epoch, MigrationState::Incoming(Box::new(arrival)));
+        // The networks of subports arrive with the ports.
+        command.networks.retain(|network| spec.nics.iter().any(|nic| network.id == bytes(nic.network.as_uuid())));
         Ok(Action::Build(wire::Build { spec: Some((&spec).into()), networks: command.networks, ports: Vec::new() }))
     }
 }

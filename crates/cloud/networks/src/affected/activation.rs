@@ -15,7 +15,7 @@ use super::maps::remove;
 use super::tracked::TrackedPort;
 use crate::name::{FloatingIpId, PortId, RouterId};
 
-/// Ids of ports, routers and floating IPs, by node.
+/// Ids of ports, trunks, routers and floating IPs, by node.
 pub type ResourcesByNode = BTreeMap<NodeName, BTreeSet<Uuid>>;
 
 #[derive(Debug, Default)]

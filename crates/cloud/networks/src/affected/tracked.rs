@@ -22,8 +22,10 @@ pub(super) struct Profile {
     /// The ranges of its allowed address pairs.
     pairs: Vec<IpNet>,
     pub(super) is_enabled: bool,
-    /// Whether it is a load balancer's, which sends traffic as soon as it is bound.
+    /// Whether it is a load balancer's or a subport, which sends traffic as soon as it is bound.
     pub(super) is_urgent: bool,
+    /// Whether it is a server's NIC.
+    pub(super) has_server: bool,
     /// The router whose interface it is.
     pub(super) router: Option<RouterId>,
     /// The router whose gateway port it is.
@@ -31,14 +33,14 @@ pub(super) struct Profile {
 }
 
 /// The tracked state of a port.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct TrackedPort {
     pub(super) profile: Arc<Profile>,
     pub(super) node: Option<NodeName>,
     pub(super) mac: [u8; 6],
     /// The length of the addresses in `packed`.
     address_bytes: u16,
-    /// Its packed addresses, then its host name if it is bound.
+    /// Its packed addresses, then its host name if it is bound or a subport.
     packed: Box<[u8]>,
 }
 
@@ -52,6 +54,11 @@ impl TrackedPort {
     /// Its allowed source addresses, which it contributes to its groups' members.
     pub(super) fn source_ranges(&self) -> impl Iterator<Item = IpNet> {
         self.unpack().0.iter().map(IpNet::from).chain(self.profile.pairs.iter().copied())
+    }
+
+    /// The same subport on another node.
+    pub(super) fn on(&self, node: Option<NodeName>) -> TrackedPort {
+        TrackedPort { node, ..self.clone() }
     }
 
     /// Its network and node, if it is bound.
@@ -76,15 +83,20 @@ impl Profiles {
         let mut packed = Vec::with_capacity(64);
         pack_addresses(port.fixed_ips.iter().map(|fixed| fixed.address), &mut packed);
         let address_bytes = u16::try_from(packed.len()).unwrap_or_default();
-        if node.is_some() {
+        if node.is_some() || port.subport().is_some() {
             packed.extend_from_slice(port.effective_host_name().as_bytes());
         }
         let (router, gateway_of) = match port.holder {
             Holder::Router(router) => (Some(router), None),
             Holder::Gateway(router) => (None, Some(router)),
-            Holder::Free { .. } | Holder::Server { .. } | Holder::Floating(_) | Holder::Balancer { .. } => (None, None),
+            Holder::Free { .. }
+            | Holder::Server { .. }
+            | Holder::Floating(_)
+            | Holder::Balancer { .. }
+            | Holder::Subport(_) => (None, None),
         };
-        let is_urgent = port.balancer().is_some();
+        let is_urgent = port.balancer().is_some() || port.subport().is_some();
+        let has_server = port.server().is_some();
         let profile = Profile {
             network: port.network,
             groups: port.groups,
@@ -93,6 +105,7 @@ impl Profiles {
             pairs: port.allowed_pairs.iter().map(|pair| pair.address.trunc()).collect(),
             is_enabled: port.admin_state_up,
             is_urgent,
+            has_server,
             router,
             gateway_of,
         };

@@ -18,6 +18,8 @@ pub(super) fn check(reader: &Reader<'_>, port: &Port, network: &Network) -> Resu
         "is not available during an upgrade. An operator must run `mainstay upgrade finish` first"
     } else if network.provider.is_none() {
         "needs a flat or VLAN provider network, and this network is an overlay"
+    } else if port.trunk.is_some() || port.subport().is_some() {
+        "cannot be in a trunk, because its traffic bypasses the host"
     } else if !port.groups.is_empty() {
         "cannot have security groups, because its traffic bypasses the host: remove them"
     } else if !port.allowed_pairs.is_empty() {

@@ -29,7 +29,8 @@ fn translate(ip: &FloatingIp, traffic: Traffic) -> Option<(&Target, Traffic)> {
 /// Why a port passes no traffic at all.
 fn inactive(reader: &Reader<'_>, port: &Port, end: End) -> Result<Option<Obstacle>, NetError> {
     let is_up = port.admin_state_up && reader.get::<Network>(&port.network)?.is_some_and(|(it, _)| it.admin_state_up);
-    Ok(if port.node().is_none() { Some(Obstacle::NoServer(end)) } else { (!is_up).then_some(Obstacle::AdminDown(end)) })
+    let is_bound = crate::trunk::node_of(reader, port)?.is_some();
+    Ok(if is_bound { (!is_up).then_some(Obstacle::AdminDown(end)) } else { Some(Obstacle::NoServer(end)) })
 }
 
 /// Why the target accepts `traffic` from `peer`, or why it does not.

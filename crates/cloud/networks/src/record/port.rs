@@ -10,7 +10,7 @@ use store::{About, Record, WrittenBy};
 
 use super::dhcp::{Dhcp, host_name_of, plain_domain};
 use crate::kind::Resource;
-use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, QosPolicyId, RouterId, SubnetId};
+use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, QosPolicyId, RouterId, SubnetId, TrunkId};
 use crate::standard::{
     Standard, bits, events, optional, optional_id, parsed, quota_limit, standard_in, standard_out, text, uuid,
 };
@@ -26,6 +26,8 @@ const ROUTER_GATEWAY: &str = "network:router_gateway";
 const FLOATING_IP: &str = "network:floatingip";
 /// The `device_owner` of a load balancer's port.
 pub(crate) const BALANCER: &str = "Octavia";
+/// The `device_owner` of a trunk's subport.
+const SUBPORT: &str = "trunk:subport";
 
 /// An address of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +68,17 @@ pub enum BalancerPortRole {
     Members,
 }
 
+/// A port's membership in a trunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subport {
+    /// The trunk.
+    pub trunk: TrunkId,
+    /// The trunk's parent port.
+    pub parent: PortId,
+    /// The VLAN id of its frames on the parent's NIC.
+    pub vlan: u16,
+}
+
 /// The device that a port is attached to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
@@ -104,6 +117,8 @@ pub enum Holder {
         /// The port's purpose.
         role: BalancerPortRole,
     },
+    /// A trunk.
+    Subport(Subport),
 }
 
 impl Holder {
@@ -111,7 +126,11 @@ impl Holder {
     pub fn is_external(&self) -> bool {
         match self {
             Holder::Gateway(_) | Holder::Floating(_) => true,
-            Holder::Free { .. } | Holder::Server { .. } | Holder::Router(_) | Holder::Balancer { .. } => false,
+            Holder::Free { .. }
+            | Holder::Server { .. }
+            | Holder::Router(_)
+            | Holder::Balancer { .. }
+            | Holder::Subport(_) => false,
         }
     }
 
@@ -124,6 +143,7 @@ impl Holder {
             Holder::Gateway(_) => ROUTER_GATEWAY.to_owned(),
             Holder::Floating(_) => FLOATING_IP.to_owned(),
             Holder::Balancer { .. } => BALANCER.to_owned(),
+            Holder::Subport(_) => SUBPORT.to_owned(),
         }
     }
 }
@@ -159,6 +179,8 @@ pub struct Port {
     pub is_direct: bool,
     /// Its own QoS policy, which replaces its network's.
     pub qos_policy: Option<QosPolicyId>,
+    /// The trunk whose parent port it is.
+    pub trunk: Option<TrunkId>,
     /// The device that it is attached to.
     pub holder: Holder,
 }
@@ -171,11 +193,13 @@ impl Port {
         fixed
     }
 
-    /// The node that it is bound to.
+    /// The node that it is bound to. A subport is never bound itself: see [`crate::trunk::node_of`].
     pub fn node(&self) -> Option<&str> {
         match &self.holder {
             Holder::Server { node, .. } | Holder::Balancer { node, .. } => node.as_deref(),
-            Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => None,
+            Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) | Holder::Subport(_) => {
+                None
+            }
         }
     }
 
@@ -192,7 +216,8 @@ impl Port {
             | Holder::Router(_)
             | Holder::Gateway(_)
             | Holder::Floating(_)
-            | Holder::Balancer { .. } => None,
+            | Holder::Balancer { .. }
+            | Holder::Subport(_) => None,
         }
     }
 
@@ -204,7 +229,8 @@ impl Port {
             | Holder::Server { .. }
             | Holder::Router(_)
             | Holder::Gateway(_)
-            | Holder::Floating(_) => None,
+            | Holder::Floating(_)
+            | Holder::Subport(_) => None,
         }
     }
 
@@ -218,6 +244,11 @@ impl Port {
         )
     }
 
+    /// Its trunk, if it is a subport.
+    pub fn subport(&self) -> Option<Subport> {
+        if let Holder::Subport(subport) = self.holder { Some(subport) } else { None }
+    }
+
     /// Its NIC index on its server.
     pub fn nic(&self) -> u32 {
         match &self.holder {
@@ -226,7 +257,8 @@ impl Port {
             | Holder::Router(_)
             | Holder::Gateway(_)
             | Holder::Floating(_)
-            | Holder::Balancer { .. } => 0,
+            | Holder::Balancer { .. }
+            | Holder::Subport(_) => 0,
         }
     }
 
@@ -238,6 +270,7 @@ impl Port {
             Holder::Router(router) | Holder::Gateway(router) => router.to_string(),
             Holder::Floating(ip) => ip.to_string(),
             Holder::Balancer { balancer, .. } => balancer_device(*balancer),
+            Holder::Subport(subport) => subport.trunk.to_string(),
         }
     }
 
@@ -324,6 +357,11 @@ fn holder_out(holder: &Holder) -> pb::port::Holder {
             let (balancer, node) = (bits(balancer.as_uuid()), node.clone().unwrap_or_default());
             pb::port::Holder::Balancer(pb::BalancerHolder { balancer, node, role: role.into() })
         }
+        Holder::Subport(Subport { trunk, parent, vlan }) => pb::port::Holder::Subport(pb::SubportHolder {
+            trunk: bits(trunk.as_uuid()),
+            parent: bits(parent.as_uuid()),
+            vlan: u32::from(*vlan),
+        }),
     }
 }
 
@@ -360,6 +398,11 @@ fn holder_in(stored: Option<pb::port::Holder>) -> Result<Holder, String> {
                 role,
             })
         }
+        pb::port::Holder::Subport(stored_holder) => Ok(Holder::Subport(Subport {
+            trunk: TrunkId::from_uuid(uuid(&stored_holder.trunk)?),
+            parent: PortId::from_uuid(uuid(&stored_holder.parent)?),
+            vlan: u16::try_from(stored_holder.vlan).map_err(|_| "its VLAN id is out of range")?,
+        })),
     }
 }
 
@@ -408,6 +451,7 @@ impl Record for Port {
             binding_profile: self.binding_profile.clone(),
             direct: self.is_direct,
             qos_policy: self.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
+            trunk: self.trunk.map(|id| bits(id.as_uuid())).unwrap_or_default(),
         }
     }
 
@@ -442,6 +486,7 @@ impl Record for Port {
             binding_profile: stored.binding_profile,
             is_direct: stored.direct,
             qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),
+            trunk: optional_id(&stored.trunk)?.map(TrunkId::from_uuid),
             holder: holder_in(stored.holder)?,
         })
     }

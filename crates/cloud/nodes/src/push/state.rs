@@ -222,7 +222,10 @@ impl PushState {
 
     fn note_unknown_ports(&mut self, node: &NodeName, sent: &BTreeSet<PortId>, unknown: &BTreeSet<PortId>, now: Mono) {
         let mut ports = self.unknown_ports.remove(node).unwrap_or_default();
-        for port in sent {
+        // A node also reports the subports that a parent lists and that it lacks.
+        let lacking = unknown.difference(sent).filter(|port| self.tracker.is_subport_on(**port, node));
+        let lacking: Vec<&PortId> = lacking.filter(|port| !ports.contains_key(*port)).collect();
+        for port in sent.iter().chain(lacking) {
             let tries = ports.remove(port).map_or(0, |earlier| earlier.tries) + 1;
             if unknown.contains(port) && tries < UNKNOWN_PORT_TRIES {
                 ports.insert(*port, UnknownPort { retry: Some(now + UNKNOWN_PORT_PAUSE), tries });
@@ -243,6 +246,10 @@ impl PushState {
             confirmation.unconfirmed.extend(self.tracker.disabled_on(node));
             for port in self.unknown_ports.get(node).into_iter().flat_map(BTreeMap::keys) {
                 confirmation.unconfirmed.extend(self.tracker.floating_ips_of(*port).map(|id| *id.as_uuid()));
+                // The command that creates a guest confirms only its NICs.
+                if let Some(trunk) = self.tracker.trunk_of(*port) {
+                    confirmation.unconfirmed.extend([*port.as_uuid(), *trunk.as_uuid()]);
+                }
             }
             Some(confirmation)
         };

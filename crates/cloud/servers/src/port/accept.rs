@@ -129,6 +129,7 @@ impl Servers {
             if let Some(expected) = expected.filter(|expected| *expected != current) {
                 return Err(networks::NetError::Changed { expected, current }.into());
             }
+            networks::trunk::refuse_parent(&port)?;
             let Some(server) = port.server().filter(|_| !is_releasing(reader, id)) else { return Ok(()) };
             let (mut server, revision) = changeable(reader, caller, &server.to_string())?;
             // A coordinator of release 0.1.0 would only detach the port.

@@ -83,6 +83,9 @@ pub fn bind(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) ->
     if let Some(reason) = crate::cpu::obstacle(&server.content.hardware, &server.flavor, node) {
         return Err(PlacementError::Unsuitable(reason));
     }
+    if let Some(reason) = crate::trunks::obstacle(reader, server, node) {
+        return Err(PlacementError::Unsuitable(reason));
+    }
     check_traits(reader, server, node, txn)
 }
 

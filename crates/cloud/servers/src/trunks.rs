@@ -1,0 +1,39 @@
+//! The rules for trunks that depend on servers and their nodes. A node without 802.1Q devices cannot connect subports.
+
+use networks::{NetError, Port, PortId, PortRequest, TrunkError, trunk};
+use node_spec::GuestId;
+use node_spec::trunk::MISSING_FACT;
+use placement::Node;
+use store::{DecodeError, Reader};
+
+use crate::server::{Server, VmState};
+
+/// Whether `server` has not become active yet, so that a failure still deletes the ports that were created for it.
+pub fn is_building(reader: &Reader<'_>, server: GuestId) -> Result<bool, DecodeError> {
+    Ok(reader.shared::<Server>(&server)?.is_none_or(|(server, _)| server.state == VmState::Building))
+}
+
+/// Why the node of `parent` cannot connect subports, if so.
+pub fn missing_support(reader: &Reader<'_>, parent: &Port) -> Result<Option<String>, DecodeError> {
+    let node = parent.node().map(|name| reader.shared::<Node>(&name)).transpose()?.flatten();
+    Ok(node.and_then(|(node, _)| node.facts.get(MISSING_FACT).cloned()))
+}
+
+/// Rejects new subports if `parent` is on a node that cannot connect them.
+pub fn require_support(reader: &Reader<'_>, parent: PortId) -> Result<(), NetError> {
+    let Some((port, _)) = reader.shared::<Port>(&parent)? else { return Ok(()) };
+    missing_support(reader, &port)?.map_or(Ok(()), |_| Err(TrunkError::UnsupportedHost(parent).into()))
+}
+
+/// Why `node` cannot run `server` with the subports that it has, if so.
+pub fn obstacle(reader: &Reader<'_>, server: &Server, node: &Node) -> Option<String> {
+    let reason = node.facts.get(MISSING_FACT)?;
+    let requested = server.nics.iter().filter_map(|nic| match nic.port {
+        PortRequest::Port(id) => Some(id),
+        PortRequest::Network { .. } => None,
+    });
+    // An unreadable port is reported where the guest is described.
+    let mut ports = requested.chain(networks::port_ids_of(reader, server.id.guest()).unwrap_or_default());
+    let has_subports = ports.any(|port| trunk::subports_of(reader, port).is_ok_and(|subports| !subports.is_empty()));
+    has_subports.then(|| format!("{} cannot connect the subports of a trunk: {reason}", node.name))
+}
