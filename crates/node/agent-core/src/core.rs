@@ -320,11 +320,16 @@ impl Core {
     fn appended(&mut self, id: AppendId, out: &mut Vec<Effect>) {
         let Some((entries, then)) = self.appends.remove(&id) else { return };
         self.piggybacked.remove(&id);
+        let mut all_touched = BTreeSet::<NetworkId>::new();
         for entry in &entries {
             let touched = self.state.touched(entry);
+            all_touched.extend(&touched);
             self.state.apply(entry);
             self.networks_follow(entry, touched, out);
             self.balancers_follow(entry, out);
+        }
+        for network in all_touched {
+            self.collect_if_unused(network, out);
         }
         match then {
             Continuation::Nothing => {}

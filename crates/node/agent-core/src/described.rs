@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use driver::trunk::TrunkPeer;
 use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState};
 use node_spec::{GroupChange, RouterState, VersionedState};
 
@@ -145,6 +146,34 @@ impl NetworkStore {
 
     pub(crate) fn has_port(&self, network: NetworkId, port: PortId) -> bool {
         self.ports.get(network, port).is_some()
+    }
+
+    pub(crate) fn has_subport_on(&self, network: NetworkId) -> bool {
+        self.ports.has_subport_on(network)
+    }
+
+    /// Whether the logged parent of `subport` lists it.
+    pub(crate) fn has_parent_of(&self, subport: &PortState) -> bool {
+        self.ports.parent_of(subport).is_some()
+    }
+
+    /// The subports that `parent` lists, and that are not logged as such.
+    pub(crate) fn missing_subports(&self, parent: &PortState) -> impl Iterator<Item = TrunkPeer> {
+        parent.subports().iter().copied().filter(move |listed| {
+            self.ports.get(listed.network, listed.port).is_none_or(|logged| !parent.is_parent_of(&logged.value))
+        })
+    }
+
+    /// The network of `nic`, and those of its subports.
+    pub(crate) fn networks_of(&self, nic: &Nic) -> impl Iterator<Item = NetworkId> + use<> {
+        let subports = self.ports.subports_of(nic.network, nic.port);
+        std::iter::once(nic.network).chain(subports.into_iter().map(|subport| subport.value.network))
+    }
+
+    /// The network of `update`, and those of the subports that it changes.
+    pub(crate) fn networks_changed_by(&self, update: &PortState) -> impl Iterator<Item = NetworkId> + use<> {
+        let subports = self.ports.subports_changed_by(update);
+        std::iter::once(update.network).chain(subports.into_iter().map(|subport| subport.value.network))
     }
 
     /// Finds an IP or MAC address of `guest`'s new `ports` that another guest here has on the same network: the
@@ -291,6 +320,14 @@ impl NetworkStore {
     }
 
     pub(crate) fn live_ports(&self) -> impl Iterator<Item = Entry> {
-        self.ports.iter().cloned().map(Entry::Port)
+        parents_first(self.ports.iter()).cloned().map(Entry::Port)
     }
+}
+
+/// The ports in an order in which they can be stored.
+pub(crate) fn parents_first<'a>(
+    ports: impl Iterator<Item = &'a VersionedState<PortState>>,
+) -> impl Iterator<Item = &'a VersionedState<PortState>> {
+    let (subports, others): (Vec<_>, Vec<_>) = ports.partition(|port| port.value.parent().is_some());
+    others.into_iter().chain(subports)
 }

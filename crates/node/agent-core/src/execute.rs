@@ -328,8 +328,10 @@ impl Core {
         let of_balancer = || self.actions.get(&subject).filter(|running| running.subject.balancer().is_some());
         let nics = known.map(|guest| guest.spec.nics.as_slice());
         let nics = nics.or_else(|| of_balancer().map(|running| running.action.rules().new_nics())).unwrap_or_default();
-        let wanted = nics.iter().filter(|nic| self.state.described.networks.contains_key(&nic.network));
-        let wanted: Vec<_> = wanted.map(|nic| (nic.network, self.version_of(nic.network))).collect();
+        let described = &self.state.described;
+        let wanted = nics.iter().flat_map(|nic| described.networks_of(nic));
+        let wanted = wanted.filter(|network| described.networks.contains_key(network));
+        let wanted: Vec<_> = wanted.map(|network| (network, self.version_of(network))).collect();
         let Some(running) = self.actions.get_mut(&subject) else { return };
         for (network, version) in wanted {
             running.needs.entry(network).or_insert(version);
@@ -345,7 +347,7 @@ impl Core {
         }
     }
 
-    /// Whether a NIC, other than those being removed, is on `network` or about to be.
+    /// Whether a subport, or a NIC other than those being removed, is on `network` or about to be.
     pub(crate) fn is_used(&self, network: NetworkId) -> bool {
         let leaves = |guest: &GuestId, nic: &Nic| {
             self.actions.get(&SubjectId::from(*guest)).is_some_and(|running| {
@@ -356,6 +358,7 @@ impl Core {
         users.any(|(id, guest)| guest.spec.nics.iter().any(|nic| nic.network == network && !leaves(&id, nic)))
             || self.actions.values().any(|running| running.stage == Stage::Logging && running.joins(network))
             || self.has_balancer_on(network)
+            || self.has_subport_on(network)
     }
 
     /// Networks that may be left without a guest when the action on `subject` ends. A guest may have joined more

@@ -24,6 +24,8 @@
 //! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
 //!   per network; actions wait until their networks are new enough. Successive states share their unchanged parts, so
 //!   the cost of a change does not depend on the size of the network.
+//! - A subport is no NIC: the node has it while the description of its parent lists it. Its network is removed without
+//!   an action (`unused_networks`).
 //! - The inputs and decisions of each subject are recorded, and can be replayed elsewhere ([`recording`]).
 //!
 //! Out of scope: I/O, clocks and tasks.
@@ -58,6 +60,7 @@ mod state;
 mod status;
 #[cfg(test)]
 mod tests;
+mod unused_networks;
 
 pub use action::{Action, BackupAction, BalancerAction, GuestAction, PortAction, RelocationAction, VolumeAction};
 pub use balancer_table::LoggedBalancer;

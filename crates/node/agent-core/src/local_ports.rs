@@ -1,4 +1,6 @@
 //! The ports of the node's guests, indexed so that no change or lookup reads the other ports.
+//!
+//! A subport is stored only while its parent is, and lists it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,8 @@ pub(crate) struct LocalPorts {
     ports: BTreeMap<(NetworkId, PortId), LocalPort>,
     /// The ports of each network, as the driver gets them.
     lists: BTreeMap<NetworkId, SharedVec<Arc<PortState>>>,
+    /// The ports that are subports.
+    subports: BTreeSet<(NetworkId, PortId)>,
     /// The ports by the hashes of their IP and MAC addresses.
     addresses: BTreeSet<(u32, PortId)>,
     /// The number of rules in each network that refer to a group.
@@ -56,6 +60,36 @@ impl LocalPorts {
         self.lists.get(&network).cloned().unwrap_or_default()
     }
 
+    pub(crate) fn has_subport_on(&self, network: NetworkId) -> bool {
+        self.subports.range((network, PortId::from_uuid(Uuid::nil()))..).next().is_some_and(|(on, _)| *on == network)
+    }
+
+    /// The stored parent of `subport`, if it lists `subport`.
+    pub(crate) fn parent_of(&self, subport: &PortState) -> Option<&PortState> {
+        let parent = subport.parent()?;
+        let parent = &*self.get(parent.network, parent.port)?.value;
+        parent.is_parent_of(subport).then_some(parent)
+    }
+
+    /// The stored subports of a stored port.
+    pub(crate) fn subports_of(&self, network: NetworkId, port: PortId) -> Vec<VersionedState<PortState>> {
+        let listed = self.get(network, port).map_or(&[][..], |parent| parent.value.subports());
+        let stored = listed.iter().filter_map(|subport| self.get(subport.network, subport.port));
+        // It may have moved to another trunk already.
+        stored.filter(|subport| subport.value.parent().is_some_and(|parent| parent.port == port)).cloned().collect()
+    }
+
+    /// The subports that `update` removes, or whose metadata it changes.
+    pub(crate) fn subports_changed_by(&self, update: &PortState) -> Vec<VersionedState<PortState>> {
+        let mut subports = self.subports_of(update.network, update.id);
+        if !subports.is_empty()
+            && self.get(update.network, update.id).is_some_and(|known| known.value.metadata == update.metadata)
+        {
+            subports.retain(|subport| !update.is_parent_of(&subport.value));
+        }
+        subports
+    }
+
     /// The groups that rules in `network` refer to.
     pub(crate) fn groups_named_in(&self, network: NetworkId) -> impl Iterator<Item = GroupId> {
         let all = (network, GroupId::from_uuid(Uuid::nil()))..=(network, GroupId::from_uuid(Uuid::max()));
@@ -68,13 +102,14 @@ impl LocalPorts {
     }
 
     /// An IP or MAC address of `wanted` that a guest other than `guest` has on the same network, and that guest.
+    /// Subports do not count: the cell releases their addresses before the node has removed them.
     pub(crate) fn conflict(&self, guest: GuestId, wanted: &PortState) -> Option<(String, GuestId)> {
         let with_hash = |hash| {
             self.addresses.range((hash, PortId::from_uuid(Uuid::nil()))..=(hash, PortId::from_uuid(Uuid::max())))
         };
         let candidates: BTreeSet<PortId> = address_hashes(wanted).flat_map(with_hash).map(|(_, port)| *port).collect();
         let others = candidates.into_iter().filter_map(|port| self.get(wanted.network, port)).map(|port| &port.value);
-        others.filter(|other| other.guest != guest).find_map(|other| {
+        others.filter(|other| other.guest != guest && other.parent().is_none()).find_map(|other| {
             let address =
                 other.addresses.iter().find(|net| wanted.addresses.iter().any(|own| own.addr() == net.addr()));
             let mac = (other.mac == wanted.mac).then(|| other.mac.clone());
@@ -84,15 +119,33 @@ impl LocalPorts {
 
     /// Adds a port, or replaces an older state of it.
     pub(crate) fn set(&mut self, update: &VersionedState<PortState>) {
-        let (port, network) = (&update.value, update.value.network);
-        match self.get(network, port.id).map(|known| known.revision) {
-            Some(revision) if revision >= update.revision => return,
-            Some(_) => self.remove(network, port.id),
-            None => {}
+        let port = &*update.value;
+        if self.get(port.network, port.id).is_some_and(|known| known.revision >= update.revision) {
+            return;
         }
+        let subports = self.subports_changed_by(port);
+        self.replace(update);
+        for subport in &subports {
+            self.remove_one(subport.value.network, subport.value.id);
+            self.replace(subport);
+        }
+    }
+
+    /// Stores a port, unless it is a subport that its parent does not list.
+    fn replace(&mut self, update: &VersionedState<PortState>) {
+        let (port, network) = (&update.value, update.value.network);
+        let for_driver = match self.parent_of(port) {
+            None if port.parent().is_some() => return,
+            Some(parent) if port.metadata.iter().next().is_none() => {
+                Arc::new(PortState { metadata: parent.metadata.clone(), ..(**port).clone() })
+            }
+            Some(_) | None => Arc::clone(port),
+        };
+        self.remove_one(network, port.id);
         let list = self.lists.entry(network).or_default();
         self.ports.insert((network, port.id), LocalPort { state: update.clone(), position: list.len() });
-        list.push(Arc::clone(port));
+        list.push(for_driver);
+        self.subports.extend(port.parent().map(|_| (network, port.id)));
         self.addresses.extend(address_hashes(port).map(|hash| (hash, port.id)));
         for group in groups_named(port) {
             let rules = self.references.entry((network, group)).or_default();
@@ -103,8 +156,17 @@ impl LocalPorts {
         }
     }
 
+    /// Removes a port with its subports.
     pub(crate) fn remove(&mut self, network: NetworkId, id: PortId) {
+        for subport in self.subports_of(network, id) {
+            self.remove_one(subport.value.network, subport.value.id);
+        }
+        self.remove_one(network, id);
+    }
+
+    fn remove_one(&mut self, network: NetworkId, id: PortId) {
         let Some(LocalPort { state, position }) = self.ports.remove(&(network, id)) else { return };
+        self.subports.remove(&(network, id));
         if let Some(list) = self.lists.get_mut(&network) {
             list.swap_remove(position);
             if let Some(moved) = list.get(position).and_then(|moved| self.ports.get_mut(&(network, moved.id))) {

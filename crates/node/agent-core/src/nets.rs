@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{DriverError, GroupId, NetworkId, NetworkSpec, Op};
+use driver::{DriverError, GroupId, NetworkId, NetworkSpec, Op, PortId, PortState};
 use node_spec::VersionedState;
 
 use crate::core::Core;
-use crate::described::{Descriptions, GroupDecision};
+use crate::described::{Descriptions, GroupDecision, parents_first};
 use crate::effect::{CallFor, Continuation, Effect, NetworksApplied, Ticket, Timer};
 use crate::entry::Entry;
 use crate::ids::SubjectId;
@@ -53,6 +53,8 @@ pub(crate) struct Net {
     busy: Option<AppliedState>,
     /// Whether it is to be removed. A description that becomes durable meanwhile cancels that.
     leaving: bool,
+    /// Whether that removal belongs to no action.
+    is_collected: bool,
     tries: u32,
     waiting: BTreeSet<Waiter>,
 }
@@ -64,6 +66,7 @@ impl Net {
             applied: AppliedState::Unknown,
             busy: None,
             leaving: false,
+            is_collected: false,
             tries: 0,
             waiting: BTreeSet::new(),
         }
@@ -81,7 +84,11 @@ impl Core {
     /// Reapplies the logged networks, because the host may have booted since the agent last ran.
     pub(crate) fn apply_known_networks(&mut self, out: &mut Vec<Effect>) {
         let known: Vec<_> = self.state.described.networks.keys().copied().collect();
-        known.into_iter().for_each(|network| self.drive(network, out));
+        for network in known {
+            if !self.collect_if_unused(network, out) {
+                self.drive(network, out);
+            }
+        }
     }
 
     /// Reacts to an entry that became durable and changed the networks `touched`.
@@ -116,7 +123,7 @@ impl Core {
 
     /// Forgets the remote ports of a removed network, and of the networks routed to it, unless other local networks
     /// need them.
-    fn forget_remote_ports(&mut self, gone: NetworkId) {
+    pub(crate) fn forget_remote_ports(&mut self, gone: NetworkId) {
         let described = &self.state.described;
         let needed = |network| described.needs_locations_of(network);
         for network in described.behind_routers_of(gone).into_iter().filter(|network| !needed(*network)) {
@@ -125,7 +132,8 @@ impl Core {
     }
 
     pub(crate) fn network_wanted(&mut self, network: NetworkId) {
-        self.nets.entry(network).or_insert_with(Net::fresh).leaving = false;
+        let net = self.nets.entry(network).or_insert_with(Net::fresh);
+        (net.leaving, net.is_collected) = (false, false);
     }
 
     /// The version of the desired state of `network`.
@@ -142,13 +150,16 @@ impl Core {
         let (touched, networks_behind) = self.apply_remote_update(update.remote, out);
         let mut networks: BTreeSet<_> =
             update.networks.iter().map(|network| network.value.id).chain(of_ports).collect();
-        let known = |port: &VersionedState<driver::PortState>| self.state.has_nic(&port.value);
-        let (ports, orphans): (Vec<_>, Vec<_>) = update.ports.into_iter().partition(known);
-        let ports_unknown = orphans.iter().map(|port| port.value.id).collect();
+        let (ports, ports_unknown) = self.accepted_ports(&update.ports, &update.networks);
+        networks.extend(ports.iter().flat_map(|port| self.state.described.networks_changed_by(&port.value)));
         let mut skipped = NetworksApplied { ports_unknown, networks_behind, groups_behind: Vec::new() };
 
         // A network without guests would never be removed again: the description may have overtaken a removal.
-        let used: Vec<_> = update.networks.into_iter().filter(|one| self.is_used(one.value.id)).collect();
+        let joined: BTreeSet<_> =
+            ports.iter().filter_map(|port| port.value.parent().map(|_| port.value.network)).collect();
+        let is_needed =
+            |one: &VersionedState<NetworkSpec>| joined.contains(&one.value.id) || self.is_used(one.value.id);
+        let used: Vec<_> = update.networks.into_iter().filter(is_needed).collect();
         let mut entries: Vec<_> = used.into_iter().filter(|one| self.must_log(one)).map(Entry::Network).collect();
         let being_logged = self.groups_being_logged();
         let described = &mut self.state.described;
@@ -179,6 +190,42 @@ impl Core {
         } else {
             self.append(entries, Continuation::Networks(ticket, networks, skipped), out);
         }
+    }
+
+    /// The ports of an update that belong to this node, parents first, and the ids of the ports to send again: the
+    /// other ones, and the subports that a parent lists and the node lacks.
+    fn accepted_ports(
+        &self,
+        ports: &[VersionedState<PortState>],
+        networks: &[VersionedState<NetworkSpec>],
+    ) -> (Vec<VersionedState<PortState>>, Vec<PortId>) {
+        let described = &self.state.described;
+        let has_network = |id: NetworkId| {
+            let stays = described.networks.contains_key(&id) && self.nets.get(&id).is_none_or(|net| !net.leaving);
+            stays || networks.iter().any(|network| network.value.id == id)
+        };
+        let (mut accepted, mut unknown, mut parents) = (Vec::new(), Vec::new(), Vec::<&PortState>::new());
+        for update in parents_first(ports.iter()) {
+            let port = &*update.value;
+            let is_known = match port.parent() {
+                None => self.state.has_nic(port),
+                Some(_) => {
+                    let is_listed = described.has_parent_of(port) || parents.iter().any(|it| it.is_parent_of(port));
+                    is_listed && has_network(port.network)
+                }
+            };
+            if is_known {
+                accepted.push(update.clone());
+                parents.extend(Some(port).filter(|port| !port.subports().is_empty()));
+            } else {
+                unknown.push(port.id);
+            }
+        }
+        for parent in parents {
+            let missing = described.missing_subports(parent).map(|subport| subport.port);
+            unknown.extend(missing.filter(|id| ports.iter().all(|port| port.value.id != *id)));
+        }
+        (accepted, unknown)
     }
 
     /// The groups with entries that are not durable yet. An update that equals their current members must still be
@@ -247,7 +294,8 @@ impl Core {
     /// Whether `network` is applied at `version` or later. A network that is no longer wanted blocks no waiter.
     pub(crate) fn is_applied(&self, network: NetworkId, version: u64) -> bool {
         match self.nets.get(&network).map(|net| net.applied) {
-            Some(AppliedState::At(applied)) => applied >= version,
+            // The versions start again if the network was removed meanwhile.
+            Some(AppliedState::At(applied)) => applied >= version.min(self.version_of(network)),
             Some(AppliedState::Unknown | AppliedState::Gone) | None => {
                 !self.state.described.networks.contains_key(&network)
             }
@@ -281,6 +329,18 @@ impl Core {
         self.await_network(network, waiter, out);
     }
 
+    /// Removes `network` without a waiter.
+    pub(crate) fn collect_network(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
+        let net = self.nets.entry(network).or_insert_with(Net::fresh);
+        (net.leaving, net.is_collected) = (true, true);
+        self.drive(network, out);
+    }
+
+    /// Whether `network` needs calls without a waiter. A removal is retried by the action that needs it, if any.
+    fn is_self_driven(&self, network: NetworkId) -> bool {
+        self.nets.get(&network).is_some_and(|net| !net.leaving || net.is_collected)
+    }
+
     /// Starts the next call for `network`, if it needs one and none is in progress.
     fn drive(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
         let net = self.nets.entry(network).or_insert_with(Net::fresh);
@@ -288,7 +348,7 @@ impl Core {
             return;
         }
         let op = if net.leaving {
-            if net.applied == AppliedState::Gone {
+            if net.applied == AppliedState::Gone && !net.is_collected {
                 return;
             }
             net.busy = Some(AppliedState::Gone);
@@ -314,17 +374,20 @@ impl Core {
     ) {
         let Some(net) = self.nets.get_mut(&network) else { return };
         let Some(to) = net.busy.take() else { return };
+        let is_collected = result.is_ok() && to == AppliedState::Gone && std::mem::take(&mut net.is_collected);
         if result.is_ok() {
             net.applied = to;
             net.tries = 0;
         } else {
             net.applied = AppliedState::Unknown;
             net.tries += 1;
-            // A removal is retried by the action that needs it; a description is retried even without waiters.
-            if !net.leaving {
-                let when = self.now + backoff(net.tries);
+            let when = self.now + backoff(net.tries);
+            if self.is_self_driven(network) {
                 self.wake(when, Timer::Network(network), out);
             }
+        }
+        if is_collected {
+            self.network_collected(network);
         }
         let waiting = self.nets.get_mut(&network).map(|net| std::mem::take(&mut net.waiting)).unwrap_or_default();
         for waiter in waiting {
@@ -346,14 +409,15 @@ impl Core {
             }
         }
         // Changes that arrived meanwhile may have no waiter.
-        if result.is_ok() && self.nets.get(&network).is_some_and(|net| !net.leaving) {
+        if result.is_ok() && self.is_self_driven(network) {
             self.drive(network, out);
+        } else if is_collected && self.nets.get(&network).is_some_and(|net| net.waiting.is_empty()) {
+            self.nets.remove(&network);
         }
     }
 
     pub(crate) fn network_backoff_elapsed(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
-        // A removal is retried by the action that needs it.
-        if self.nets.get(&network).is_some_and(|net| !net.leaving) {
+        if self.is_self_driven(network) {
             self.drive(network, out);
         }
     }

@@ -8,7 +8,7 @@ use world::ids::uuid::Uuid;
 
 use crate::action::{Action, BalancerAction};
 use crate::balancer_table::BalancerTable;
-use crate::described::NetworkStore;
+use crate::described::{NetworkStore, parents_first};
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
 use crate::status::{Outcome, PowerState};
@@ -179,7 +179,7 @@ impl State {
 
     /// A port described just as its guest or NIC was removed stays forgotten.
     fn port(&mut self, port: &VersionedState<PortState>) {
-        if self.is_balancer_port(&port.value) {
+        if port.value.parent().is_some() || self.is_balancer_port(&port.value) {
             return self.described.port(port);
         }
         let Some(Guest { spec, .. }) = self.guests.get(&port.value.guest) else { return };
@@ -264,7 +264,7 @@ impl State {
             self.balancers.begin(begun.subject.id().as_balancer(), action);
         }
         begun.networks.iter().for_each(|network| self.described.network(network));
-        begun.ports.iter().for_each(|port| self.port(port));
+        parents_first(begun.ports.iter()).for_each(|port| self.port(port));
         self.unfinished.insert(begun.subject.id(), begun.without_descriptions());
     }
 
@@ -324,12 +324,12 @@ impl State {
     pub(crate) fn touched(&self, entry: &Entry) -> BTreeSet<NetworkId> {
         match entry {
             Entry::Network(network) => BTreeSet::from([network.value.id]),
-            Entry::Port(port) => BTreeSet::from([port.value.network]),
+            Entry::Port(port) => self.described.networks_changed_by(&port.value).collect(),
             Entry::Group(group) => self.described.networks_naming(group.value.id),
             Entry::GroupChange(change) => self.described.networks_naming(change.group),
             Entry::Router(router) => self.described.joined_by(&router.value.id),
             Entry::Begun(begun) => {
-                let ports = begun.ports.iter().map(|port| port.value.network);
+                let ports = begun.ports.iter().flat_map(|port| self.described.networks_changed_by(&port.value));
                 begun.networks.iter().map(|network| network.value.id).chain(ports).collect()
             }
             Entry::Ended { subject, outcome, networks_gone, .. } => {
@@ -348,7 +348,8 @@ impl State {
                 let gone = self.unfinished.get(subject).and_then(|begun| begun.action.rules().removed_port(done));
                 let leaves = |nic: &&Nic| left == PowerState::Absent || gone == Some(nic.port);
                 let nics = self.guest(*subject).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
-                nics.map(|nic| nic.network).filter(|network| !networks_gone.contains(network)).collect()
+                let networks = nics.flat_map(|nic| self.described.networks_of(nic));
+                networks.filter(|network| !networks_gone.contains(network)).collect()
             }
             Entry::Boot(_)
             | Entry::Format(_)

@@ -7,3 +7,4 @@ mod model;
 mod recording;
 mod script;
 mod sweep;
+mod trunks;

@@ -349,14 +349,14 @@ pub trait Network: Send + Sync {
         Err(DriverError::Refused(NO_BALANCERS.into()))
     }
 
-    /// The tracked connections of the NICs of a guest that is paused for its migration, at most
+    /// The tracked connections of the NICs and subports of a guest that is paused for its migration, at most
     /// [`CONNECTIONS_MAX`](node_spec::connection::CONNECTIONS_MAX). Read-only.
     async fn connections(&self, _nics: &[Nic]) -> Result<Vec<PortConnection>, DriverError> {
         Ok(Vec::new())
     }
 
     /// Holds the connections of an incoming guest in memory, and restores them before its ports pass traffic. They
-    /// are from another node: those that do not belong to the ports of `nics` are ignored.
+    /// are from another node: those that do not belong to the ports of `nics` or their subports are ignored.
     fn expect_connections(&self, _nics: &[Nic], _connections: Vec<PortConnection>) {}
 
     /// Replaces the key that encrypts traffic to other nodes, reports it through the [`Watcher`], and returns the public

@@ -23,7 +23,7 @@ pub(crate) fn configure<'a>(plan: &'a Plan<'_>, found: &'a Links) -> Vec<Change<
     let (absent, mtu) = (Link::default(), plan.device_mtu());
     let bridge = found.get(BRIDGE).unwrap_or(&absent);
     let mut changes = bring_up(BRIDGE, bridge, mtu, plan.bridge_addresses().into_iter().map(IpNet::from));
-    for port in &plan.ports {
+    for port in plan.ports.iter().filter(|port| port.state.parent().is_none()) {
         changes.extend(found.get(&port.tap).and_then(|link| enslave(&port.tap, link, mtu, &port.state.id.to_string())));
     }
     changes.extend(incomplete_taps(plan, found).into_iter().map(Change::DeleteLink));

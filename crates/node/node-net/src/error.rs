@@ -34,6 +34,14 @@ pub enum NetError {
         /// Its device.
         tap: String,
     },
+    /// The port has subports, which this node cannot connect.
+    #[error("port {port} is the parent of a trunk with subports, but {reason}")]
+    NoTrunks {
+        /// The parent.
+        port: PortId,
+        /// The cause and the fix.
+        reason: String,
+    },
     /// The host already has another route to this range.
     #[error(
         "the host cannot reach network {network}: its range {range} overlaps the host's own route to {route}; give the network another range"
@@ -75,9 +83,10 @@ impl From<NetError> for DriverError {
     fn from(error: NetError) -> DriverError {
         let text = error.to_string();
         match error {
-            NetError::Description { .. } | NetError::Config(_) | NetError::HostRange { .. } => {
-                DriverError::Refused(text)
-            }
+            NetError::Description { .. }
+            | NetError::Config(_)
+            | NetError::NoTrunks { .. }
+            | NetError::HostRange { .. } => DriverError::Refused(text),
             NetError::UnknownPort { .. } | NetError::Busy { .. } | NetError::Tool { .. } | NetError::Io { .. } => {
                 DriverError::Failed(text)
             }

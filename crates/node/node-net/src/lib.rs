@@ -19,6 +19,8 @@
 //! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`). A port's tracked connections migrate
 //! with it (`node/connections.rs`). A port's bandwidth limits are queues on its tap (`shaping.rs`).
 //!
+//! A subport of a trunk is a VLAN device on its parent's tap, which serves as a tap in its own network (`subports.rs`).
+//!
 //! A load balancer is a namespace too, with a veth pair for each of its ports (`node/balancers.rs`).
 //!
 //! Out of scope: deciding which ports, addresses and rules should exist (the control plane does that), and changing
@@ -55,6 +57,7 @@ mod rtnetlink;
 mod rules;
 mod service;
 mod shaping;
+mod subports;
 mod sys;
 mod tracked;
 mod tunnel;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use driver::connection::PortConnection;
 use driver::stats::NicStats;
-use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, balancer_instance};
+use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, balancer_instance, trunk};
 use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
 use node_balancer::Balancers;
 use parking_lot::Mutex;
@@ -83,6 +83,10 @@ impl NodeNetwork {
         facts.extend([match self.balancers.probe() {
             Ok(()) => (balancer_instance::FACT.to_owned(), "HAProxy and nftables".to_owned()),
             Err(error) => (balancer_instance::MISSING_FACT.to_owned(), error.to_string()),
+        }]);
+        facts.extend([match self.node.trunk_support() {
+            Ok(()) => (trunk::FACT.to_owned(), "802.1Q".to_owned()),
+            Err(reason) => (trunk::MISSING_FACT.to_owned(), reason),
         }]);
         let bridges: Vec<String> = self.bridges.lock().iter().cloned().collect();
         facts.insert("bridges".into(), bridges.join(","));

@@ -5,8 +5,9 @@ mod connections;
 mod remote;
 mod taps;
 mod traffic;
+mod trunks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::rtnetlink::{self, RouteFilter, Vxlan};
 use crate::rules::members::Members;
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
 use crate::zone::Zones;
-use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, shaping, tunnel};
+use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, shaping, subports, tunnel};
 
 /// The host's resolver configuration.
 const RESOLVERS: &str = "/etc/resolv.conf";
@@ -40,6 +41,7 @@ pub struct NodeNet {
     listener: Listener,
     expected: connections::ExpectedConnections,
     networks: Locks<NetworkId, Network>,
+    trunk_support: Result<(), String>,
 }
 
 /// The state that this process has applied for a network.
@@ -85,7 +87,8 @@ impl NodeNet {
         netns::prepare_bridge_filter()?;
         let services = Services::start(resolvers).map_err(NetError::io("start the network services thread"))?;
         let (routers, guard, tunnel, listener, expected, networks) = Default::default();
-        Ok(NodeNet { tag, services, routers, guard, tunnel, listener, expected, networks })
+        let trunk_support = subports::probe();
+        Ok(NodeNet { tag, services, routers, guard, tunnel, listener, expected, networks, trunk_support })
     }
 
     pub(crate) fn tag(&self) -> &Tag {
@@ -113,18 +116,27 @@ impl NodeNet {
     /// Updates that concern only other nodes are by far the most frequent, and are applied incrementally.
     pub fn ensure(&self, state: &NetworkState) -> Result<(), NetError> {
         let network = self.networks.of(&state.spec.id);
-        let mut network = network.lock();
+        let waiting = self.ensure_locked(&mut network.lock(), state)?;
+        self.connect_subports_in(&waiting).inspect_err(|_| network.lock().is_synced = false)
+    }
+
+    /// Returns the networks with subports that may have waited for it.
+    fn ensure_locked(&self, network: &mut Network, state: &NetworkState) -> Result<BTreeSet<NetworkId>, NetError> {
         if network.state.as_ref().is_some_and(|known| known.version > state.version) {
-            return Ok(());
+            return Ok(BTreeSet::new());
         }
-        self.restore_connections(state);
+        // The network of a migrating subport may arrive together with it, and has no namespace yet.
+        let is_new = network.state.is_none();
+        if !is_new {
+            self.restore_connections(state);
+        }
         // The kernel state counts as unknown until the call has succeeded.
         let mut is_known = std::mem::take(&mut network.is_synced);
         if let Some(before) = network.state.take_if(|before| is_known && remote::differs_only_remotely(before, state)) {
-            let Err(error) = self.apply_remote_changes(&mut network, &before, state) else {
+            let Err(error) = self.apply_remote_changes(network, &before, state) else {
                 network.is_synced = true;
                 network.state = Some(state.clone());
-                return Ok(());
+                return Ok(BTreeSet::new());
             };
             tracing::warn!(network = %state.spec.id, %error, "incremental update failed, resyncing the whole network");
             network.state = Some(before);
@@ -134,11 +146,17 @@ impl NodeNet {
         let numbers = number_ports(&network.numbers, &mut next, &state.ports);
         // Even if the rest fails: rules with these numbers may already be active.
         network.next_number = next;
-        self.apply(&mut network, is_known, &Plan::of(state, &numbers)?)?;
+        let plan = Plan::of(state, &numbers)?;
+        self.apply(network, is_known, &plan)?;
+        if is_new {
+            self.restore_connections(state);
+        }
+        self.connect_subports(&plan)?;
+        let waiting = trunks::waiting_networks(network.state.as_ref().filter(|_| is_known), state);
         network.is_synced = true;
         network.state = Some(state.clone());
         network.numbers = numbers;
-        Ok(())
+        Ok(waiting)
     }
 
     /// Services learn of new ports first and rules precede devices, so no traffic outside the description ever passes.
@@ -170,7 +188,8 @@ impl NodeNet {
             network.rules = Some(rules);
             network.members = Members::of(plan);
         }
-        let found = rtnetlink::links(Some(&namespace))?;
+        let mut found = rtnetlink::links(Some(&namespace))?;
+        subports::remove_stale(&namespace, plan, &mut found)?;
         let bridge = devices::create_bridge(plan, &found);
         let new_bridge = bridge.is_some();
         rtnetlink::apply(Some(&namespace), bridge.as_slice())?;

@@ -84,6 +84,8 @@ impl Scope {
         if let Entry::Begun(begun) = entry {
             self.operations.insert(begun.operation);
             self.networks.extend(begun.ports.iter().map(|port| port.value.network));
+        } else if let Entry::Port(port) = entry {
+            self.networks.insert(port.value.network);
         } else if let Entry::Guest { spec, .. } = entry {
             self.networks.extend(spec.nics.iter().map(|nic| nic.network));
         } else if let Entry::Balancer(balancer) = entry {

@@ -12,14 +12,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use driver::{Network, NetworkId, NetworkState, Nic, PortId};
+use driver::{Network, NetworkId, NetworkState, Nic, PortId, trunk};
 use ipnet::IpNet;
-use qemu::{Result, failed};
+use qemu::{Result, failed, refused};
 
 use crate::net::{Net, NetInventory, NicBackend};
 
 /// Where clouds serve metadata.
 const METADATA: &str = "169.254.169.254";
+const NO_TRUNKS: &str = "the node has user-mode networking, which has no VLANs. Run its agent as root";
 
 #[derive(Default)]
 pub(crate) struct UserNet {
@@ -48,6 +49,10 @@ impl Net for UserNet {
         "user mode: guests can connect to the outside, but cannot be reached; security groups are not enforced"
     }
 
+    fn facts(&self, facts: &mut BTreeMap<String, String>) {
+        facts.insert(trunk::MISSING_FACT.to_owned(), NO_TRUNKS.to_owned());
+    }
+
     fn serves_metadata(&self) -> bool {
         false
     }
@@ -57,6 +62,9 @@ impl Net for UserNet {
         let network = networks
             .get(&nic.network)
             .ok_or_else(|| failed!("the network {} is not set up on this node", nic.network))?;
+        if network.ports.iter().any(|port| port.id == nic.port && !port.subports().is_empty()) {
+            return Err(refused!("port {} is the parent of a trunk with subports, but {NO_TRUNKS}", nic.port));
+        }
         Ok(NicBackend::User(options(network, nic.port)))
     }
 

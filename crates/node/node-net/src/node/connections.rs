@@ -7,9 +7,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
 use driver::connection::{CONNECTIONS_MAX, Connection, PortConnection};
-use driver::{NetworkState, Nic, PortId, PortState};
+use driver::{NetworkId, NetworkState, Nic, PortId, PortState};
 use parking_lot::Mutex;
 
 use super::NodeNet;
@@ -21,21 +22,30 @@ use crate::{netns, sys};
 
 /// The connections of incoming ports.
 #[derive(Default)]
-pub(super) struct ExpectedConnections(Mutex<BTreeMap<PortId, Vec<PortConnection>>>);
+pub(super) struct ExpectedConnections(Mutex<BTreeMap<PortId, ExpectedPort>>);
+
+struct ExpectedPort {
+    /// The NICs of the guest that they came with. The port must turn out to be one of them, or a subport of one.
+    nics: Arc<[PortId]>,
+    connections: Vec<PortConnection>,
+}
 
 impl ExpectedConnections {
+    /// Forgets those of a NIC, and of its guest's subports.
     pub(super) fn forget(&self, port: PortId) {
-        self.0.lock().remove(&port);
+        self.0
+            .lock()
+            .retain(|id, expected| *id != port && (expected.nics.contains(id) || !expected.nics.contains(&port)));
     }
 }
 
 impl NodeNet {
-    /// The tracked connections of these NICs. Beyond [`CONNECTIONS_MAX`], those that expire first are omitted.
+    /// The tracked connections of these NICs and their subports. Beyond [`CONNECTIONS_MAX`], those that expire first are omitted.
     pub fn connections(&self, nics: &[Nic]) -> Result<Vec<PortConnection>, NetError> {
         let mut found = Vec::new();
-        for network in nics.iter().map(|nic| nic.network).collect::<BTreeSet<_>>() {
+        for (network, ids) in self.ports_by_network(nics) {
             let Some(state) = self.networks.of(&network).lock().state.clone() else { continue };
-            let ports: Vec<_> = state.ports.iter().filter(|port| nics.iter().any(|nic| nic.port == port.id)).collect();
+            let ports: Vec<_> = state.ports.iter().filter(|port| ids.contains(&port.id)).collect();
             for router in routers_of(&state).into_iter().map(Some).chain([None]) {
                 let namespace = router.map_or_else(|| self.tag.network(network), |router| self.tag.router(router));
                 let entries = sys::in_namespace(&netns::path(&namespace), || Conntrack::open()?.dump());
@@ -64,16 +74,36 @@ impl NodeNet {
         Ok(found)
     }
 
-    /// Holds the connections of incoming NICs until their networks are ensured with their ports.
+    /// The ports of these NICs, and their subports.
+    fn ports_by_network(&self, nics: &[Nic]) -> BTreeMap<NetworkId, BTreeSet<PortId>> {
+        let mut ports = BTreeMap::<NetworkId, BTreeSet<PortId>>::new();
+        for nic in nics {
+            ports.entry(nic.network).or_default().insert(nic.port);
+            let state = self.networks.of(&nic.network).lock().state.clone();
+            let described = state.iter().flat_map(|state| &state.ports).filter(|port| port.id == nic.port);
+            for subport in described.flat_map(|port| port.subports()) {
+                ports.entry(subport.network).or_default().insert(subport.port);
+            }
+        }
+        ports
+    }
+
+    /// Holds the connections of incoming NICs and their subports until their networks are ensured with their ports.
     pub fn expect_connections(&self, nics: &[Nic], connections: Vec<PortConnection>) {
         let mut by_port: BTreeMap<PortId, Vec<PortConnection>> =
             nics.iter().map(|nic| (nic.port, Vec::new())).collect();
         for sent in connections.into_iter().take(CONNECTIONS_MAX) {
-            if let Some(of_port) = by_port.get_mut(&sent.port) {
-                of_port.push(sent);
+            by_port.entry(sent.port).or_default().push(sent);
+        }
+        let nics: Arc<[PortId]> = nics.iter().map(|nic| nic.port).collect();
+        let mut expected = self.expected.0.lock();
+        expected.retain(|_, earlier| earlier.nics != nics);
+        for (port, connections) in by_port {
+            // The sender may name a port of another incoming guest.
+            if nics.contains(&port) || !expected.contains_key(&port) {
+                expected.insert(port, ExpectedPort { nics: Arc::clone(&nics), connections });
             }
         }
-        self.expected.0.lock().extend(by_port);
     }
 
     /// Restores the connections that wait for the ports of `state`. A failure only loses connections.
@@ -82,10 +112,13 @@ impl NodeNet {
             return;
         }
         for port in state.ports.iter() {
-            let Some(sent) = self.expected.0.lock().remove(&port.id) else { continue };
-            let (entries, waiting) = accepted(state, port, sent);
+            let Some(ExpectedPort { nics, connections }) = self.expected.0.lock().remove(&port.id) else { continue };
+            if !nics.contains(&port.parent().map_or(port.id, |parent| parent.port)) {
+                continue;
+            }
+            let (entries, waiting) = accepted(state, port, connections);
             if !waiting.is_empty() {
-                self.expected.0.lock().insert(port.id, waiting);
+                self.expected.0.lock().insert(port.id, ExpectedPort { nics, connections: waiting });
             }
             for (router, entries) in entries {
                 let namespace =

@@ -1,5 +1,6 @@
 //! Port taps: created when a guest starts, and retained while it runs.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -52,6 +53,7 @@ impl NodeNet {
         })
     }
 
+    /// Runs `action`, which plugs the port, and then connects its subports.
     fn on_port<T>(
         &self,
         id: NetworkId,
@@ -59,12 +61,18 @@ impl NodeNet {
         action: impl FnOnce(&str, &PlannedPort<'_>, u16) -> Result<T, NetError>,
     ) -> Result<T, NetError> {
         let unknown = || NetError::UnknownPort { network: id, port };
-        let network = self.networks.of(&id);
-        let network = network.lock();
-        let state = network.state.as_ref().ok_or_else(unknown)?;
-        let plan = Plan::of(state, &network.numbers)?;
-        let planned = plan.ports.iter().find(|planned| planned.state.id == port).ok_or_else(unknown)?;
-        action(&self.tag.network(id), planned, plan.device_mtu())
+        let (plugged, waiting) = {
+            let network = self.networks.of(&id);
+            let network = network.lock();
+            let state = network.state.as_ref().ok_or_else(unknown)?;
+            let plan = Plan::of(state, &network.numbers)?;
+            let planned = plan.ports.iter().find(|planned| planned.state.id == port).ok_or_else(unknown)?;
+            self.check_trunk(planned.state)?;
+            let waiting: BTreeSet<_> = planned.state.subports().iter().map(|subport| subport.network).collect();
+            (action(&self.tag.network(id), planned, plan.device_mtu())?, waiting)
+        };
+        self.connect_subports_in(&waiting)?;
+        Ok(plugged)
     }
 
     fn enslave(&self, namespace: &str, port: &PlannedPort<'_>, mtu: u16) -> Result<(), NetError> {
@@ -73,7 +81,7 @@ impl NodeNet {
         rtnetlink::apply(Some(namespace), change.as_slice())
     }
 
-    /// Removes a port's tap, if any. A process that has it open receives no more frames.
+    /// Removes a port's tap with the devices of its subports, if any. A process that has it open receives no more frames.
     pub fn unplug(&self, id: NetworkId, port: PortId) -> Result<(), NetError> {
         let network = self.networks.of(&id);
         let _one_at_a_time = network.lock();

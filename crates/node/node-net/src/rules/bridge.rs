@@ -55,6 +55,7 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
     let capture_v6 = format!("ip6 daddr {METADATA_V6} {to_bridge}");
     push_line!(text, "  chain from_{tap} {{");
     push_line!(text, "    meta mark set {:#010x}", mark_of(port.index));
+    drop_tagged(text, port);
     limits(text);
     if let Some(dscp) = port.state.qos.as_ref().and_then(|qos| qos.dscp) {
         push_line!(text, "    ether type ip ip dscp set {dscp}");
@@ -83,6 +84,14 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
         arp(text, identity);
         ip(text, identity, &capture);
         ip6(text, identity, &capture_v6);
+    }
+}
+
+/// On the ports of a trunk, a tag selects a subport. A frame that has one here has an unknown tag or a second one, or
+/// would appear to the guest as traffic of another network.
+fn drop_tagged(text: &mut String, port: &PlannedPort<'_>) {
+    if port.state.trunk.is_some() {
+        push_line!(text, "    ether type {{ 0x8100, 0x88a8 }} drop");
     }
 }
 
@@ -208,9 +217,13 @@ fn to_devices(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "forwarding", "filter hook forward priority -200; policy drop");
     dispatch(text, plan, "oifname", "to");
     let remote = mark_of(REMOTE);
-    let interfaces = (!plan.interfaces.is_empty()).then_some(("leg", INTERFACES)); // compatibility
-    for (name, index) in plan.ports.iter().map(|port| (port.tap.as_str(), port.index)).chain(interfaces) {
+    let interfaces = (!plan.interfaces.is_empty()).then_some(("leg", INTERFACES, None)); // compatibility
+    let ports = plan.ports.iter().map(|port| (port.tap.as_str(), port.index, Some(port)));
+    for (name, index, port) in ports.chain(interfaces) {
         push_line!(text, "  chain to_{name} {{");
+        if let Some(port) = port {
+            drop_tagged(text, port);
+        }
         if index == INTERFACES && plan.spec.segment.is_some() {
             push_line!(text, "    meta mark & 0xffff0000 == {remote:#010x} jump afar_to_leg"); // compatibility
         }
