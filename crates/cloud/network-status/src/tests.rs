@@ -218,3 +218,35 @@ fn coordinator_restart_or_old_release_changes_no_status() {
         assert_eq!(cell.active(&it).await, "port interface router", "a live report replaces the retained one");
     });
 }
+
+#[test]
+fn trunk_and_subport_need_the_nodes_confirmation() {
+    use networks::trunk::{self, NewSubport, NewTrunk};
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let it = cell.resources().await;
+        let new = networks::port::NewPort::on(it.port.network);
+        let port = cell.cloud.decide(&cell.admin, |plan| networks::port::create(plan, new.clone())).await.unwrap().id;
+        let new = NewTrunk::on(it.port.id, vec![NewSubport { port, vlan: 7 }]);
+        let trunk = cell.cloud.decide(&cell.admin, |plan| trunk::create(plan, new.clone(), |_, _| Ok(false)));
+        let trunk = trunk.await.unwrap();
+        let active = async || {
+            let both = cell.cloud.read(|reader| {
+                let (port, _) = reader.get::<Port>(&port)?.unwrap();
+                Ok([cell.statuses.is_trunk_active(reader, &trunk)?, cell.statuses.is_port_active(reader, &port)?])
+            });
+            both.await.unwrap()
+        };
+        cell.report("c1", &it, None, 1).await;
+        cell.build(&it.port).await;
+        assert_eq!(active().await, [false, false], "the coordinator has not seen the trunk");
+        for (unconfirmed, expected) in
+            [(Some(trunk.id.as_uuid()), [false, true]), (Some(port.as_uuid()), [true, false]), (None, [true, true])]
+        {
+            cell.report("c1", &it, unconfirmed, 0).await;
+            assert_eq!(active().await, expected);
+        }
+        cell.set_alive(&["gateway"]);
+        assert_eq!(active().await, [false, false]);
+    });
+}

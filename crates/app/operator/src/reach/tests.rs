@@ -1,4 +1,4 @@
-//! Queries with load balancers at their ends.
+//! Queries with load balancers and subports at their ends.
 
 use std::sync::Arc;
 
@@ -10,6 +10,26 @@ use store::View;
 
 use super::*;
 
+async fn subnet(cloud: &Networks, requester: &Requester) -> networks::Subnet {
+    let network = cloud.decide(requester, |plan| networks::network::create(plan, NewNetwork::default())).await;
+    let subnet = NewSubnet {
+        network: network.unwrap().id,
+        name: String::new(),
+        description: String::new(),
+        project: None,
+        range: Range::Own("10.0.0.0/24".parse().unwrap()),
+        gateway: Gateway::First,
+        dhcp: false,
+        pools: None,
+        name_servers: Vec::new(),
+        routes: Vec::new(),
+        ra_mode: None,
+        address_mode: None,
+        service_types: Vec::new(),
+    };
+    cloud.decide(requester, |plan| networks::subnet::create(plan, subnet.clone())).await.unwrap()
+}
+
 #[test]
 fn balancer_is_found_by_name_and_needs_a_listener() {
     world_sim::run(async {
@@ -18,23 +38,7 @@ fn balancer_is_found_by_name_and_needs_a_listener() {
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
         let cloud = Networks::new(&world, Arc::clone(&view));
         let requester = Requester { project: "p".parse().unwrap(), admin: false };
-        let network = cloud.decide(&requester, |plan| networks::network::create(plan, NewNetwork::default())).await;
-        let subnet = NewSubnet {
-            network: network.unwrap().id,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: Range::Own("10.0.0.0/24".parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: false,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
-            ra_mode: None,
-            address_mode: None,
-            service_types: Vec::new(),
-        };
-        let subnet = cloud.decide(&requester, |plan| networks::subnet::create(plan, subnet.clone())).await.unwrap();
+        let subnet = subnet(&cloud, &requester).await;
         for name in ["front", "back"] {
             let attributes = Attributes { name: Some(name.into()), ..Attributes::default() };
             let new = NewBalancer { attributes, vip_subnet: Some(subnet.id), ..NewBalancer::default() };
@@ -64,5 +68,49 @@ fn balancer_is_found_by_name_and_needs_a_listener() {
             assert!(!closed.reached && closed.because.concat().contains("no listener on TCP port 80"), "{closed:?}");
             assert!(Endpoint::find(reader, "other").is_err_and(|error| error.code() == tonic::Code::NotFound));
         });
+    });
+}
+
+#[test]
+fn server_is_reached_through_its_subport() {
+    use networks::trunk::{self, NewSubport, NewTrunk};
+    use proto::compute::state::v1 as stored;
+    use store::Record;
+    world_sim::run(async {
+        let world = world_sim::world();
+        let indexes = [servers::indexes(), networks::indexes()].concat();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
+        let cloud = Networks::new(&world, Arc::clone(&view));
+        let requester = Requester { project: "p".parse().unwrap(), admin: false };
+        let (own, shared) = (subnet(&cloud, &requester).await.network, subnet(&cloud, &requester).await.network);
+        let mut nics = Vec::new();
+        for network in [shared, own] {
+            let server = servers::ServerId::random(&world).guest();
+            let id = server.as_uuid().as_bytes().to_vec().into();
+            let mut record = stored::Server { id, project: "p".into(), user: "u".into(), ..stored::Server::default() };
+            record.set_state(stored::VmState::Active);
+            let (record, mut txn) = (servers::Server::from_stored(record).unwrap(), store::Txn::new());
+            txn.create(record.key(), record.encode());
+            view.store().commit(txn).await.unwrap();
+            let requests = [networks::PortRequest::Network { network, fixed_ip: None }];
+            let (host_name, node) = ("web", Some("n1"));
+            let needs = networks::ServerNeeds { server, requests: &requests, groups: &[], host_name, node, zone: "" };
+            nics.extend(cloud.decide(&requester, |plan| networks::server_ports(plan, &needs, 100)).await.unwrap());
+        }
+        let new = networks::port::NewPort::on(shared);
+        let port = cloud.decide(&requester, |plan| networks::port::create(plan, new.clone())).await.unwrap().id;
+        let new = NewTrunk::on(nics[1].id, vec![NewSubport { port, vlan: 7 }]);
+        cloud.decide(&requester, |plan| trunk::create(plan, new.clone(), |_, _| Ok(false))).await.unwrap();
+
+        let checked = view.read(|reader| {
+            let [plain, trunked] = [0, 1].map(|at| Endpoint::find(reader, &nics[at].device_id()).unwrap());
+            for (from, to, expected) in [(&plain, &trunked, vec![false, true]), (&trunked, &plain, vec![true])] {
+                let (apart, mut pairs) = (|_: &str, _: &str| None, BTreeSet::new());
+                let found = tries(reader, from, to, None, &apart, &mut pairs).unwrap();
+                assert_eq!(found.iter().map(|it| it.reached).collect::<Vec<_>>(), expected, "{found:?}");
+                assert!(found.last().unwrap().because.concat().contains("VLAN 7") && pairs.len() == 1, "{found:?}");
+            }
+        });
+        checked.await.unwrap();
     });
 }

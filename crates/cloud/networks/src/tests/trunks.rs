@@ -15,7 +15,7 @@ fn create(plan: &mut Plan<'_>, parent: PortId, subports: &[NewSubport]) -> Resul
 }
 
 /// A trunk on the port that was created for a server on `n1`, and a free port on another network.
-struct Trunked {
+struct Fixture {
     cell: Cell,
     me: Requester,
     server: GuestId,
@@ -24,8 +24,8 @@ struct Trunked {
     subport: Port,
 }
 
-impl Trunked {
-    async fn new() -> Trunked {
+impl Fixture {
+    async fn new() -> Fixture {
         let (cell, me) = (cell().await, requester("p1"));
         let (first, second) = (cell.network(&me, "first").await.id, cell.network(&me, "second").await.id);
         cell.subnet(&me, first, "10.1.0.0/24").await;
@@ -34,7 +34,7 @@ impl Trunked {
         let new = NewPort { mac: Some(parent.mac), ..NewPort::on(second) };
         let subport = cell.cloud.decide(&me, |plan| port::create(plan, new.clone())).await.unwrap();
         let trunk = cell.cloud.decide(&me, |plan| create(plan, parent.id, &[])).await.unwrap().id;
-        Trunked { cell, me, server, parent, trunk, subport }
+        Fixture { cell, me, server, parent, trunk, subport }
     }
 
     async fn add(&self, port: PortId, vlan: u16) {
@@ -62,7 +62,7 @@ impl Trunked {
 
 #[tokio::test]
 async fn subport_and_parent_describe_each_other() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     it.add(it.subport.id, 7).await;
     let peer = |port: &Port| TrunkPeer { port: port.id, network: port.network, vlan: 7 };
     let ((_, parent), (_, subport)) = (it.cell.described(it.parent.id).await, it.cell.described(it.subport.id).await);
@@ -77,7 +77,7 @@ async fn subport_and_parent_describe_each_other() {
 
 #[tokio::test]
 async fn subport_is_tracked_on_its_parents_node() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     let (both, network) = (BTreeSet::from([it.parent.id, it.subport.id]), it.subport.network);
     let mut follower = it.cell.follower().await;
     it.add(it.subport.id, 7).await;
@@ -110,7 +110,7 @@ async fn subport_is_tracked_on_its_parents_node() {
 
 #[tokio::test]
 async fn subport_is_reachable_only_through_a_bound_parent() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     let (_, peer) = it.cell.server(&it.me, it.subport.network, "n1").await;
     assert_eq!(it.ping(&peer).await, Reach::No(Obstacle::NoServer(End::To)));
     it.add(it.subport.id, 7).await;
@@ -129,7 +129,7 @@ async fn subport_is_reachable_only_through_a_bound_parent() {
 
 #[tokio::test]
 async fn floating_ip_of_a_subport_is_on_its_parents_node() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     let external = it.cell.external().await;
     let (router, inner, _) = it.cell.routed_network(&it.me, external).await;
     let port = it.cell.port(&it.me, inner).await.unwrap().id;
@@ -161,7 +161,7 @@ async fn concurrent_changes_of_trunk_ports_conflict() {
     let races =
         [(add, same_vlan), (add, delete_port), (add, make_parent), (add, delete_trunk), (make_parent, delete_port)];
     for (first, second) in races.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
-        let it = Trunked::new().await;
+        let it = Fixture::new().await;
         let ports = [it.subport.id, it.cell.port(&it.me, it.subport.network).await.unwrap().id];
         let first = it.cell.planned(&it.me, |plan| first(plan, it.trunk, ports)).await;
         let second = it.cell.planned(&it.me, |plan| second(plan, it.trunk, ports)).await;
@@ -173,7 +173,7 @@ async fn concurrent_changes_of_trunk_ports_conflict() {
 
 #[tokio::test]
 async fn port_that_became_a_parent_survives_its_deletion() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     let txn = it.cell.cloud.read(|reader| delete_detached_port(reader, it.server, it.parent.id)).await.unwrap();
     it.cell.cloud.view().store().commit(txn).await.unwrap();
     let (port, _) = it.cell.cloud.read(|reader| Ok(reader.get::<Port>(&it.parent.id)?)).await.unwrap().unwrap();
@@ -182,7 +182,7 @@ async fn port_that_became_a_parent_survives_its_deletion() {
 
 #[tokio::test]
 async fn migration_of_a_large_trunk_writes_only_the_parent() {
-    let it = Trunked::new().await;
+    let it = Fixture::new().await;
     let mut new = Vec::new();
     for vlan in (1..).take(SUBPORTS_AT_ONCE_MAX) {
         new.push(NewSubport { port: it.cell.port(&it.me, it.subport.network).await.unwrap().id, vlan });

@@ -18,6 +18,10 @@ const NODE: &str = "n1";
 #[derive(Clone, Default)]
 struct Agent {
     is_broken: Arc<AtomicBool>,
+    /// A subport that it reports as unknown in every answer.
+    lacking: Arc<parking_lot::Mutex<Option<networks::PortId>>>,
+    /// The networks of the last push that had that subport.
+    networks: Arc<parking_lot::Mutex<Vec<bytes::Bytes>>>,
 }
 
 impl UnaryService<wire::ApplyNetworksRequest> for Agent {
@@ -28,7 +32,11 @@ impl UnaryService<wire::ApplyNetworksRequest> for Agent {
         let request = request.into_inner();
         let fails =
             self.is_broken.load(Ordering::Relaxed) && !(request.networks.is_empty() && request.ports.is_empty());
-        let applied = tonic::Response::new(wire::ApplyNetworksResponse::default());
+        let ports_unknown = Vec::from_iter(self.lacking.lock().map(|port| node_spec::message::bytes(port.as_uuid())));
+        if request.ports.iter().any(|port| ports_unknown.contains(&port.id)) {
+            *self.networks.lock() = request.networks.iter().map(|network| network.id.clone()).collect();
+        }
+        let applied = tonic::Response::new(wire::ApplyNetworksResponse { ports_unknown, ..<_>::default() });
         std::future::ready(if fails { Err(Status::unknown("the network is not set up yet")) } else { Ok(applied) })
     }
 }
@@ -113,5 +121,49 @@ fn only_applied_state_is_confirmed() {
 
         sessions.left(NODE, session);
         assert_eq!(confirmed().await, None);
+    });
+}
+
+#[test]
+fn lacking_subport_is_resent_with_its_network() {
+    use networks::trunk::{self, NewSubport, NewTrunk};
+    world_sim::run(async {
+        let world = world_sim::world();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
+        let (cloud, me) =
+            (Networks::new(&world, view.clone()), Requester { project: "p".parse().unwrap(), admin: true });
+        let create_port = async || {
+            let network = cloud.decide(&me, |plan| networks::network::create(plan, <_>::default())).await.unwrap().id;
+            cloud.decide(&me, |plan| port::create(plan, port::NewPort::on(network))).await.unwrap()
+        };
+        let (parent, subport) = (create_port().await.id, create_port().await);
+        let (server, requests) = (GuestId::random(&world), [PortRequest::Port(parent)]);
+        let needs =
+            ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+        cloud.decide(&me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
+        let new = NewTrunk::on(parent, vec![NewSubport { port: subport.id, vlan: 7 }]);
+        let id = cloud.decide(&me, |plan| trunk::create(plan, new.clone(), |_, _| Ok(false))).await.unwrap().id;
+
+        let (agent, sessions) = (Agent::default(), NodeSessions::new());
+        let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
+        let coordinators = Arc::new(|| vec!["c".to_owned()]);
+        let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
+        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        sessions.arrived(NODE, "", Some(1), InitialGuests::default());
+        let confirmed = async || {
+            world.sleep(Duration::from_secs(3)).await;
+            let first = Box::pin(sessions.confirmations().watch()).next().await.unwrap();
+            let node = first.nodes.first().map(Confirmation::from)?;
+            Some([node.covers(id.as_uuid()), node.covers(subport.id.as_uuid())])
+        };
+        assert_eq!(confirmed().await, Some([true, true]));
+
+        // Only the parent has changed.
+        *agent.lacking.lock() = Some(subport.id);
+        cloud.decide(&me, |plan| port::update(plan, parent, port::Change::default())).await.unwrap();
+        assert_eq!(confirmed().await, Some([false, false]));
+        assert_eq!(*agent.networks.lock(), [node_spec::message::bytes(subport.network.as_uuid())]);
+        *agent.lacking.lock() = None;
+        assert_eq!(confirmed().await, Some([true, true]));
     });
 }
