@@ -4,7 +4,7 @@
 
 use anyhow::bail;
 
-use super::cell::Cell;
+use super::cell::{Cell, binary};
 use crate::{paths, python, run};
 
 /// The suite. Each API gets its own cell and process, because Nova and Cinder cannot be imported together.
@@ -16,7 +16,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
         let cell = Cell::start("fake", 3)?;
         cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
         let mut check = run::command(&python);
-        check.arg("-B").arg(&script).arg(cell.home().join("clouds.yaml")).arg(service);
+        check.arg("-B").arg(&script).arg(binary()).arg(cell.home()).arg(service);
         if let Err(error) = run::check(&mut check) {
             failed.push(format!("{service}: {error:#}\n{}", cell.log_end()));
         }

@@ -16,10 +16,19 @@ class Case:
     # The first and the last minor version for which the request is meaningful.
     since: int = 0
     until: int = 1000
+    # An entry of the list, for the parameter `marker`.
+    marker: str = ""
+    # Whether it takes turns with the previous case, whose effect it reverts.
+    follows: bool = False
+
+    @property
+    def is_repeatable(self) -> bool:
+        """Whether it can be sent again with the same resources."""
+        return self.line.startswith("PUT") or self.line.endswith(("metadata", "extra_specs")) or "{migration}" in self.line
 
 
-def reads(paths: str, needs: str = "", **versions) -> list[Case]:
-    return [Case(f"GET {path}", needs=needs, **versions) for path in paths.split()]
+def reads(paths: str, needs: str = "", **more) -> list[Case]:
+    return [Case(f"GET {path}", needs=needs, **more) for path in paths.split()]
 
 
 def deletes(paths: str) -> list[Case]:
@@ -30,21 +39,31 @@ def actions(path: str, bodies: dict) -> list[Case]:
     return [Case(f"POST {path}/action", {name: body}) for name, body in bodies.items()]
 
 
+def in_turns(*cases: Case) -> list[Case]:
+    return [dataclasses.replace(case, follows=case is not cases[0]) for case in cases]
+
+
+def there_and_back(action: dict, status: str, reverse: str) -> list[Case]:
+    """An action that gives an active server `status`, and the action that ends it."""
+    return in_turns(*actions("/servers/{ACTIVE}", action), *actions(f"/servers/{{{status}}}", dict.fromkeys(reverse.split())))
+
+
 def metadata(path: str) -> list[Case]:
     items = {"key": "other"}
     changes = [Case(f"{method} {path}/metadata", {"metadata": items}) for method in ("POST", "PUT")]
     changes += [Case(f"PUT {path}/metadata/key", {"meta": items}), Case(f"DELETE {path}/metadata/key")]
-    return reads(f"{path}/metadata {path}/metadata/key") + changes
+    return reads(f"{path}/metadata {path}/metadata/key".replace("ACTIVE", "server")) + changes
 
 
 SERVER = {"name": "web", "imageRef": "{image}", "flavorRef": "{flavor}", "networks": [{"uuid": "{network}"}]}
 MAPPING = {"source_type": "blank", "destination_type": "volume", "volume_size": 1}
 PERIOD = "?start=2020-01-01T00:00:00&end=2100-01-01T00:00:00"
-ALL_SERVERS = "server stopped shelved rescued resized migrated locked failed volume_backed attached associated_address"
+ALL_SERVERS = "server stopped shelved rescued resized migrated locked failed volume_backed attached associated_address deleted"
 
 COMPUTE = [
     *reads("/ /extensions /extensions/os-keypairs /limits /os-availability-zone /os-availability-zone/detail"),
-    *reads("/flavors /flavors/detail /flavors/{flavor} /flavors/{own_flavor} /flavors/{own_flavor}/os-flavor-access", "own_flavor"),
+    *reads("/flavors /flavors/detail", "own_flavor", marker="{flavor}"),
+    *reads("/flavors/{flavor} /flavors/{own_flavor} /flavors/{own_flavor}/os-flavor-access", "own_flavor"),
     *reads("/flavors/{own_flavor}/os-extra_specs /flavors/{own_flavor}/os-extra_specs/key"),
     Case("POST /flavors", {"flavor": {"name": "{unique}", "ram": 128, "vcpus": 1, "disk": 1}}),
     Case("PUT /flavors/{own_flavor}", {"flavor": {"description": "text"}}),
@@ -52,7 +71,7 @@ COMPUTE = [
     Case("POST /flavors/{own_flavor}/os-extra_specs", {"extra_specs": {"key": "other"}}),
     Case("PUT /flavors/{own_flavor}/os-extra_specs/key", {"key": "other"}),
     *deletes("/flavors/{own_flavor} /flavors/{own_flavor}/os-extra_specs/key"),
-    *reads("/images /images/detail /images/{image} /images/{own_image}", "own_image shelved"),
+    *reads("/images /images/detail /images/{image} /images/{own_image}", "own_image shelved", marker="{image}"),
     *metadata("/images/{own_image}"),
     *deletes("/images/{own_image}"),
     *reads("/os-aggregates /os-aggregates/{aggregate}", "aggregate_host"),
@@ -67,16 +86,22 @@ COMPUTE = [
     *deletes("/os-floating-ips/{floating_ip}"),
     *reads("/os-hosts /os-hosts/{server_host} /os-hosts/{host}/reboot"),
     Case("PUT /os-hosts/{host}", {"status": "enable"}),
-    *reads("/os-hypervisors /os-hypervisors/detail /os-hypervisors/statistics", "server"),
+    *reads("/os-hypervisors /os-hypervisors/detail", "server", until=52, marker="{hypervisor_number}"),
+    *reads("/os-hypervisors /os-hypervisors/detail", "server", since=53, marker="{hypervisor}"),
+    *reads("/os-hypervisors/statistics", "server"),
     *reads("/os-hypervisors/{hypervisor_number} /os-hypervisors/{hypervisor_number}/uptime", until=52),
     *reads("/os-hypervisors/{server_host}/search /os-hypervisors/{server_host}/servers"),
     *reads("/os-hypervisors/{hypervisor} /os-hypervisors/{hypervisor}/uptime", since=53),
     *reads("/os-hypervisors?with_servers=true /os-hypervisors/detail?with_servers=true", "server", since=53),
     *reads("/os-instance_usage_audit_log /os-instance_usage_audit_log/2020-01-01%2000:00:00"),
-    *reads("/os-keypairs /os-keypairs/{key_pair}", "key_pair"),
+    *reads("/os-keypairs /os-keypairs/{key_pair}", "key_pair", marker="{key_pair}"),
     Case("POST /os-keypairs", {"keypair": {"name": "{unique}", "public_key": PUBLIC_KEY}}),
     *deletes("/os-keypairs/{key_pair}"),
-    *reads("/os-migrations /servers/{migrated}/migrations", "resized migrated"),
+    *reads("/os-migrations", "resized migrated", marker="{finished_migration}"),
+    *reads("/servers/{stranded}/migrations /servers/{stranded}/migrations/{migration}", "migration"),
+    Case("POST /servers/{stranded}/migrations/{migration}/action", {"force_complete": None}),
+    *deletes("/servers/{stranded}/migrations/{migration}"),
+    *actions("/servers/{stranded}", {"evacuate": {"onSharedStorage": False}}),
     *reads("/os-networks /os-networks/{network} /os-tenant-networks /os-tenant-networks/{network}"),
     *reads("/os-quota-class-sets/default /os-quota-sets/{project} /os-quota-sets/{project}/defaults /os-quota-sets/{project}/detail"),
     Case("PUT /os-quota-class-sets/default", {"quota_class_set": {"cores": 1000}}),
@@ -100,45 +125,46 @@ COMPUTE = [
     Case("PUT /os-services/enable", {"host": "{host}", "binary": "nova-compute"}, until=52),
     Case("PUT /os-services/{service}", {"status": "disabled"}, since=53),
     *deletes("/os-services/{service}"),
-    *reads(f"/os-simple-tenant-usage{PERIOD}&detailed=1 /os-simple-tenant-usage/{{project}}{PERIOD}", "server"),
+    *reads(f"/os-simple-tenant-usage{PERIOD}&detailed=1 /os-simple-tenant-usage/{{project}}{PERIOD}", "server deleted", marker="{server}"),
     *reads("/os-snapshots /os-snapshots/detail /os-snapshots/{snapshot}", "snapshot"),
     *reads("/os-volumes /os-volumes/detail /os-volumes/{volume} /os-volumes/{attached}", "attached"),
     Case("POST /os-snapshots", {"snapshot": {"volume_id": "{volume}"}}),
     Case("POST /os-volumes", {"volume": {"size": 1}}),
     *deletes("/os-snapshots/{snapshot} /os-volumes/{volume}"),
-    *reads("/servers /servers/detail /servers?limit=1 /servers/detail?deleted=true", ALL_SERVERS),
+    *reads("/servers /servers/detail /servers?limit=1 /servers/detail?deleted=true", ALL_SERVERS, marker="{server}"),
     *reads("/servers/{server} /servers/{failed} /servers/{volume_backed} /servers/{shelved}", ALL_SERVERS),
     *reads("/servers/{server}/diagnostics /servers/{server}/ips /servers/{server}/ips/schemas", "associated_address"),
-    *reads("/servers/{server}/os-instance-actions /servers/{server}/os-instance-actions/{request}"),
+    *reads("/servers/{server}/os-instance-actions /servers/{server}/os-instance-actions/{request}", marker="{request}"),
     *reads("/servers/{server}/os-interface /servers/{server}/os-interface/{server_port}"),
     *reads("/servers/{server}/os-security-groups /servers/{server}/os-server-password /servers/{server}/tags /servers/{server}/tags/tag"),
     *reads("/servers/{server}/os-volume_attachments /servers/{server}/os-volume_attachments/{attached}", "attached"),
     Case("POST /servers", {"server": SERVER}),
-    Case("POST /servers", {"server": {**SERVER, "block_device_mapping_v2": [MAPPING]}}),
     Case("POST /servers", {"server": {**SERVER, "return_reservation_id": True}}),
-    Case("PUT /servers/{server}", {"server": {"name": "other"}}),
-    *metadata("/servers/{server}"),
-    Case("PUT /servers/{server}/tags", {"tags": ["other"]}),
-    Case("PUT /servers/{server}/tags/other"),
+    Case("PUT /servers/{ACTIVE}", {"server": {"name": "other"}}),
+    *metadata("/servers/{ACTIVE}"),
+    Case("PUT /servers/{ACTIVE}/tags", {"tags": ["other"]}),
+    Case("PUT /servers/{ACTIVE}/tags/other"),
     Case("POST /servers/{server}/os-interface", {"interfaceAttachment": {"net_id": "{network}"}}),
     Case("POST /servers/{server}/os-volume_attachments", {"volumeAttachment": {"volumeId": "{volume}"}}),
-    Case("PUT /servers/{server}/os-volume_attachments/{attached}", {"volumeAttachment": {"volumeId": "{attached}"}}, since=85),
-    Case("POST /servers/{server}/remote-consoles", {"remote_console": {"protocol": "vnc", "type": "novnc"}}),
-    *deletes("/servers/{server} /servers/{server}/tags /servers/{server}/tags/tag /servers/{server}/os-server-password"),
+    Case("PUT /servers/{server}/os-volume_attachments/{attached}", {"volumeAttachment": {"volumeId": "{attached}"}}),
+    Case("POST /servers/{ACTIVE}/remote-consoles", {"remote_console": {"protocol": "vnc", "type": "novnc"}}),
+    *deletes("/servers/{server} /servers/{ACTIVE}/tags /servers/{ACTIVE}/tags/tag /servers/{ACTIVE}/os-server-password"),
     *deletes("/servers/{server}/os-interface/{server_port} /servers/{server}/os-volume_attachments/{attached}"),
     *actions(
         "/servers/{server}",
         {
-            **dict.fromkeys("os-stop pause suspend shelve forceDelete injectNetworkInfo restore trigger_crash_dump".split()),
             "addFixedIp": {"networkId": "{network}"},
             "addFloatingIp": {"address": "{floating_address}"},
-            "addSecurityGroup": {"name": "{security_group}"},
+            "forceDelete": None,
+        },
+    ),
+    *actions(
+        "/servers/{ACTIVE}",
+        {
+            **dict.fromkeys("injectNetworkInfo migrate restore trigger_crash_dump".split()),
             "changePassword": {"adminPass": "secret"},
             "createBackup": {"name": "backup", "backup_type": "daily", "rotation": 1},
             "createImage": {"name": "image"},
-            "evacuate": {"onSharedStorage": False},
-            "lock": None,
-            "migrate": None,
             "os-getConsoleOutput": {},
             "os-getSPICEConsole": {"type": "spice-html5"},
             "os-getSerialConsole": {"type": "serial"},
@@ -149,18 +175,17 @@ COMPUTE = [
             "rebuild": {"imageRef": "{image}"},
             "removeFixedIp": {"address": "{second_address}"},
             "removeFloatingIp": {"address": "{associated_address}"},
-            "removeSecurityGroup": {"name": "{added_group}"},
-            "rescue": None,
-            "resize": {"flavorRef": "{large_flavor}"},
         },
     ),
-    *actions("/servers/{stopped}", {"os-start": None}),
-    *actions("/servers/{paused}", {"unpause": None}),
-    *actions("/servers/{suspended}", {"resume": None}),
-    *actions("/servers/{rescued}", {"unrescue": None}),
-    *actions("/servers/{locked}", {"unlock": None}),
-    *actions("/servers/{shelved}", {"unshelve": None, "shelveOffload": None}),
-    *actions("/servers/{resized}", {"confirmResize": None, "revertResize": None}),
+    *in_turns(*actions("/servers/{ACTIVE}", {"removeSecurityGroup": {"name": "{added_group}"}, "addSecurityGroup": {"name": "default"}})),
+    *there_and_back({"lock": None}, "ACTIVE", "unlock"),
+    *there_and_back({"os-stop": None}, "SHUTOFF", "os-start"),
+    *there_and_back({"pause": None}, "PAUSED", "unpause"),
+    *there_and_back({"suspend": None}, "SUSPENDED", "resume"),
+    *there_and_back({"rescue": None}, "RESCUE", "unrescue"),
+    *there_and_back({"shelve": None}, "SHELVED_OFFLOADED", "shelveOffload unshelve"),
+    *there_and_back({"resize": {"flavorRef": "{other_flavor}"}}, "VERIFY_RESIZE", "confirmResize"),
+    *actions("/servers/{VERIFY_RESIZE}", {"revertResize": None}),
 ]
 
 ALL_VOLUMES = "volume bootable attached encrypted"
@@ -172,7 +197,7 @@ VOLUME = [
     *reads("/attachments /attachments/detail /attachments/{attachment}", "attached"),
     Case("POST /attachments", {"attachment": {"volume_uuid": "{volume}"}}),
     *reads("/clusters /consistencygroups /consistencygroups/detail /default-types /default-types/{project} /group_types"),
-    *reads("/groups /groups/detail /group_snapshots /group_snapshots/detail"),
+    *reads("/groups /groups/detail /group_snapshots /group_snapshots/detail /cgsnapshots /cgsnapshots/detail /clusters/detail"),
     *reads("/backups /backups/detail /backups/{backup}", "backup"),
     Case("POST /backups", {"backup": {"volume_id": "{volume}"}}),
     Case("PUT /backups/{backup}", {"backup": {"name": "other"}}),
@@ -195,7 +220,7 @@ VOLUME = [
             Case(f"DELETE {path}/{{transfer}}"),
         ]
     ),
-    *reads("/qos-specs /qos-specs/{qos} /qos-specs/{qos}/associate?vol_type_id={volume_type} /qos-specs/{qos}/associations", "qos"),
+    *reads("/qos-specs /qos-specs/{qos} /qos-specs/{qos}/associate?vol_type_id={volume_type} /qos-specs/{associated_qos}/associations", "qos"),
     *reads("/qos-specs/{qos}/disassociate?vol_type_id={volume_type} /qos-specs/{qos}/disassociate_all"),
     Case("POST /qos-specs", {"qos_specs": {"name": "{unique}", "consumer": "front-end"}}),
     Case("PUT /qos-specs/{qos}", {"qos_specs": {"total_iops_sec": "200"}}),
@@ -220,7 +245,7 @@ VOLUME = [
     Case("PUT /types/{encrypted_type}/encryption/{encryption}", {"encryption": {"provider": "luks"}}),
     *deletes("/types/{volume_type} /types/{volume_type}/extra_specs/key /types/{encrypted_type}/encryption/{encryption}"),
     *reads("/volumes /volumes/detail /volumes/summary /volumes?limit=1 /volumes/{attached} /volumes/{bootable}", ALL_VOLUMES),
-    *reads("/volumes/{encrypted} /volumes/{encrypted}/encryption"),
+    *reads("/volumes/{encrypted} /volumes/{encrypted}/encryption /volumes/{encrypted}/encryption/provider"),
     Case("POST /volumes", {"volume": {"size": 1}}),
     Case("PUT /volumes/{volume}", {"volume": {"name": "other"}}),
     *metadata("/volumes/{volume}"),
@@ -271,6 +296,7 @@ HINTS = ("os:scheduler_hints", "OS-SCH-HNT:scheduler_hints")
 # A first item for the lists that a case lacks. Variants change its properties.
 ITEMS = {"block_device_mapping": {"volume_id": "{volume}", "device_name": "vdb"}, "block_device_mapping_v2": MAPPING}
 
+VOLUME_QUOTAS = "volumes snapshots gigabytes backups backup_gigabytes per_volume_gigabytes groups".split()
 TIME = "2020-01-01T00:00:00Z"
 
 # Values by the end of a property's path. They replace the generated values, apart from null. `?name` is a
@@ -285,10 +311,19 @@ SAMPLES = {
     **dict.fromkeys(["accessIPv4", "access_ip_v4"], ["192.0.2.1"]),
     **dict.fromkeys(["accessIPv6", "access_ip_v6"], ["2001:db8::1"]),
     **dict.fromkeys(["metadata", "extra_specs", "meta"], [{"key": "value"}]),
-    # A marker must be in the list. The pagination tests cover it.
-    "?marker": [],
     "?sort_dir": ["asc"],
+    "?sort_key": ["created_at"],
     "?status": ["ACTIVE"],
+    "?hypervisor_hostname_pattern": ["{host}"],
+    **dict.fromkeys(["migrate.host", "os-migrateLive.host"], ["{other_host}"]),
+    "fixed_address": ["{fixed_address}"],
+    **dict.fromkeys(["quota_set.security_groups", "quota_class_set.security_groups"], [1, "1"]),
+    **dict.fromkeys(["quota_set", "quota_class_set"], [dict.fromkeys(VOLUME_QUOTAS, 1000)]),
+    "os-reset_status.status": ["available", "error", "Error", "deleting"],
+    "os-reset_status.attach_status": ["detached"],
+    "os-reset_status.migration_status": ["none"],
+    "os-force_detach.attachment_id": ["{attachment}"],
+    "consistencygroup_id": ["{project}"],
     **dict.fromkeys(["volume_id", "volume_uuid", "source_volid"], ["{volume}"]),
     "backup_id": ["{backup}"],
     "flavor.id": ["{unique}", 12345, ""],
@@ -334,4 +369,16 @@ SAMPLES = {
     "user_data": ["dGV4dA=="],
     "device": ["/dev/vdb"],
     "device_name": ["/dev/vdb", "vdb"],
+}
+
+# The API reference lists these properties as refused for some values only. All other values must be accepted.
+REFUSED_VALUES = {
+    "hostname": ["web_1"],
+    "preserve_ephemeral": [True, "1"],
+    "forced_down": [True, "1"],
+    "multiattach": [True, "1"],
+    "volume.volume_type": [],
+    "disk_format": ["ploop"],
+    "control_location": ["back-end"],
+    "os-reset_status.status": ["deleting"],
 }

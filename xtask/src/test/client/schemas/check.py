@@ -1,9 +1,9 @@
 """Checks a cell's compute or volume API against the schemas of the original, at every microversion.
 
-    check.py CLOUDS_YAML compute|volume [--quick] [PATTERN]
+    check.py BINARY HOME compute|volume [--quick] [PATTERN]
 
-The cell needs two fake nodes or more, and is unusable for anything else. `--quick` sends a request only at the microversions
-around each change of the original's contract. PATTERN selects cases by their request line or action.
+The cell in HOME needs two fake nodes or more and the physical network `schemas`, and is unusable for anything else. `--quick` sends a
+request only at the microversions around each change of the original's contract. PATTERN selects cases by their route or action.
 """
 import collections
 import dataclasses
@@ -18,14 +18,17 @@ import jsonschema
 from tempest.lib.common import jsonschema_validator as tempests
 
 import cases
+import completeness
 import probes
 from cloud import Cloud, Scope
-from differences import DIFFERENCES, UNREACHED
+from differences import DIFFERENCES
 from fixtures import FIXTURES, permanent
 from originals import Cinder, Contract, Nova, Tempest, Version, best_match, text
 
 # Stands for each resource when a body is checked against the original's schema.
 SOME_ID = "00000000-0000-4000-8000-000000000001"
+# The statuses that no refusal may have.
+FAULTS = (500, 502, 503, 504)
 
 
 def describe(error: jsonschema.ValidationError) -> list[str]:
@@ -61,6 +64,10 @@ class Subject:
     action: str | None
     route: str
     operation: dict
+    # The original's contract at each microversion.
+    contracts: dict[Version, Contract | None]
+    # The resources of the previous request, if the next one can use them.
+    scope: Scope | None = None
 
     def __str__(self) -> str:
         return " ".join(filter(None, [self.method, self.route, self.action]))
@@ -88,7 +95,7 @@ class Checker:
         self.paths = {path: methods for path, methods in paths.items() if not path.startswith("/{project_id}")}
         self.permanent = permanent(cloud)
         cloud.keep_existing()
-        self.shared, self.validators = self.scope(), {}
+        self.shared, self.validators, self.valid = self.scope(), {}, set()
         self.findings, self.examples = collections.defaultdict(set), {}
         self.reached, self.counts = set(), collections.Counter()
 
@@ -99,66 +106,86 @@ class Checker:
         method, path = case.line.split(" ")
         route = best_match(self.paths, path)
         action = next(iter(case.body)) if path.endswith("/action") else None
-        return Subject(case, method, path, action, route, self.paths[route][method.lower()])
+        meaningful = (it for it in self.versions if case.since <= it[1] <= case.until)
+        contracts = {it: self.original.contract(method, path, action, it) for it in meaningful}
+        return Subject(case, method, path, action, route, self.paths[route][method.lower()], contracts)
 
     def report(self, subject: Subject, finding: str, version: Version, example="") -> None:
         self.findings[f"{subject}: {finding}"].add(version)
         self.examples.setdefault(f"{subject}: {finding}", str(example)[:300])
 
     def errors(self, schema: dict, document, is_tempests: bool = False) -> list:
+        key = (id(schema), hash(json.dumps(document)))
+        if key in self.valid:
+            return []
         if id(schema) not in self.validators:
             if is_tempests:
                 self.validators[id(schema)] = tempests.JSONSCHEMA_VALIDATOR(schema, format_checker=tempests.FORMAT_CHECKER)
             else:
                 self.validators[id(schema)] = self.original.validator(schema)
-        return list(self.validators[id(schema)].iter_errors(document))
+        errors = list(self.validators[id(schema)].iter_errors(document))
+        if not errors:
+            self.valid.add(key)
+        return errors
 
     def send(self, subject: Subject, version: Version, body, query: str = "", token: str = "") -> tuple[int, object]:
-        """Sends a request. Reads share their resources, and each change gets new ones."""
-        scope = self.shared if subject.method == "GET" else self.scope()
+        """Sends a request. Reads share their resources. A change gets new ones, unless the previous request left them usable."""
+        scope = self.shared if subject.method == "GET" else subject.scope or self.scope()
         for name in subject.case.needs.split():
             scope[name]
         line = scope.fill(subject.case.line + query)
-        answer = self.cloud.send(self.service, line, scope.fill(body), version, token)
-        if subject.path.startswith(("/os-services", "/os-hosts")) and subject.method == "PUT":
-            self.cloud.ok("compute", scope.fill("PUT /os-services/{service}"), {"status": "enabled"}, (2, 53))
-        return answer
+        status, answer = self.cloud.send(self.service, line, scope.fill(body), version, token)
+        is_shared_server = self.cloud.reused and self.cloud.reused in line
+        subject.scope = scope if (status >= 400 or subject.case.is_repeatable) and not is_shared_server else None
+        return status, answer
 
-    def contracts(self, subject: Subject) -> dict[Version, Contract | None]:
-        meaningful = (it for it in self.versions if subject.case.since <= it[1] <= subject.case.until)
-        return {it: self.original.contract(subject.method, subject.path, subject.action, it) for it in meaningful}
+    def check_version(self, subject: Subject, version: Version) -> None:
+        """Sends a case at one microversion, and checks the response."""
 
-    def check_responses(self, subject: Subject) -> None:
-        expectations = {
-            version: (contract, self.tempest.expectation(subject.method, subject.path, subject.action, version))
-            for version, contract in self.contracts(subject).items()
-        }
-        for version, (contract, expected) in expectations.items():
-            neighbours = (expectations.get((version[0], version[1] + step)) for step in (-1, 1))
-            if self.is_quick and all(it == (contract, expected) for it in neighbours):
-                continue
-            body = probes.conform(subject.case.body, contract and contract.body)
-            status, answer = self.send(subject, version, body)
-            if not contract:
-                if status < 400:
-                    self.report(subject, "succeeds, and the original has no such request", version)
-            elif status < 400:
-                self.check_response(subject, version, (contract, expected), status, answer)
-                # Members see fewer attributes, and lack the permission for some routes.
-                if subject.method == "GET" and (seen := self.send(subject, version, None, token=self.permanent["member_token"]))[0] < 400:
-                    self.check_response(subject, version, (contract, expected), *seen)
-            elif status in (400, 403, 409, 501) and subject.refuses(subject.action):
-                self.reached.add(str(subject))
-            else:
-                self.report(subject, f"fails with {status}", version, answer)
+        def expectations(version):
+            return subject.contracts.get(version), self.tempest.expectation(subject.method, subject.path, subject.action, version)
 
-    def check_response(self, subject: Subject, version: Version, expectations: tuple, status: int, answer) -> None:
-        contract, expected = expectations
+        neighbours = [(version[0], version[1] + step) for step in (-1, 1)]
+        if self.is_quick and all(it in subject.contracts and expectations(it) == expectations(version) for it in neighbours):
+            return
+        contract = subject.contracts[version]
+        status, answer = self.send(subject, version, probes.conform(subject.case.body, contract and contract.body))
+        if not contract:
+            self.counts["requests that the original lacks"] += 1
+            if status < 400 or status in FAULTS:
+                self.report(subject, f"answers {status}, and the original has no such request", version)
+        elif status < 400:
+            self.check_response(subject, version, status, answer)
+            if subject.method == "GET":
+                self.check_read(subject, version, answer)
+        elif status in (400, 403, 409, 501) and subject.refuses(subject.action):
+            self.counts["listed refusals"] += 1
+            self.reached.add(str(subject))
+        else:
+            self.report(subject, f"fails with {status}", version, answer)
+
+    def check_read(self, subject: Subject, version: Version, answer) -> None:
+        if isinstance(answer, dict) and list(answer.values()) == [[]]:
+            self.report(subject, "the list is empty, so no entry is checked", version)
+        # Members see fewer attributes, and lack the permission for some routes and resources.
+        status, answer = self.send(subject, version, None, token=self.permanent["member_token"])
+        if status < 400:
+            self.check_response(subject, version, status, answer)
+        elif status not in (403, 404):
+            self.report(subject, f"fails for a member with {status}", version, answer)
+
+    def check_response(self, subject: Subject, version: Version, status: int, answer) -> None:
+        contract, expected = subject.contracts[version], self.tempest.expectation(subject.method, subject.path, subject.action, version) or {}
         self.reached.update([str(subject), f"{subject.method} {subject.route}"])
-        statuses = [contract.status] if contract.status else (expected or {}).get("status_code", [status])
+        statuses = [contract.status] if contract.status else expected.get("status_code", [status])
         if status not in statuses:
             self.report(subject, f"status {status} instead of {statuses[0]}", version)
-        schemas = [("Nova", contract.response), ("Tempest", (expected or {}).get("response_body"))]
+        for header in expected.get("response_header", {}).get("required", []):
+            if header not in self.cloud.headers:
+                self.report(subject, f"Tempest: the header {header} is missing", version)
+        # Tempest does not check the response that has only a reservation's id.
+        is_reservation = isinstance(answer, dict) and list(answer) == ["reservation_id"]
+        schemas = [("Nova", contract.response), ("Tempest", None if is_reservation else expected.get("response_body"))]
         for source, schema in schemas:
             for error in self.errors(schema, answer, source == "Tempest") if schema else []:
                 for violation in describe(error):
@@ -166,26 +193,39 @@ class Checker:
         self.counts["responses checked against a schema" if any(schema for _, schema in schemas) else "responses without a schema"] += 1
 
     def check_requests(self, subject: Subject) -> None:
-        """Sends each variant at the first and the last microversion at which the original accepts it."""
-        accepted = collections.defaultdict(dict)
-        runs = itertools.groupby(self.contracts(subject).items(), lambda it: it[1] and (it[1].body, it[1].query))
-        for schemas, run in runs:
+        """Sends each variant at both ends of each range of microversions at which the original accepts it."""
+        accepted, known, sent = collections.defaultdict(dict), set(), set(probes.names_in(subject.case.body))
+        for schemas, run in itertools.groupby(subject.contracts.items(), lambda it: it[1] and (it[1].body, it[1].query)):
             versions = [version for version, _ in run]
-            for key, request in self.variants(subject, *schemas) if schemas else []:
-                accepted[key].update(dict.fromkeys(versions, request))
-        declared = {it["name"] for it in subject.operation.get("parameters", [])}
-        ours = subject.operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
-        for (path, value), requests in accepted.items():
-            name, is_query = probes.name(path), requests[max(requests)][1] != ""
-            if subject.refuses(name) and (is_query or subject.refuses(probes.name(path[:-1]))):
+            known.update(probes.name(path) for schema in schemas or [] for path, _ in probes.properties(schema or {}))
+            for path, value, body, query in self.variants(subject, *schemas) if schemas else []:
+                sent.update([probes.name(path), *probes.names_in(body)])
+                accepted[path, json.dumps(value, default=str)].update(dict.fromkeys(versions, (value, body, query)))
+        for name in known - sent:
+            if f"{name}=" not in subject.path and not subject.refuses(name):
+                self.report(subject, f"{name} needs a value in SAMPLES", min(subject.contracts))
+        for (path, _), requests in accepted.items():
+            if subject.refuses(probes.name(path[:-1])):
                 continue
-            for version in {max(requests)} if self.is_quick else {min(requests), max(requests)}:
-                status, answer = self.send(subject, version, *requests[version])
-                self.counts["variants of requests"] += 1
-                if status >= 400 and (status in (500, 503) or not subject.refuses(name)):
-                    self.report(subject, f"{name} = {value:.40} is refused with {status}", version, answer)
-                elif status < 400 and not (name in declared if is_query else probes.is_declared(ours, path)):
-                    self.report(subject, f"{name} is accepted, and missing from openapi.json", version)
+            ends = [it for it in requests if not all((it[0], it[1] + step) in requests for step in (-1, 1))]
+            for version in ends[-1:] if self.is_quick else ends:
+                self.check_variant(subject, version, path, *requests[version])
+
+    def check_variant(self, subject: Subject, version: Version, path: probes.Path, value, body, query: str) -> None:
+        name, subject.scope = probes.name(path), subject.scope if subject.case.is_repeatable else None
+        status, answer = self.send(subject, version, body, query)
+        self.counts["variants of requests"] += 1
+        if status >= 400:
+            if status in FAULTS or not (subject.refuses(name) and probes.may_be_refused(path, value)):
+                self.report(subject, f"{name} = {json.dumps(value, default=str):.40} is refused with {status}", version, answer)
+            return
+        self.check_response(subject, version, status, answer)
+        ours = subject.operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
+        if not (any(it["name"] == name for it in subject.operation.get("parameters", [])) if query else probes.is_declared(ours, path)):
+            self.report(subject, f"{name} is accepted, and missing from openapi.json", version)
+        # The next variant may have the same unique name or id.
+        if "{unique}" in str(subject.case.body) and path[-1] in ("name", "id"):
+            self.clean(subject)
 
     def variants(self, subject: Subject, body_schema: dict | None, query_schema: dict | None):
         """The variants that the original accepts: their property and value, and their body and query."""
@@ -194,13 +234,12 @@ class Checker:
             for value in probes.values(path, schema, base):
                 body = probes.replaced(base, path, value)
                 if body != base and self.accepts(body_schema, body):
-                    yield (path, json.dumps(value, default=str)), (body, "")
+                    yield path, value, body, ""
         for name, schema in (query_schema or {}).get("properties", {}).items():
-            candidates = cases.SAMPLES.get(f"?{name}", [*(probes.samples((name,)) or []), "1", "true"])
-            value = next((it for it in candidates if isinstance(it, str) and self.accepts(schema, [it])), None)
-            if value and f"{name}=" not in subject.path:
-                query = ("&" if "?" in subject.path else "?") + f"{name}={urllib.parse.quote(value, safe='{}&=')}"
-                yield ((name,), json.dumps(value)), (base, query)
+            usable = (it for it in probes.query_values(name, subject.case.marker) if self.accepts(schema, [it]))
+            for value in schema.get("items", {}).get("enum") or itertools.islice(usable, 1):
+                if f"{name}=" not in subject.path:
+                    yield (name,), value, base, ("&" if "?" in subject.path else "?") + f"{name}={urllib.parse.quote(value, safe='{}&=')}"
 
     def accepts(self, schema: dict, body) -> bool:
         """Whether the original's schema accepts `body`, with a typical value for each fixture."""
@@ -212,41 +251,48 @@ class Checker:
             # Cinder's format checks reject a value with an exception of any type.
             return False
 
-    def run(self, selected: list[cases.Case]) -> None:
-        probed = set()
-        for case in sorted(selected, key=lambda case: not case.line.startswith("GET")):
-            subject = self.subject(case)
-            # Cases of the same request have the same variants.
-            kind = (str(subject), subject.path.split("/")[-1] if "{what}" in subject.route else "", case.since)
+    def clean(self, *subjects: Subject) -> None:
+        self.cloud.clean()
+        for subject in subjects:
+            subject.scope = None
+
+    def run(self, selected: list[Subject]) -> None:
+        groups, probed = [], set()
+        for subject in selected:
+            if subject.case.follows and groups and groups[-1][0].method != "GET":
+                groups[-1].append(subject)
+            else:
+                groups.append([subject])
+        # Changes delete the resources of the reads, and nothing can be deleted once a node is down.
+        for group in sorted(groups, key=lambda it: ("{stranded}" in it[0].path, it[0].method != "GET")):
+            subject = group[0]
             try:
-                if subject.method != "GET":
-                    self.cloud.clean()
-                self.check_responses(subject)
-                if kind not in probed:
-                    self.check_requests(subject)
+                if subject.method != "GET" and "{stranded}" not in subject.path:
+                    self.clean()
+                for version, subject in itertools.product(subject.contracts, group):
+                    self.check_version(subject, version)
+                for subject in group:
+                    # Cases of the same request have the same variants.
+                    kind = (str(subject), subject.path.split("/")[-1] if "{what}" in subject.route else "", subject.case.since)
+                    if kind not in probed:
+                        probed.add(kind)
+                        self.check_requests(subject)
+                if subject.method == "PUT" and subject.path.startswith(("/os-services", "/os-hosts")):
+                    self.cloud.ok("compute", self.scope().fill("PUT /os-hosts/{host}"), {"status": "enable"})
+                    self.cloud.ok("compute", self.scope().fill("PUT /os-services/{service}"), {"status": "enabled"}, (2, 53))
             except (RuntimeError, TimeoutError) as error:
                 self.report(subject, "a fixture failed", self.versions[0], error)
-            probed.add(kind)
-
-    def unreached(self) -> list[str]:
-        """Mainstay's routes without a checked response, and the original's actions without one."""
-        routes = [(method.upper(), path, it) for path, methods in self.paths.items() for method, it in methods.items()]
-        routes = [(method, path) for method, path, it in routes if it.get("x-support") != "refused"]
-        missing = [f"{method} {path}" for method, path in routes if f"{method} {path}" not in self.reached]
-        for method, path in routes:
-            for action in self.original.handlers(method, path) if f"{method} {path}" in self.reached and path.endswith("/action") else []:
-                is_announced = any(self.original.contract(method, path, action, it) for it in self.versions)
-                if is_announced and f"{method} {path} {action}" not in self.reached:
-                    missing.append(f"{method} {path} {action}")
-        return missing
 
 
-def main(clouds: str, service: str, *options: str) -> int:
+def main(binary: str, home: str, service: str, *options: str) -> int:
     warnings.simplefilter("ignore")
     pattern = next((it for it in options if it != "--quick"), "")
-    checker = Checker(Cloud(clouds), service, "--quick" in options)
-    selected = [it for it in getattr(cases, service.upper()) if re.search(pattern, str(checker.subject(it)))]
-    checker.run(selected)
+    checker = Checker(Cloud(binary, home), service, "--quick" in options)
+    checker.run([it for it in map(checker.subject, getattr(cases, service.upper())) if re.search(pattern, str(it))])
+
+    if not pattern:
+        for finding in completeness.gaps(checker.original, checker.versions, checker.paths, checker.reached):
+            checker.findings[finding], checker.examples[finding] = {checker.versions[0]}, ""
 
     problems, used = [], set()
     for finding, versions in checker.findings.items():
@@ -257,11 +303,6 @@ def main(clouds: str, service: str, *options: str) -> int:
             problems.append(f"{finding} [{ranges(versions)}] {example}")
     if not pattern:
         problems += [f"a listed difference no longer occurs: {known.pattern}" for known in DIFFERENCES[service] if known not in used]
-        for route in checker.unreached():
-            if route in UNREACHED[service]:
-                print(f"not reached: {route}: {UNREACHED[service][route]}")
-            else:
-                problems.append(f"not reached: {route}")
     counts = ", ".join(f"{count} {name}" for name, count in sorted(checker.counts.items()))
     verdict = f"{len(used)} deliberate differences, {len(problems)} problems"
     print(*problems, f"{service} {ranges(set(checker.versions))}: {counts}; {verdict}", sep="\n")

@@ -2,8 +2,10 @@
 import http.client
 import itertools
 import json
+import pathlib
 import re
 import ssl
+import subprocess
 import time
 import urllib.parse
 
@@ -37,12 +39,13 @@ COLLECTIONS = [
 class Cloud:
     """One connection to a cell, as its administrator."""
 
-    def __init__(self, clouds: str):
-        with open(clouds) as file:
-            cloud = yaml.safe_load(file)["clouds"]["mainstay"]
+    def __init__(self, binary: str, home: str):
+        self.binary, self.home = binary, home
+        cloud = yaml.safe_load(pathlib.Path(home, "clouds.yaml").read_text())["clouds"]["mainstay"]
         auth, trusted = cloud["auth"], ssl.create_default_context(cafile=cloud["cacert"])
         self.connection = http.client.HTTPSConnection(urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS)
-        self.token, self.sent = "", 0
+        # The server that changes share, and the unused servers of a node that is down.
+        self.token, self.reused, self.stranded = "", None, []
         self.token, self.project, self.user = self.login(auth["username"], auth["password"], auth["project_name"])
 
     def login(self, user: str, password: str, project: str) -> tuple[str, str, str]:
@@ -63,10 +66,10 @@ class Cloud:
         while True:
             self.connection.request(method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers)
             response = self.connection.getresponse()
-            data, self.headers, self.sent = response.read(), response.headers, self.sent + 1
+            data, self.headers = response.read(), response.headers
             if response.status != 429:
                 return response.status, json.loads(data) if "json" in self.headers.get("Content-Type", "") and data else data or None
-            time.sleep(1)
+            time.sleep(int(self.headers["Retry-After"]))
 
     def ok(self, service: str, line: str, body=None, version: Version | None = None):
         status, answer = self.send(service, line, body, version)
@@ -77,12 +80,24 @@ class Cloud:
     def create(self, service: str, path: str, kind: str, attributes: dict, version: Version | None = None):
         return self.ok(service, f"POST {path}", {kind: attributes}, version)[kind]["id"]
 
-    def reaches(self, service: str, path: str, status: str) -> None:
-        def has_status():
-            (shown,) = self.ok(service, f"GET {path}").values()
-            return shown["status"] == status and not shown.get("OS-EXT-STS:task_state")
+    def reaches(self, service: str, path: str, status: str | None = None) -> dict:
+        """Waits until a resource has no task, and has `status` if one is given. Returns the resource."""
 
-        wait(f"{path} to be {status}", has_status)
+        def settled():
+            (shown,) = self.ok(service, f"GET {path}").values()
+            return status in (None, shown["status"]) and not shown.get("OS-EXT-STS:task_state") and shown
+
+        return wait(f"{path} to be {status or 'idle'}", settled)
+
+    def start_node(self, name: str) -> subprocess.Popen:
+        """Starts one more fake node. It stops when its standard input is closed."""
+        command = [self.binary, "agent", "--home", self.home, "--driver", "fake", "--node", name, "--exit-on-stdin-close"]
+        agent = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.await_node(name, "up")
+        return agent
+
+    def await_node(self, name: str, state: str) -> None:
+        wait(f"{name} to be {state}", lambda: any(it["state"] == state for it in self.ok("compute", f"GET /os-services?host={name}")["services"]))
 
     def resources(self, service: str, path: str, name: str) -> set:
         query = {"/flavors": "?is_public=None", "/types": "?is_public=None", "/images": "?limit=1000"}.get(path, "")
@@ -103,6 +118,7 @@ class Cloud:
 
     def clean(self) -> None:
         """Deletes the resources of the requests so far."""
+        self.reused = None
         for pair in self.ok("compute", "GET /os-keypairs")["keypairs"]:
             self.ok("compute", f"DELETE /os-keypairs/{urllib.parse.quote(pair['keypair']['name'])}")
         for (service, path, name), permanent in self.permanent.items():
@@ -118,13 +134,15 @@ class Cloud:
             self.ok("network", f"DELETE /ports/{port['id']}")
 
 
-def wait(subject: str, is_done) -> None:
+def wait(subject: str, check):
+    """The first true result of `check`."""
     deadline, pause = time.monotonic() + WAIT_SECONDS, 0.01
-    while not is_done():
+    while not (result := check()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {WAIT_SECONDS} s for {subject}")
         time.sleep(pause)
         pause = min(pause * 1.5, 0.5)
+    return result
 
 
 class Scope:

@@ -14,7 +14,8 @@ def permanent(cloud: Cloud) -> dict:
     scope = Scope(cloud, FIXTURES, {})
     project, name = cloud.project, scope["unique"] + "-" + cloud.token[-8:]
     for service, resources in [
-        ("compute", "instances cores ram key_pairs server_groups server_group_members"),
+        ("compute", "instances cores ram key_pairs server_groups server_group_members metadata_items"),
+        ("compute", "injected_files injected_file_content_bytes injected_file_path_bytes"),
         ("volume", "volumes gigabytes snapshots backups backup_gigabytes"),
     ]:
         cloud.ok(service, f"PUT /os-quota-sets/{project}", {"quota_set": dict.fromkeys(resources.split(), -1)})
@@ -26,9 +27,9 @@ def permanent(cloud: Cloud) -> dict:
         return network, cloud.create("network", "/subnets", "subnet", {"network_id": network, "cidr": cidr, "ip_version": 4})
 
     private, subnet = network("10.50.0.0/20")
-    external = cloud.ok("network", "GET /networks?router:external=true")["networks"]
+    other_project = cloud.create("identity", "/projects", "project", {"name": name})
     provider = {"provider:network_type": "flat", "provider:physical_network": "schemas", "router:external": True}
-    public = external[0]["id"] if external else network("198.18.0.0/22", **provider)[0]
+    public = network("198.18.0.0/22", **provider)[0]
     router = cloud.create("network", "/routers", "router", {"external_gateway_info": {"network_id": public}})
     cloud.ok("network", f"PUT /routers/{router}/add_router_interface", {"subnet_id": subnet})
 
@@ -42,7 +43,7 @@ def permanent(cloud: Cloud) -> dict:
         "project": project,
         "user": cloud.user,
         "member_token": cloud.login(name, name, "admin")[0],
-        "other_project": cloud.create("identity", "/projects", "project", {"name": name}),
+        "other_project": other_project,
         "network": private,
         "public": public,
         "image": cloud.ok("image", "GET /images?name=tiny")["images"][0]["id"],
@@ -52,36 +53,117 @@ def permanent(cloud: Cloud) -> dict:
     }
 
 
-def boot(cloud: Cloud, scope: Scope, status: str = "ACTIVE", **more) -> str:
+def request_server(cloud: Cloud, scope: Scope, **more) -> str:
     server = {"name": "web", "imageRef": "{image}", "flavorRef": "{flavor}", "networks": [{"uuid": "{network}"}], **more}
-    server = cloud.create("compute", "/servers", "server", scope.fill({**server, "metadata": {"key": "value"}, "tags": ["tag"]}), (2, 52))
+    return cloud.create("compute", "/servers", "server", scope.fill({**server, "metadata": {"key": "value"}, "tags": ["tag"]}), (2, 74))
+
+
+def boot(cloud: Cloud, scope: Scope, status: str = "ACTIVE", **more) -> str:
+    return cloud.reaches("compute", f"/servers/{request_server(cloud, scope, **more)}", status)["id"]
+
+
+def run_action(cloud: Cloud, scope: Scope, server: str, action: dict, status: str) -> None:
+    cloud.ok("compute", f"POST /servers/{server}/action", scope.fill(action))
     cloud.reaches("compute", f"/servers/{server}", status)
-    return server
 
 
 FIXTURES["server"] = boot
+LIVE_MIGRATION = {"os-migrateLive": {"host": None, "block_migration": "auto"}}
 
 
 def after(action: dict, status: str):
-    """A fixture for a server that has completed `action`."""
+    """A fixture for a new server that has completed `action`."""
 
     def create(cloud, scope):
         server = boot(cloud, scope)
-        cloud.ok("compute", f"POST /servers/{server}/action", scope.fill(action))
-        cloud.reaches("compute", f"/servers/{server}", status)
+        run_action(cloud, scope, server, action, status)
         return server
 
     return create
 
 
 FIXTURES["stopped"] = after({"os-stop": None}, "SHUTOFF")
-FIXTURES["paused"] = after({"pause": None}, "PAUSED")
-FIXTURES["suspended"] = after({"suspend": None}, "SUSPENDED")
 FIXTURES["rescued"] = after({"rescue": None}, "RESCUE")
 FIXTURES["shelved"] = after({"shelve": None}, "SHELVED_OFFLOADED")
 FIXTURES["locked"] = after({"lock": None}, "ACTIVE")
 FIXTURES["resized"] = after({"resize": {"flavorRef": "{large_flavor}"}}, "VERIFY_RESIZE")
-FIXTURES["migrated"] = after({"os-migrateLive": {"host": None, "block_migration": "auto"}}, "ACTIVE")
+FIXTURES["migrated"] = after(LIVE_MIGRATION, "ACTIVE")
+
+# For each status: the action that an active server needs to get it, and the action that ends it.
+TRANSITIONS = {
+    "SHUTOFF": ({"os-stop": None}, {"os-start": None}),
+    "PAUSED": ({"pause": None}, {"unpause": None}),
+    "SUSPENDED": ({"suspend": None}, {"resume": None}),
+    "RESCUE": ({"rescue": None}, {"unrescue": None}),
+    "SHELVED_OFFLOADED": ({"shelve": None}, {"unshelve": None}),
+    "VERIFY_RESIZE": ({"resize": {"flavorRef": "{other_flavor}"}}, {"confirmResize": None}),
+    "ERROR": ({"os-resetState": {"state": "error"}}, {"os-resetState": {"state": "active"}}),
+}
+
+
+def reused(status: str):
+    """A fixture for the one server that changes share, which is cheaper than a new one. It becomes the scope's `server`."""
+
+    def prepare(cloud, scope):
+        server = scope.known["server"] = cloud.reused = cloud.reused or request_server(cloud, scope)
+        shown = cloud.reaches("compute", f"/servers/{server}")
+        if shown["status"] not in (status, "ACTIVE"):
+            run_action(cloud, scope, server, TRANSITIONS[shown["status"]][1], "ACTIVE")
+        if status not in (shown["status"], "ACTIVE"):
+            run_action(cloud, scope, server, TRANSITIONS[status][0], status)
+        if "key" not in shown["metadata"]:
+            cloud.ok("compute", f"PUT /servers/{server}/metadata", {"metadata": {"key": "value"}})
+        if shown["tags"] != ["tag"]:
+            cloud.ok("compute", f"PUT /servers/{server}/tags", {"tags": ["tag"]})
+        return server
+
+    return prepare
+
+
+FIXTURES.update({status: reused(status) for status in ["ACTIVE", *TRANSITIONS]})
+
+
+@fixture
+def other_flavor(cloud, scope):
+    current = cloud.ok("compute", scope.fill("GET /servers/{server}"))["server"]["flavor"]["id"]
+    return scope["large_flavor" if current == scope["flavor"] else "flavor"]
+
+
+@fixture
+def deleted(cloud, scope):
+    server = boot(cloud, scope)
+    cloud.ok("compute", f"DELETE /servers/{server}")
+    wait("a deletion", lambda: cloud.send("compute", f"GET /servers/{server}")[0] == 404)
+    return server
+
+
+# The number of servers on each node that is stopped.
+STRANDED_BATCH = 40
+
+
+@fixture
+def stranded(cloud, scope):
+    """An active server whose node is down. It cannot be deleted."""
+    if not cloud.stranded:
+        node = scope["unique"] + "-" + scope["other_project"][:8]
+        with cloud.start_node(node):
+            cloud.stranded = [request_server(cloud, scope, host=node, networks="none") for _ in range(STRANDED_BATCH)]
+            for server in cloud.stranded:
+                cloud.reaches("compute", f"/servers/{server}", "ACTIVE")
+        cloud.await_node(node, "down")
+    return cloud.stranded.pop()
+
+
+@fixture
+def migration(cloud, scope):
+    """The number of a live migration that waits for its source."""
+    cloud.ok("compute", scope.fill("POST /servers/{stranded}/action"), LIVE_MIGRATION)
+    return cloud.ok("compute", scope.fill("GET /servers/{stranded}/migrations"))["migrations"][0]["id"]
+
+
+@fixture
+def finished_migration(cloud, scope):
+    return cloud.ok("compute", scope.fill("GET /os-migrations?instance_uuid={migrated}"), version=(2, 59))["migrations"][0]["uuid"]
 
 
 @fixture
@@ -105,6 +187,11 @@ def server_host(cloud, scope):
 def other_host(cloud, scope):
     hosts = [it["hypervisor_hostname"] for it in cloud.ok("compute", "GET /os-hypervisors")["hypervisors"]]
     return next(host for host in hosts if host != scope["server_host"])
+
+
+@fixture
+def fixed_address(cloud, scope):
+    return cloud.ok("network", scope.fill("GET /ports/{server_port}"))["port"]["fixed_ips"][0]["ip_address"]
 
 
 @fixture
@@ -156,8 +243,8 @@ def security_group(cloud, scope):
 
 @fixture
 def added_group(cloud, scope):
-    cloud.ok("compute", scope.fill("POST /servers/{server}/action"), {"addSecurityGroup": {"name": scope["security_group"]}})
-    return scope["security_group"]
+    cloud.ok("compute", scope.fill("POST /servers/{server}/action"), {"addSecurityGroup": {"name": "default"}})
+    return "default"
 
 
 @fixture
@@ -302,6 +389,13 @@ def encrypted_type(cloud, scope):
 @fixture
 def qos(cloud, scope):
     return cloud.create("volume", "/qos-specs", "qos_specs", {"name": scope["unique"], "consumer": "front-end", "total_iops_sec": "100"})
+
+
+@fixture
+def associated_qos(cloud, scope):
+    specs = qos(cloud, scope)
+    cloud.ok("volume", f"GET /qos-specs/{specs}/associate?vol_type_id={plain_type(cloud, scope)}")
+    return specs
 
 
 @fixture

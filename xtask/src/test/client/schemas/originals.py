@@ -16,6 +16,8 @@ Version = tuple[int, int]
 
 # The query parameters for which Tempest has another schema.
 FLAGS = ("detail", "usage")
+# Tempest rejects a body if its schema has none.
+NO_BODY = {"type": "null"}
 
 
 @dataclasses.dataclass
@@ -85,6 +87,10 @@ class Nova:
     def validator(self, schema: dict):
         return self.validators._SchemaValidator(schema).validator
 
+    def requests(self) -> list[tuple[str, str]]:
+        """The method and the path of each route."""
+        return [(method, path) for path, methods in self.routes.items() for method in methods]
+
     @functools.cache
     def handlers(self, method: str, path: str) -> dict:
         """The handlers of a route by action, or its only handler under `None`."""
@@ -127,6 +133,11 @@ class Cinder:
     def validator(self, schema: dict):
         return self.validators._SchemaValidator(schema).validator
 
+    def requests(self) -> list[tuple[str, str]]:
+        routes = [it for it in self.map.matchlist if it.conditions and not re.search("project_id|format", it.routepath)]
+        paths = [(it.conditions["method"], re.sub(r":\(?(\w+)\)?", r"{\1}", it.routepath)) for it in routes]
+        return [(methods if isinstance(methods, str) else methods[0], path) for methods, path in paths]
+
     @functools.cache
     def handlers(self, method: str, path: str) -> dict:
         """As for Nova, but each handler is a list of its variants, with their first and last microversion."""
@@ -165,10 +176,10 @@ class Tempest:
         modules = [importlib.import_module(f"{package}.{name}") for name in names]
         classes = {it for module in modules for it in vars(module).values() if inspect.isclass(it)}
         self.clients = sorted((it for it in classes if it.__module__.startswith(package)), key=lambda it: it.__name__)
-        self.base, self.variable = importlib.import_module(base), variable
+        self.package, self.base, self.variable = package, importlib.import_module(base), variable
 
     def expectation(self, method: str, path: str, action: str | None, version: Version) -> dict | None:
-        """A dictionary with `status_code`, and possibly `response_body`."""
+        """A dictionary with `status_code`, and possibly `response_body` and `response_header`."""
         routes = self.routes(version).get((method, action), {})
         found = best_match(routes, path)
         return routes.get(next((f"{found}?{flag}" for flag in FLAGS if f"{flag}=true" in path and f"{found}?{flag}" in routes), found))
@@ -178,11 +189,11 @@ class Tempest:
         setattr(self.base, self.variable, text(version))
         routes = {}
         for client in self.clients:
-            for name, function in vars(client).items():
-                if inspect.isfunction(function) and not name.startswith(("_", "is_", "wait_")):
+            for name, function in inspect.getmembers(client, inspect.isfunction):
+                if function.__module__.startswith(self.package) and not name.startswith(("_", "is_", "wait_")):
                     for method, path, action, expected in self.observe(client, function):
                         known = routes.setdefault((method, action), {})
-                        if "response_body" not in known.get(path, {}):
+                        if known.get(path, {}).get("response_body", NO_BODY) is NO_BODY:
                             known[path] = expected
         return routes
 
@@ -201,8 +212,8 @@ class Tempest:
                 seen.extend([method, path + "".join(f"?{flag}" for flag in FLAGS if f"{flag}=True" in url), action])
                 return types.SimpleNamespace(status=200), "{}"
 
-            client.request = request
-            client.validate_response = lambda schema, *_: seen.append(schema)
+            vars(client).update(request=request, enable_instance_password=True, ssh_key_type="rsa", service_token=None)
+            client.validate_response = lambda schema, *_: seen.append({"response_body": NO_BODY, **schema})
             client.expected_success = lambda codes, _: seen.append({"status_code": codes if isinstance(codes, list) else [codes]})
             try:
                 function(client, **required, **more)

@@ -4,7 +4,7 @@ import functools
 import operator
 from collections.abc import Iterator
 
-from cases import ABSENT, ITEMS, SAMPLES, Together
+from cases import ABSENT, ITEMS, REFUSED_VALUES, SAMPLES, Together
 
 # A property's path: names, and 0 for the items of a list.
 Path = tuple[str | int, ...]
@@ -61,6 +61,26 @@ def is_declared(schema: dict, path: Path) -> bool:
 def samples(path: Path) -> list | None:
     endings = sorted((it for it in SAMPLES if f"^{name(path)}".endswith((f"^{it}", "." + it.lstrip(".")))), key=len, reverse=True)
     return SAMPLES[endings[0]] if endings else None
+
+
+def may_be_refused(path: Path, value) -> bool:
+    """Whether the refusal of a property in the API reference covers `value`."""
+    listed = [values for ending, values in REFUSED_VALUES.items() if f".{name(path)}".endswith(f".{ending}")]
+    return value is not None and (not listed or value in listed[0])
+
+
+def names_in(body, path: Path = ()) -> Iterator[str]:
+    """The name of each property that `body` has."""
+    yield name(path)
+    for key, value in body.items() if isinstance(body, dict) else [(0, it) for it in body] if isinstance(body, list) else []:
+        yield from names_in(value, (*path, key))
+
+
+def query_values(parameter: str, marker: str) -> list[str]:
+    """The candidates for the value of a query parameter."""
+    if parameter == "marker":
+        return [marker] if marker else []
+    return SAMPLES.get(f"?{parameter}", [it for it in samples((parameter,)) or [] if isinstance(it, str)] + ["1", "true"])
 
 
 def is_reference(body, path: Path) -> bool:
