@@ -4,6 +4,7 @@
 //! tap. Tests and benchmarks thus send real packets through real rules without starting a VM.
 //!
 //! - [`Lab`]: an agent on this machine, and its guests
+//! - [`clients`]: a guest's requests to its node, and its raw frames
 //! - [`hosts`]: several hosts on one L2 segment, each with an agent
 //! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
@@ -15,7 +16,8 @@
 
 #![expect(clippy::unwrap_used, reason = "test and benchmark code fails by panicking")]
 
-pub(crate) mod guest;
+pub mod clients;
+pub mod guest;
 pub mod hosts;
 pub mod physical;
 pub mod samples;
@@ -30,7 +32,7 @@ use driver::{NetworkState, PortState};
 
 pub use guest::Guest;
 
-use crate::rtnetlink::{self, Change, LinkType};
+use crate::rtnetlink::{self, Change, LinkType, Setting};
 use crate::{Config, NodeNet, destroy_all, names, netns, programs};
 
 /// Timeout long enough for a loaded machine. Passing tests do not wait this long.
@@ -72,27 +74,60 @@ impl Lab {
 
     /// Starts a guest at a port of an ensured network. Its IPv4 address is configured, with a default route.
     pub fn guest(&self, network: &NetworkState, port: &PortState) -> Guest {
-        let guest = self.bare_guest(network, port);
-        let address = port.addresses[0];
-        let gateway = network.spec.subnets[0].gateway.unwrap();
-        guest.ip(&["address", "add", &address.to_string(), "dev", "eth0"]);
-        guest.ip(&["route", "add", "default", "via", &gateway.to_string()]);
-        guest
+        with_ipv4(self.bare_guest(network, port), network)
+    }
+
+    /// Like `guest`, for a subport: its `eth0` is a VLAN device on that of `parent`, as a container's is.
+    pub fn subport_guest(&self, parent: &Guest, network: &NetworkState, port: &PortState) -> Guest {
+        let guest = self.unplugged_guest(network, port);
+        let mac = Setting::MacAddress(names::Mac::parse(&port.mac).unwrap());
+        let settings = vec![Setting::Parent("eth0"), mac, Setting::Namespace(&guest.namespace)];
+        let create = Change::AddLink("vlan", settings, LinkType::Vlan(port.parent().unwrap().vlan));
+        rtnetlink::apply(Some(&parent.namespace), &[create]).unwrap();
+        ip(Some(&guest.namespace), "link set dev vlan name eth0\nlink set dev lo up\nlink set dev eth0 up");
+        with_ipv4(guest, network)
+    }
+
+    /// The ifindex and MTU of a port's device on the node, if it has one.
+    pub fn device(&self, port: &PortState) -> Option<(u32, u32)> {
+        let link = rtnetlink::link(Some(&self.net.tag().network(port.network)), &names::tap(port.id)).unwrap();
+        link.map(|link| (link.index, link.mtu))
+    }
+
+    /// Runs `ip link set` with these settings on a port's device on the node.
+    pub fn set_device(&self, port: &PortState, settings: &str) {
+        ip(Some(&self.net.tag().network(port.network)), &format!("link set dev {} {settings}", names::tap(port.id)));
+    }
+
+    /// Moves a port's device to another agent that has its network, as if its guest had migrated.
+    pub fn move_device(&self, port: &PortState, to: &Lab) {
+        self.set_device(port, &format!("netns {}", to.net.tag().network(port.network)));
     }
 
     /// A guest with no address other than its SLAAC address.
     pub fn bare_guest(&self, network: &NetworkState, port: &PortState) -> Guest {
+        let guest = self.unplugged_guest(network, port);
+        self.net.plug_veth(network.spec.id, port.id, &guest.namespace).unwrap();
+        guest.ip(&["link", "set", "lo", "up"]);
+        guest.ip(&["link", "set", "eth0", "up"]);
+        guest
+    }
+
+    fn unplugged_guest(&self, network: &NetworkState, port: &PortState) -> Guest {
         let node = self.node.unwrap_or_default();
         let namespace = format!("msg-{}-{node}{}-{}", self.tag, network.spec.name, port.host_name);
         netns::ensure(&namespace).unwrap();
         let settings = [("ipv6/conf/default/accept_dad", "0"), ("ipv6/conf/default/router_solicitation_delay", "0")];
         netns::settings(&namespace, &settings).unwrap();
-        self.net.plug_veth(network.spec.id, port.id, &namespace).unwrap();
-        let guest = Guest { namespace, mac: port.mac.clone(), addresses: port.addresses.clone() };
-        guest.ip(&["link", "set", "lo", "up"]);
-        guest.ip(&["link", "set", "eth0", "up"]);
-        guest
+        Guest { namespace, mac: port.mac.clone(), addresses: port.addresses.clone() }
     }
+}
+
+fn with_ipv4(guest: Guest, network: &NetworkState) -> Guest {
+    let gateway = network.spec.subnets[0].gateway.unwrap();
+    guest.ip(&["address", "add", &guest.addresses[0].to_string(), "dev", "eth0"]);
+    guest.ip(&["route", "add", "default", "via", &gateway.to_string()]);
+    guest
 }
 
 impl Drop for Lab {

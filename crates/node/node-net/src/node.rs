@@ -41,7 +41,8 @@ pub struct NodeNet {
     listener: Listener,
     expected: connections::ExpectedConnections,
     networks: Locks<NetworkId, Network>,
-    trunk_support: Result<(), String>,
+    /// Why subports cannot be connected, if they cannot.
+    pub(crate) trunk_support: Result<(), String>,
 }
 
 /// The state that this process has applied for a network.

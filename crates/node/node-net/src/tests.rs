@@ -24,6 +24,7 @@ mod reach;
 mod routers;
 mod rtnetlink;
 mod services;
+mod trunks;
 mod virtual_ip;
 
 use crate::lab::topology;

@@ -80,14 +80,15 @@ impl Guest {
     }
 }
 
-pub(crate) fn connect(to: SocketAddr, time: Duration) -> io::Result<TcpStream> {
+/// Opens a TCP connection from this thread's namespace. `time` limits that, and each read.
+pub fn connect(to: SocketAddr, time: Duration) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&to, time)?;
     stream.set_read_timeout(Some(time))?;
     Ok(stream)
 }
 
 /// Whether data sent on `stream` is echoed.
-pub(crate) fn echoes(stream: &mut TcpStream) -> bool {
+pub fn echoes(stream: &mut TcpStream) -> bool {
     let mut back = [0u8; 5];
     stream.write_all(b"hello").is_ok() && stream.read_exact(&mut back).is_ok() && back == *b"hello"
 }

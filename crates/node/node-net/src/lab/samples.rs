@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use driver::network::RouterInterface;
 use driver::port::AllowedPair;
+use driver::trunk::{TrunkPeer, TrunkRole};
 use driver::{
     Direction, GroupId, GroupState, GuestId, NetworkId, NetworkSpec, NetworkState, PortId, PortState, Protocol, Remote,
     RemoteState, Rule, Subnet,
@@ -89,6 +90,15 @@ pub fn port(number: u16, last: u8) -> PortState {
         qos: None,
         trunk: None,
     }
+}
+
+/// Makes `subport` a subport of `parent`, in place of any other with this VLAN.
+pub fn add_subport(parent: &mut PortState, subport: &mut PortState, vlan: u16) {
+    let peer = |port: &PortState| TrunkPeer { port: port.id, network: port.network, vlan };
+    let others = parent.subports().iter().filter(|other| other.vlan != vlan && other.port != subport.id);
+    let subports = others.copied().chain([peer(subport)]).collect();
+    parent.trunk = Some(Box::new(TrunkRole::Parent(subports)));
+    (subport.guest, subport.trunk) = (parent.guest, Some(Box::new(TrunkRole::Subport(peer(parent)))));
 }
 
 /// An allowed address pair, optionally with a different MAC address.

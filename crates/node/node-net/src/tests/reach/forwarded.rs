@@ -1,9 +1,15 @@
 //! Checks the oracle for port forwardings, from outside and from the cell's own guests.
 
+use std::net::IpAddr;
+use std::sync::Arc;
+
 use networks::floating::forwarding::{self, NewForwarding, PortMapping};
 use networks::floating::{self, FloatingIp, NewFloatingIp, TargetRequest};
+use networks::reach::{self, Reach, Traffic};
 use networks::router::GatewayRequest;
+use networks::{Requester, network, router, subnet};
 
+use super::cell::{Probe, ranged};
 use super::*;
 use crate::tests::physical::{BRIDGE, Physical};
 

@@ -1,7 +1,10 @@
-//! Tests for features that a developer's kernel may lack: in-kernel WireGuard and VLANs. The `kernel` suite runs them
-//! on Debian's kernel.
+//! Tests for features that a developer's kernel may lack: in-kernel WireGuard, VLANs and trunks. The `kernel` suite
+//! runs them on Debian's kernel.
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+mod oracle;
+mod trunks;
 
 use std::io::Read as _;
 use std::net::{IpAddr, TcpListener, UdpSocket};
