@@ -37,6 +37,7 @@ mod query;
 mod quotas;
 mod records;
 mod refused;
+mod server_image;
 mod snapshots;
 #[cfg(test)]
 mod tests;

@@ -119,8 +119,16 @@ pub(crate) async fn create(
         (ResourceKind::Volumes, request.source),
         (ResourceKind::Backups, request.backup),
     ];
-    let copied: Vec<_> = copied.into_iter().filter_map(|(resource_kind, id)| Some((resource_kind, id?))).collect();
-    let created = match (copied.as_slice(), request.image_id.or(request.image)) {
+    let mut copied: Vec<_> = copied.into_iter().filter_map(|(resource_kind, id)| Some((resource_kind, id?))).collect();
+    let mut image = request.image_id.or(request.image);
+    if cx.microversion.at_least(3, 46)
+        && let Some(id) = &image
+        && let Some(snapshot) = crate::server_image::boot_snapshot(&cloud, &caller, id).await?
+    {
+        copied.push((ResourceKind::Snapshots, snapshot));
+        image = None;
+    }
+    let created = match (copied.as_slice(), image) {
         ([], image) => {
             let gib = gib.ok_or_else(|| Fault::bad_request("Invalid volume: 'size' must be specified."))?;
             let new = NewVolume { name, description, gib, image, zone, volume_type, metadata, hints };

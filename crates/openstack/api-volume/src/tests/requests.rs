@@ -166,3 +166,32 @@ async fn null_clears_the_name_and_description() {
     let changed = cloud.call(BLUE, &format!("PUT volumes/{}", id(&volume)), change).await.is(200);
     assert_eq!((&changed["volume"]["name"], &changed["volume"]["description"]), (&json!(""), &Value::Null));
 }
+
+#[tokio::test]
+async fn image_of_a_server_yields_its_boot_snapshot_from_3_46() {
+    let cloud = Cloud::new().await;
+    let root = cloud.volume(BLUE, "root", json!({})).await;
+    let snapshot = cloud.call(BLUE, "POST snapshots", json!({ "snapshot": { "volume_id": id(&root) } })).await.is(202);
+    let snapshot = &snapshot["snapshot"]["id"];
+    let mappings = json!([
+        { "source_type": "snapshot", "snapshot_id": "of a data volume", "boot_index": null },
+        { "source_type": "snapshot", "snapshot_id": snapshot, "boot_index": 0 },
+    ]);
+    for (owner, version, expected) in
+        [("blue", "3.46", snapshot), ("blue", "3.45", &Value::Null), ("red", "3.46", &Value::Null)]
+    {
+        let found = cloud.view.read(|reader| reader.get::<images::Image>(&cloud.image)).await;
+        let (mut image, revision) = found.unwrap().unwrap().unwrap();
+        image.owner = images::Project::new(owner);
+        image.properties.insert("block_device_mapping".into(), mappings.to_string());
+        let mut txn = Txn::new();
+        txn.replace(image.key(), revision, image.encode());
+        cloud.view.store().commit(txn).await.unwrap();
+
+        let (version, body) =
+            (format!("volume {version}"), json!({ "volume": { "size": 2, "imageRef": cloud.image } }));
+        let created =
+            cloud.send(BLUE, "POST volumes", &[("openstack-api-version", version.as_str())], body).await.is(202);
+        assert_eq!(&created["volume"]["snapshot_id"], expected, "{owner} {version}");
+    }
+}
