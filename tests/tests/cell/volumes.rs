@@ -1,4 +1,4 @@
-//! Volumes that are created together with new servers.
+//! Volumes and their servers.
 
 use cell_tests::{Cell, Storage};
 use serde_json::{Value, json};
@@ -51,4 +51,27 @@ fn server_from_snapshot_lands_on_the_snapshots_host() {
     }
     let left = admin.get("/volume/v3/volumes").is(200).body;
     assert_eq!(left["volumes"].as_array().map(Vec::len), Some(2), "one was deleted with its server: {left}");
+}
+
+#[test]
+fn extension_of_an_attached_volume_is_a_server_action() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let server = admin.create("it");
+    admin.reaches(&server, "ACTIVE");
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    storage.extend(&volume, 2);
+    storage.becomes("volume", &volume, "in-use");
+
+    let path = format!("/compute/v2.1/servers/{server}/os-instance-actions");
+    let actions = admin.get(&path).is(200);
+    for (index, name) in ["extend_volume", "attach_volume"].into_iter().enumerate() {
+        let request = actions.text(&format!("/instanceActions/{index}/request_id"));
+        let action = admin.get(&format!("{path}/{request}")).is(200);
+        let shown =
+            ["action", "events/0/event", "events/0/result"].map(|at| action.text(&format!("/instanceAction/{at}")));
+        assert_eq!(shown, [name, &format!("compute_{name}"), "Success"]);
+    }
 }

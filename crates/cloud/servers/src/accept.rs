@@ -29,7 +29,7 @@ use telemetry::Cx;
 
 use self::error::AcceptError;
 use self::reservations::{ReservationLocks, Scheduler};
-use crate::action::Action;
+use crate::action::{Action, requested_action};
 use crate::server::Server;
 
 /// Accepts requests about servers. Cloning is cheap.
@@ -112,10 +112,4 @@ pub fn note_action(cx: &Cx, caller: &Caller, server: &Server, action: &str, txn:
 pub fn note_done(cx: &Cx, caller: &Caller, server: &Server, action: &str, txn: &mut Txn) {
     let action = Action { finish: Some(cx.world().wall()), ..requested_action(cx, caller, server, action) };
     txn.put(action.key(), action.encode());
-}
-
-/// The record of an action that the caller has requested.
-pub(crate) fn requested_action(cx: &Cx, caller: &Caller, server: &Server, action: &str) -> Action {
-    let project = caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default();
-    Action { user: caller.user_id.to_string(), project, ..Action::begun(cx, server, action) }
 }

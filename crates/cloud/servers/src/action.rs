@@ -1,9 +1,10 @@
 //! Instance actions and their results: the durable skeleton of a request's trace.
 
+use auth::Caller;
 use bytes::Bytes;
-use coordinator::StepTime;
+use coordinator::{Outcome, StepCx, StepError, StepTime};
 use proto::compute::state::v1 as stored;
-use store::{About, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Txn, WrittenBy};
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
@@ -95,6 +96,33 @@ impl Action {
         };
         self.steps = times.iter().skip(times.len().saturating_sub(STEPS_MAX)).map(step).collect();
     }
+}
+
+/// The record of an action that the caller has requested.
+pub(crate) fn requested_action(cx: &Cx, caller: &Caller, server: &Server, action: &str) -> Action {
+    let project = caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default();
+    Action { user: caller.user_id.to_string(), project, ..Action::begun(cx, server, action) }
+}
+
+/// A transaction that marks this operation's action on the server `id` as finished, for the end of the operation.
+pub async fn finish_action_on(
+    cx: &StepCx,
+    id: ServerId,
+    outcome: &Outcome,
+    times: &[StepTime],
+) -> Result<Txn, StepError> {
+    let mut txn = Txn::new();
+    let key = Action::key_for(id, cx.cx.request().map_or("", |request| &request[..]));
+    let found = cx.view.read_again(|reader| reader.entry(&key).map(Action::decode_entry).transpose()).await??;
+    if let Some((mut action, revision)) = found {
+        let failure = match outcome {
+            Outcome::Succeeded => None,
+            Outcome::Failed(reason) => Some(reason.as_str()),
+        };
+        action.finished(cx.cx.world().wall(), failure, times);
+        txn.replace(key, revision, action.encode());
+    }
+    Ok(txn)
 }
 
 /// The oldest actions of the server of the `new` action, beyond the `max` that are retained.

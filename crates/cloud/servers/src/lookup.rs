@@ -1,16 +1,21 @@
 //! The view of servers that the crate `volumes` needs.
 
-use coordinator::Operation;
+use async_trait::async_trait;
+use auth::Caller;
+use coordinator::{Operation, Outcome, StepCx, StepError, StepTime};
 use node_spec::{GuestId, Hardware};
-use store::{DecodeError, Reader, Record};
+use store::{DecodeError, Reader, Record, Txn};
+use telemetry::Cx;
 use volumes::{AttachedServer, FreezableGuest, ServerLookup};
 
+use crate::action::{finish_action_on, requested_action};
 use crate::operation::BOOT;
-use crate::server::{Server, Task, VmState};
+use crate::server::{Server, ServerId, Task, VmState};
 
 /// Looks up servers for the crate `volumes`.
 pub struct ServerRecords;
 
+#[async_trait]
 impl ServerLookup for ServerRecords {
     fn find(&self, reader: &Reader<'_>, id: GuestId) -> Result<Option<AttachedServer>, DecodeError> {
         Ok(reader.get::<Server>(&id)?.map(|(server, revision)| AttachedServer {
@@ -35,5 +40,31 @@ impl ServerLookup for ServerRecords {
 
     fn is_boot(&self, operation: &Operation) -> bool {
         operation.kind == BOOT
+    }
+
+    fn begin_action(
+        &self,
+        reader: &Reader<'_>,
+        cx: &Cx,
+        caller: &Caller,
+        server: GuestId,
+        name: &str,
+    ) -> Result<Txn, DecodeError> {
+        let mut txn = Txn::new();
+        if let Some((server, _)) = reader.get::<Server>(&server)? {
+            let action = requested_action(cx, caller, &server, name);
+            txn.put(action.key(), action.encode());
+        }
+        Ok(txn)
+    }
+
+    async fn finish_action(
+        &self,
+        cx: &StepCx,
+        server: GuestId,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        finish_action_on(cx, ServerId::from_uuid(*server.as_uuid()), outcome, times).await
     }
 }

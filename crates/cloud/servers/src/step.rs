@@ -24,7 +24,7 @@ use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use self::scheduling::LocalScheduler;
-use crate::action::Action as InstanceAction;
+pub use crate::action::finish_action_on;
 use crate::fence::Fence;
 use crate::fields::bytes;
 use crate::guest;
@@ -248,27 +248,6 @@ pub fn attached(reader: &Reader<'_>, id: ServerId) -> Result<Vec<(Attachment, Re
 /// A transaction that marks this operation's action as finished, for the end of the operation.
 pub async fn finish_action(cx: &StepCx, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
     finish_action_on(cx, subject(cx)?, outcome, times).await
-}
-
-/// The same for an action on a server that is not the operation's subject.
-pub async fn finish_action_on(
-    cx: &StepCx,
-    id: ServerId,
-    outcome: &Outcome,
-    times: &[StepTime],
-) -> Result<Txn, StepError> {
-    let mut txn = Txn::new();
-    let key = InstanceAction::key_for(id, cx.cx.request().map_or("", |request| &request[..]));
-    let found = cx.view.read_again(|reader| reader.entry(&key).map(InstanceAction::decode_entry).transpose()).await??;
-    if let Some((mut action, revision)) = found {
-        let failure = match outcome {
-            Outcome::Succeeded => None,
-            Outcome::Failed(reason) => Some(reason.as_str()),
-        };
-        action.finished(cx.cx.world().wall(), failure, times);
-        txn.replace(key, revision, action.encode());
-    }
-    Ok(txn)
 }
 
 /// Copies the guest's state from a command's response into the operation's state.

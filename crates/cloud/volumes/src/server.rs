@@ -1,9 +1,12 @@
 //! The facts about a server that volume operations need. `servers` depends on this crate, and implements the lookup.
 
+use async_trait::async_trait;
+use auth::Caller;
 use bytes::Bytes;
-use coordinator::Operation;
+use coordinator::{Operation, Outcome, StepCx, StepError, StepTime};
 use node_spec::GuestId;
-use store::{DecodeError, Key, Reader, Revision};
+use store::{DecodeError, Key, Reader, Revision, Txn};
+use telemetry::Cx;
 
 /// The server of an attachment.
 pub struct AttachedServer {
@@ -31,7 +34,8 @@ pub struct FreezableGuest {
     pub requires_freeze: bool,
 }
 
-/// Read access to servers.
+/// Read access to servers, and entries in their action lists.
+#[async_trait]
 pub trait ServerLookup: Send + Sync {
     /// The server with this id, if it exists.
     fn find(&self, reader: &Reader<'_>, server: GuestId) -> Result<Option<AttachedServer>, DecodeError>;
@@ -41,4 +45,23 @@ pub trait ServerLookup: Send + Sync {
 
     /// Whether `operation` builds the server that is its subject.
     fn is_boot(&self, operation: &Operation) -> bool;
+
+    /// A transaction that adds the request of `cx` to the actions of a server, if that exists.
+    fn begin_action(
+        &self,
+        reader: &Reader<'_>,
+        cx: &Cx,
+        caller: &Caller,
+        server: GuestId,
+        name: &str,
+    ) -> Result<Txn, DecodeError>;
+
+    /// A transaction that finishes the server's action for this operation, if it has one.
+    async fn finish_action(
+        &self,
+        cx: &StepCx,
+        server: GuestId,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError>;
 }

@@ -2,8 +2,10 @@
 
 use auth::Caller;
 use placement::quota;
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Hookable, Record};
+use store_format::mark::has_format;
 use telemetry::Cx;
 
 use crate::access::changeable;
@@ -116,6 +118,10 @@ impl Volumes {
                     ));
                 }
                 txn.unchanged(attachment.key(), revision);
+                // A coordinator of the previous release would never finish the action.
+                if volume.node.is_some() && has_format(reader, Format::V3) {
+                    txn.merge(self.servers.begin_action(reader, cx, caller, attachment.server, "extend_volume")?);
+                }
             }
             if gib <= volume.gib {
                 return Err(VolumeError::Invalid(format!(

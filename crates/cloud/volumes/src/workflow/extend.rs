@@ -24,7 +24,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .undoable(ClaimCapacity)
         .step(Extend(context.clone()))
         .step(MarkExtended)
-        .build(step::WithMessage(FailedAction::Extend, ExtendConclusion))
+        .build(step::WithMessage(FailedAction::Extend, ExtendConclusion(context.clone())))
 }
 
 struct ClaimCapacity;
@@ -103,12 +103,17 @@ impl Step<()> for MarkExtended {
     }
 }
 
-struct ExtendConclusion;
+/// Finishes the action of the attached server, and restores the old size after a failure.
+struct ExtendConclusion(Context);
 
 #[async_trait]
 impl Conclusion<()> for ExtendConclusion {
-    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
-        let mut txn = Txn::new();
+    async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
+        let id = step::subject(cx)?;
+        let mut txn = match cx.view.read(|reader| reader.get::<Attachment>(&id)).await?? {
+            Some((attachment, _)) => self.0.servers.finish_action(cx, attachment.server, outcome, times).await?,
+            None => Txn::new(),
+        };
         let Outcome::Failed(reason) = outcome else { return Ok(txn) };
         let Some((mut volume, revision)) = step::volume(cx).await? else { return Ok(txn) };
         let before = step::input(cx)?.gib;

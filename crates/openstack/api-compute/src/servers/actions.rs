@@ -15,6 +15,10 @@ use crate::fault;
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
+/// The actions that do not change the server's status. Clients wait for their events instead.
+const DEVICE_ACTIONS: [&str; 5] =
+    ["attach_interface", "detach_interface", "attach_volume", "detach_volume", "extend_volume"];
+
 /// A server that the caller may see, and its actions, newest first. Since 2.21 it may be a deleted one.
 fn visible_actions(
     reader: &Reader<'_>,
@@ -120,10 +124,23 @@ pub(crate) async fn show(
         .ok_or_else(|| Fault::not_found(format!("Action for request_id {request} on instance {id} not found")))?;
     let mut out = summary(action, &caller, version);
     if caller.is_admin() || version.at_least(2, 51) {
-        let events = action.steps.iter().map(|step| event(step, &server, &request, &caller, version));
+        let whole = summary_step(action);
+        let events = whole.iter().chain(&action.steps).map(|step| event(step, &server, &request, &caller, version));
         out["events"] = events.collect();
     }
     Ok(Json(json!({ "instanceAction": out })))
+}
+
+/// A finished action on a device as a single step, under the name of Nova's event for it.
+fn summary_step(action: &Action) -> Option<ActionStep> {
+    let finish = action.finish.filter(|_| DEVICE_ACTIONS.contains(&action.action.as_str()))?;
+    Some(ActionStep {
+        name: format!("compute_{}", action.action),
+        start: action.start,
+        took_us: finish.as_micros().saturating_sub(action.start.as_micros()),
+        error: action.message.clone(),
+        undo: false,
+    })
 }
 
 fn event(step: &ActionStep, server: &Server, request_id: &str, caller: &Caller, version: Microversion) -> Value {
