@@ -9,6 +9,9 @@ use super::{base_chain, braces, discovery, end_chain, mark_of, remote};
 use crate::names::{METADATA, METADATA_V6, Mac, OVERLAY};
 use crate::plan::{INTERFACES, Plan, PlannedPort, REMOTE};
 
+/// Matches frames with an 802.1Q or 802.1ad tag.
+const TAGGED: &str = "ether type { 0x8100, 0x88a8 }";
+
 pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "table bridge mainstay {{");
     from_devices(text, plan);
@@ -55,7 +58,10 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
     let capture_v6 = format!("ip6 daddr {METADATA_V6} {to_bridge}");
     push_line!(text, "  chain from_{tap} {{");
     push_line!(text, "    meta mark set {:#010x}", mark_of(port.index));
-    drop_tagged(text, port);
+    if port.state.trunk.is_some() {
+        // A subport's own tag is gone by now: this one is unknown, or a second one.
+        push_line!(text, "    {TAGGED} drop");
+    }
     limits(text);
     if let Some(dscp) = port.state.qos.as_ref().and_then(|qos| qos.dscp) {
         push_line!(text, "    ether type ip ip dscp set {dscp}");
@@ -84,14 +90,6 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
         arp(text, identity);
         ip(text, identity, &capture);
         ip6(text, identity, &capture_v6);
-    }
-}
-
-/// On the ports of a trunk, a tag selects a subport. A frame that has one here has an unknown tag or a second one, or
-/// would appear to the guest as traffic of another network.
-fn drop_tagged(text: &mut String, port: &PlannedPort<'_>) {
-    if port.state.trunk.is_some() {
-        push_line!(text, "    ether type {{ 0x8100, 0x88a8 }} drop");
     }
 }
 
@@ -215,15 +213,18 @@ fn target_prefix(net: Ipv6Net) -> Option<(u8, u128)> {
 
 fn to_devices(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "forwarding", "filter hook forward priority -200; policy drop");
+    // Security groups do not see tagged frames, but a guest accepts those with VLAN id 0. On a trunk, a tagged frame
+    // would appear to come from the network of a subport.
+    let untagged = plan.ports.iter().filter(|port| port.state.secured || port.state.trunk.is_some());
+    let untagged: Vec<&str> = untagged.map(|port| port.tap.as_str()).collect();
+    if !untagged.is_empty() {
+        push_line!(text, "    {TAGGED} oifname {} drop", braces(untagged));
+    }
     dispatch(text, plan, "oifname", "to");
     let remote = mark_of(REMOTE);
-    let interfaces = (!plan.interfaces.is_empty()).then_some(("leg", INTERFACES, None)); // compatibility
-    let ports = plan.ports.iter().map(|port| (port.tap.as_str(), port.index, Some(port)));
-    for (name, index, port) in ports.chain(interfaces) {
+    let interfaces = (!plan.interfaces.is_empty()).then_some(("leg", INTERFACES)); // compatibility
+    for (name, index) in plan.ports.iter().map(|port| (port.tap.as_str(), port.index)).chain(interfaces) {
         push_line!(text, "  chain to_{name} {{");
-        if let Some(port) = port {
-            drop_tagged(text, port);
-        }
         if index == INTERFACES && plan.spec.segment.is_some() {
             push_line!(text, "    meta mark & 0xffff0000 == {remote:#010x} jump afar_to_leg"); // compatibility
         }

@@ -1,4 +1,4 @@
-//! The parts of trunks that need no VLAN devices. The suite `kernel` tests subports.
+//! Tagged frames, and the parts of trunks that need no VLAN devices. The suite `kernel` tests subports.
 
 use driver::DriverError;
 use driver::trunk::TrunkRole;
@@ -29,6 +29,16 @@ fn unsecured_parent_passes_no_tag_in_either_direction() {
             let passed = [passes(&parent, &peer, kind, vlan), passes(&peer, &parent, kind, vlan)];
             assert_eq!(passed, [!is_trunk; 2], "{kind:#x} {vlan}");
         }
+    }
+}
+
+#[test]
+fn tagged_frame_does_not_bypass_security_groups() {
+    let (lab, mut network) = (Lab::new("th"), samples::network(172));
+    samples::edit(&mut network, 0).secured = false;
+    let [unsecured, secured] = lab.start(&network);
+    for (kind, vlan) in [(0x8100, 0), (0x88a8, 0), (0x8100, 7)] {
+        assert!(!passes(&unsecured, &secured, kind, vlan), "{kind:#x} {vlan}");
     }
 }
 
