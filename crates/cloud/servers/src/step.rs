@@ -19,7 +19,7 @@ use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use rpc::Target;
 use secrets::Vault;
-use store::{DecodeError, Reader, Record, Revision, Txn};
+use store::{DecodeError, Reader, Revision, Txn};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Phase, VolumeRecord};
 
