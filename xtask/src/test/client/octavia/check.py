@@ -153,4 +153,8 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    finally:
+        # Tempest's hook would write a traceback only to its log.
+        sys.excepthook = sys.__excepthook__
