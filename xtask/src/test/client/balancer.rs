@@ -35,7 +35,7 @@ pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
 
 fn listener_and_pool(os: &mut Openstack) -> anyhow::Result<()> {
     let create = "loadbalancer listener create --wait --protocol-port";
-    let http = json!({ "protocol": "HTTP", "protocol_port": 80, "allowed_cidrs": "192.0.2.0/24" });
+    let http = json!({ "protocol": "HTTP", "protocol_port": 80, "allowed_cidrs": ["192.0.2.0/24"] });
     os.shows(&format!("{create} 80 --name http --protocol HTTP --allowed-cidr 192.0.2.0/24 web"), &http)?;
     os.refused(&format!("{create} 80 --protocol TCP web"), "409")?;
     os.refused(&format!("{create} 443 --protocol TERMINATED_HTTPS web"), "501")?;
