@@ -271,11 +271,12 @@ pub(crate) async fn reset<S: Collection>(
 ) -> Result<(), Fault> {
     let VolumeInfo { status, volume, .. } = cloud.find(caller, (S::RESOURCE_KIND, id)).await?;
     let loss = cloud.volumes.read(|reader| volumes::content::loss(reader, &volume)).await?;
-    if wanted.is_none_or(|wanted| wanted == status.as_str()) {
+    let is_wanted = |status: VolumeStatus| wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(status.as_str()));
+    if is_wanted(status) {
         return Ok(());
     }
     let has_data = !volume.is_failed_copy && loss.is_none();
-    let is_request = |from: VolumeStatus, to: VolumeStatus| status == from && wanted == Some(to.as_str());
+    let is_request = |from: VolumeStatus, to: VolumeStatus| status == from && is_wanted(to);
     let fault = if is_request(VolumeStatus::Error, VolumeStatus::Available) && has_data {
         FaultChange::Clear
     } else if is_request(VolumeStatus::Available, VolumeStatus::Error) {

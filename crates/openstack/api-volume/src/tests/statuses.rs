@@ -16,7 +16,7 @@ async fn status_is_reset_between_available_and_error_only() {
         let path = format!("{kind}s/{id}");
         for (wanted, code, shown) in [
             ("creating", 409, "available"),
-            ("error", 202, "error"),
+            ("Error", 202, "error"),
             ("error", 202, "error"),
             ("in-use", 409, "error"),
             ("available", 202, "available"),

@@ -237,7 +237,8 @@ class Checker:
                     yield path, value, body, ""
         for name, schema in (query_schema or {}).get("properties", {}).items():
             usable = (it for it in probes.query_values(name, subject.case.marker) if self.accepts(schema, [it]))
-            for value in schema.get("items", {}).get("enum") or itertools.islice(usable, 1):
+            listed = [it for it in schema.get("items", {}).get("enum", []) if isinstance(it, str)]
+            for value in listed or itertools.islice(usable, 1):
                 if f"{name}=" not in subject.path:
                     yield (name,), value, base, ("&" if "?" in subject.path else "?") + f"{name}={urllib.parse.quote(value, safe='{}&=')}"
 

@@ -17,6 +17,8 @@ ROOTS = {"compute": "/compute/v2.1", "volume": "/volume/v3", "network": "/networ
 # The microversions of the requests that prepare and delete resources.
 USUAL = {"compute": (2, 35), "volume": (3, 68)}
 WAIT_SECONDS = 60
+# The cell closes idle connections, so one that was idle for this long is reopened.
+IDLE_SECONDS = 2
 
 # The lists of everything that requests create, in the order of deletion: service, path, and the list's name.
 COLLECTIONS = [
@@ -44,8 +46,9 @@ class Cloud:
         cloud = yaml.safe_load(pathlib.Path(home, "clouds.yaml").read_text())["clouds"]["mainstay"]
         auth, trusted = cloud["auth"], ssl.create_default_context(cafile=cloud["cacert"])
         self.connection = http.client.HTTPSConnection(urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS)
+        self.token, self.last_used = "", 0
         # The server that changes share, and the unused servers of a node that is down.
-        self.token, self.reused, self.stranded = "", None, []
+        self.reused, self.stranded = None, []
         self.token, self.project, self.user = self.login(auth["username"], auth["password"], auth["project_name"])
 
     def login(self, user: str, password: str, project: str) -> tuple[str, str, str]:
@@ -63,10 +66,12 @@ class Cloud:
             headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
         if version := version or USUAL.get(service):
             headers["OpenStack-API-Version"] = f"{service} {text(version)}"
+        if time.monotonic() - self.last_used > IDLE_SECONDS:
+            self.connection.close()
         while True:
             self.connection.request(method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers)
             response = self.connection.getresponse()
-            data, self.headers = response.read(), response.headers
+            data, self.headers, self.last_used = response.read(), response.headers, time.monotonic()
             if response.status != 429:
                 return response.status, json.loads(data) if "json" in self.headers.get("Content-Type", "") and data else data or None
             time.sleep(int(self.headers["Retry-After"]))

@@ -16,6 +16,8 @@ NO_SCHEMA = "Tempest has no schema for this microversion, and Cinder's view adds
 DIFFERENCES = {
     "compute": [
         Difference(r"^GET /os-hypervisors/(detail|{id}): Tempest", "Tempest has no schema for 2.88, and Nova's is met", since=88),
+        Difference(r"^GET /os-migrations: Tempest: the body: has migrations_links", "Nova sends it, and Tempest omits it", since=59),
+        Difference(r"evacuate: Tempest: the body: dict violates type null", "Tempest compares 2.2 to 2.9 with 2.14 as strings", since=2),
         Difference(r"hosts_not_run: str violates format uuid", "Nova's schema is wrong: Nova also lists host names"),
         Difference(r"^GET /servers(/detail)?: \w+ = .*Invalid filter field", "Nova's handler refuses these filters too"),
         Difference(r"server.networks = \"auto\" .*Multiple possible networks", "Nova also refuses it if there are several"),
@@ -31,8 +33,12 @@ DIFFERENCES = {
             r"^GET /(clusters|default-types|group_types|groups|group_snapshots)(/detail)?: answers 200",
             "these lists are always empty, at all microversions, so that dashboards work",
         ),
+        Difference(
+            r"^GET /(cgsnapshots|clusters|consistencygroups|default-types|group_types|groups|group_snapshots)(/detail)?: the list is empty",
+            "the API reference lists them as always empty",
+        ),
         Difference(r"^GET /messages: answers 200", "earlier releases served this list at all microversions"),
-        Difference(r"^GET /default-types/{id}: fails with 404", "as in Cinder for a project without a default type"),
+        Difference(r"^GET /default-types/{id}: (fails with 404|has no checked response)", "as in Cinder for a project without a default type"),
         Difference(r": (backup|restore) = null is refused with 400", "Cinder's handler fails on null too"),
         Difference(r"volume.size = null is refused with 400", "Cinder's handler also needs a size or a source"),
     ],
