@@ -49,7 +49,9 @@ fn changes_have_the_defaults_of_iproute2() {
         let queries = "link show\naddress show\nroute show table all\nrule show\nneighbour show nud permanent";
         let shown = crate::programs::run(Some(namespace), "ip", &["-details", "-batch", "-"], &format!("{queries}\n"));
         netns::remove(namespace).unwrap();
+        // The kernel adds the local route of an IPv6 address asynchronously.
         let shown = shown.unwrap();
+        let shown = shown.lines().filter(|line| !line.starts_with("local fd00::2 ")).collect::<Vec<_>>().join("\n");
         // Timers and the carrier state depend on timing.
         let volatile = ["NO-CARRIER", "linkdown", "UNKNOWN", "DOWN", "LOWER_UP"];
         let stable = |word: &&str| !word.is_empty() && word.matches('.').count() != 1 && !volatile.contains(word);
