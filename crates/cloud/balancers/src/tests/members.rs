@@ -83,7 +83,9 @@ fn administrator_cannot_add_a_subnet_of_another_project() {
         let (admin, picks) = (Requester { admin: true, ..requester("red") }, Picks::default());
         let decided =
             cell.read(|reader| decide(&mut Plan::new(reader, &cell.world, &picks, &admin), &cell.world, &request));
-        assert_invalid(&decided.await.unwrap_err(), "not shared with the project blue");
+        let refused = decided.await.unwrap_err();
+        let BalancerError::Network(networks::NetError::Invalid(text)) = &refused else { panic!("{refused:?}") };
+        assert!(text.contains("not shared with the project blue"), "{text}");
     });
 }
 
