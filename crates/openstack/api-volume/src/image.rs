@@ -1,9 +1,14 @@
 //! `os-volume_upload_image`: uploads a volume's data as a new image.
 
+use std::convert::Infallible;
+use std::sync::Arc;
+
 use api::body::{LenientBool, Name, OrNull, Text};
 use api::time::iso_micro;
 use api::{Fault, RequestCx};
-use images::{Change, ContainerFormat, DiskFormat, ImageId, Viewer, Visibility};
+use images::{
+    Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Images, UpdateError, Viewer, Visibility,
+};
 use serde_json::{Value, json};
 use store::Hookable;
 use volumes::{ResourceKind, VolumeStatus};
@@ -36,6 +41,25 @@ fn format(text: Option<&str>) -> Result<DiskFormat, Fault> {
     known.ok_or_else(|| Fault::bad_request(format!("A volume cannot become an image of the format {text:.64}.")))
 }
 
+/// The default is that of the image API.
+fn visibility(text: Option<&str>) -> Result<Visibility, Fault> {
+    let Some(text) = text else { return Ok(Visibility::Shared) };
+    Visibility::from_name(text).ok_or_else(|| {
+        Fault::bad_request(format!("An image's visibility is private, shared, community or public, not {text:.64}."))
+    })
+}
+
+/// Deletes the image record of a rejected upload, also if the request asked for its protection.
+async fn withdraw(images: Images, viewer: &Viewer, image: ImageId, is_protected: bool) -> Result<(), ImageError> {
+    if is_protected {
+        let unprotect = |_: &Image| Ok::<_, Infallible>(vec![Change::Protected(false)]);
+        if let Err(UpdateError::Image(error)) = images.update(viewer, image, unprotect).await {
+            return Err(error);
+        }
+    }
+    Arc::new(images).withdraw(viewer, image).await
+}
+
 /// Creates the image's record first, because the operation references it. The record is deleted if the upload is
 /// rejected.
 pub(crate) async fn upload(
@@ -56,16 +80,9 @@ pub(crate) async fn upload(
         Change::DiskFormat(Some(format)),
         Change::ContainerFormat(Some(ContainerFormat::Bare)),
     ];
-    if let Some(text) = &request.visibility {
-        let known = Visibility::from_name(text);
-        let wrong = || {
-            Fault::bad_request(format!(
-                "An image's visibility is private, shared, community or public, not {text:.64}."
-            ))
-        };
-        changes.push(Change::Visibility(known.ok_or_else(wrong)?));
-    }
-    changes.extend(request.protected.map(Change::Protected));
+    let visibility = visibility(request.visibility.as_deref())?;
+    let is_protected = request.protected.unwrap_or(false);
+    changes.extend([Change::Visibility(visibility), Change::Protected(is_protected)]);
     // Copy the properties: the guest OS needs the same hardware.
     let properties =
         info.volume.image_metadata().into_iter().filter(|(name, _)| !IMAGE_ATTRIBUTES.contains(&name.as_str()));
@@ -75,14 +92,14 @@ pub(crate) async fn upload(
     let images = cloud.images.with_commit_hook(None);
     let image = match (images.create(&viewer, owner, id, changes).await, id) {
         // An earlier attempt has created it.
-        (Err(images::ImageError::Exists), Some(id)) => id,
+        (Err(ImageError::Exists), Some(id)) => id,
         (made, _) => made.map_err(fault::image)?.id,
     };
     let (call, mut span) = cloud.open(cx, "os-volume_upload_image", volume);
     let target = (image, format);
     let accepted = cloud.volumes.upload_volume(&call, caller, volume, target, request.force.unwrap_or(false)).await;
     if let Err(error) = span.note(accepted) {
-        if let Err(error) = std::sync::Arc::new(images).withdraw(&viewer, image).await {
+        if let Err(error) = withdraw(images, &viewer, image, is_protected).await {
             tracing::warn!(%error, %image, "could not delete the image record of a rejected upload; its owner has to");
         }
         return Err(fault::volume(error));
@@ -99,5 +116,7 @@ pub(crate) async fn upload(
         "container_format": "bare",
         "disk_format": format.name(),
         "image_name": request.name,
+        "visibility": visibility.name(),
+        "protected": is_protected,
     } }))
 }

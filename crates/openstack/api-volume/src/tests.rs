@@ -9,6 +9,7 @@ mod requests;
 mod statuses;
 mod transfers;
 mod types;
+mod uploads;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
