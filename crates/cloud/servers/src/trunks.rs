@@ -6,11 +6,12 @@ use node_spec::trunk::MISSING_FACT;
 use placement::Node;
 use store::{DecodeError, Reader};
 
-use crate::server::{Server, VmState};
+use crate::server::Server;
 
-/// Whether `server` has not become active yet, so that a failure still deletes the ports that were created for it.
+/// Whether the boot of `server` has not succeeded. Its undo, which goes on while the server is in error, refunds the quota
+/// of all ports that were created for it, so no trunk may retain one.
 pub fn is_building(reader: &Reader<'_>, server: GuestId) -> Result<bool, DecodeError> {
-    Ok(reader.shared::<Server>(&server)?.is_none_or(|(server, _)| server.state == VmState::Building))
+    Ok(reader.shared::<Server>(&server)?.is_none_or(|(server, _)| server.launched.is_none()))
 }
 
 /// Why the node of `parent` cannot connect subports, if so.
@@ -36,4 +37,38 @@ pub fn obstacle(reader: &Reader<'_>, server: &Server, node: &Node) -> Option<Str
     let mut ports = requested.chain(networks::port_ids_of(reader, server.id.guest()).unwrap_or_default());
     let has_subports = ports.any(|port| trunk::subports_of(reader, port).is_ok_and(|subports| !subports.is_empty()));
     has_subports.then(|| format!("{} cannot connect the subports of a trunk: {reason}", node.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proto::compute::state::v1 as stored;
+    use store::{Record, Txn, View};
+
+    use super::*;
+    use crate::fields::bytes;
+
+    #[test]
+    fn failed_boot_counts_as_building() {
+        use stored::VmState::{Active, Building, Error};
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+            for (state, launched_us, expected) in
+                [(Building, 0, true), (Error, 0, true), (Error, 1, false), (Active, 1, false)]
+            {
+                let id = GuestId::random(&world);
+                let mut server =
+                    stored::Server { project: "p".into(), user: "u".into(), launched_us, ..<_>::default() };
+                (server.id, server.content) = (bytes(id.as_uuid()), Some(stored::Content::default()));
+                server.set_state(state);
+                let server = Server::from_stored(server).unwrap();
+                let mut txn = Txn::new();
+                txn.create(server.key(), server.encode());
+                view.store().commit(txn).await.unwrap();
+                assert_eq!(view.read(|reader| is_building(reader, id)).await.unwrap().unwrap(), expected, "{state:?}");
+            }
+        });
+    }
 }
