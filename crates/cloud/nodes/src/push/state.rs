@@ -24,9 +24,12 @@ use crate::underlay::Endpoints;
 
 /// The pause before a port is pushed again whose guest the node did not know.
 const UNKNOWN_PORT_PAUSE: Duration = Duration::from_millis(500);
-/// The number of such pushes. The command that creates the guest either predates the change and is in flight, or will
-/// be rebuilt and include it.
-const UNKNOWN_PORT_TRIES: u32 = 20;
+/// The number of pushes after which the pause is [`UNKNOWN_PORT_LONG_PAUSE`].
+const UNKNOWN_PORT_QUICK_TRIES: u32 = 20;
+const UNKNOWN_PORT_LONG_PAUSE: Duration = Duration::from_secs(5);
+/// The number of all such pushes, which last ten minutes. A command that brings the port will be rebuilt and include the
+/// change, or it predates the change: then it is in flight, or queued on the node behind other actions of its guest.
+const UNKNOWN_PORT_TRIES: u32 = 140;
 
 /// A port whose guest the node did not know.
 struct UnknownPort {
@@ -228,7 +231,8 @@ impl PushState {
         for port in sent.iter().chain(lacking) {
             let tries = ports.remove(port).map_or(0, |earlier| earlier.tries) + 1;
             if unknown.contains(port) && tries < UNKNOWN_PORT_TRIES {
-                ports.insert(*port, UnknownPort { retry: Some(now + UNKNOWN_PORT_PAUSE), tries });
+                let pause = if tries < UNKNOWN_PORT_QUICK_TRIES { UNKNOWN_PORT_PAUSE } else { UNKNOWN_PORT_LONG_PAUSE };
+                ports.insert(*port, UnknownPort { retry: Some(now + pause), tries });
             }
         }
         if !ports.is_empty() {

@@ -163,7 +163,14 @@ fn lacking_subport_is_resent_with_its_network() {
         cloud.decide(&me, |plan| port::update(plan, parent, port::Change::default())).await.unwrap();
         assert_eq!(confirmed().await, Some([false, false]));
         assert_eq!(*agent.networks.lock(), [node_spec::message::bytes(subport.network.as_uuid())]);
+        // A command can be queued for as long as a guest may take to release a device.
+        world.sleep(Duration::from_secs(160)).await;
+        agent.networks.lock().clear();
+        world.sleep(Duration::from_secs(5)).await;
+        assert_eq!(confirmed().await, Some([false, false]));
+        assert_eq!(agent.networks.lock().len(), 1, "it is still resent");
         *agent.lacking.lock() = None;
+        world.sleep(Duration::from_secs(5)).await;
         assert_eq!(confirmed().await, Some([true, true]));
     });
 }
