@@ -161,7 +161,7 @@ impl Core {
             |one: &VersionedState<NetworkSpec>| joined.contains(&one.value.id) || self.is_used(one.value.id);
         let used: Vec<_> = update.networks.into_iter().filter(is_needed).collect();
         let mut entries: Vec<_> = used.into_iter().filter(|one| self.must_log(one)).map(Entry::Network).collect();
-        let being_logged = self.groups_being_logged();
+        let (being_logged, changing) = (self.groups_being_logged(), self.ports_being_logged());
         let described = &mut self.state.described;
         let mut groups = update.groups;
         groups.retain(|group| being_logged.contains(&group.value.id) || described.group_changed(group));
@@ -177,7 +177,10 @@ impl Core {
                 }
             }
         }
-        entries.extend(ports.into_iter().filter(|port| described.port_changed(port)).map(Entry::Port));
+        // An entry of its parent that is not durable yet may remove a subport, so even an unchanged one is logged.
+        let may_leave = |port: &PortState| port.parent().is_some_and(|parent| changing.contains(&parent.port));
+        let ports = ports.into_iter().filter(|port| may_leave(&port.value) || described.port_changed(port));
+        entries.extend(ports.map(Entry::Port));
         let routers = update.routers.into_iter().filter(|router| described.router_changed(router)).collect::<Vec<_>>();
         networks.extend(routers.iter().flat_map(|router| described.joined_by(&router.value.id)));
         entries.extend(routers.into_iter().map(Entry::Router));
@@ -244,6 +247,19 @@ impl Core {
         groups
     }
 
+    /// The ports with entries that are not durable yet.
+    fn ports_being_logged(&self) -> BTreeSet<PortId> {
+        let mut ports = BTreeSet::new();
+        for entry in self.appends.values().flat_map(|(entries, _)| entries) {
+            if let Entry::Port(port) = entry {
+                ports.insert(port.value.id);
+            } else if let Entry::Begun(begun) = entry {
+                ports.extend(begun.ports.iter().map(|port| port.value.id));
+            }
+        }
+        ports
+    }
+
     /// Applies an update about other nodes. Returns the local networks that it changes, and the networks that need a
     /// complete update.
     fn apply_remote_update(
@@ -293,10 +309,12 @@ impl Core {
 
     /// Whether `network` is applied at `version` or later. A network that is no longer wanted blocks no waiter.
     pub(crate) fn is_applied(&self, network: NetworkId, version: u64) -> bool {
-        match self.nets.get(&network).map(|net| net.applied) {
+        match self.nets.get(&network).map(|net| (net.applied, net.leaving)) {
             // The versions start again if the network was removed meanwhile.
-            Some(AppliedState::At(applied)) => applied >= version.min(self.version_of(network)),
-            Some(AppliedState::Unknown | AppliedState::Gone) | None => {
+            Some((AppliedState::At(applied), _)) => applied >= version.min(self.version_of(network)),
+            // It stays in the log until its action ends, but no further call would notify a waiter.
+            Some((AppliedState::Gone, true)) => true,
+            Some((AppliedState::Unknown | AppliedState::Gone, _)) | None => {
                 !self.state.described.networks.contains_key(&network)
             }
         }

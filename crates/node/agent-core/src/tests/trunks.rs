@@ -152,3 +152,30 @@ fn subport_joins_a_network_that_is_being_removed() {
         assert_eq!(applied(&world), (vec![1, 2], vec![11, 22]), "after {steps} steps");
     }
 }
+
+#[test]
+fn subport_returns_while_its_removal_is_being_logged() {
+    for steps in 0..4 {
+        let mut world = started();
+        let removal = Descriptions { ports: vec![parent(2, &[(12, 8)])], ..Descriptions::default() };
+        world.feed(Input::Networks(Ticket(100), removal));
+        world.steps(steps);
+        assert!(push(&mut world, vec![parent(3, &[(21, 7)]), subport(21, 3, 7)]).is_empty());
+        assert_eq!(applied(&world), (vec![1, 2], vec![11, 21]), "after {steps} steps");
+    }
+}
+
+#[test]
+fn push_is_answered_while_an_action_removes_its_network() {
+    for steps in 0..10 {
+        let mut world = World::new();
+        world.send(build(21));
+        world.settle();
+        world.send(command(50, 1, 1, 21, destroy(21, &[])));
+        world.steps(steps);
+        send(&mut world, vec![port_at(21, 2, "renamed")]);
+        world.settle();
+        assert_eq!(world.applied.iter().flatten().count(), 1, "after {steps} steps");
+        assert_eq!(applied(&world), (vec![], vec![]), "after {steps} steps");
+    }
+}
