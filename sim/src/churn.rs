@@ -243,13 +243,14 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 7] = [
+const PENDING: [fn(&Cell) -> Vec<String>; 8] = [
     pending_operations,
     pending_nodes,
     Cell::absent,
     pending_replicas,
     pending_imports,
     pending_port_locations,
+    invariants::group_members::pending,
     invariants::balancing::pending,
 ];
 

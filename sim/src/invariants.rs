@@ -7,7 +7,7 @@ pub(crate) mod balancing;
 mod content;
 mod copies;
 mod devices;
-mod group_members;
+pub(crate) mod group_members;
 mod guests;
 mod images;
 mod leftovers;

@@ -125,8 +125,9 @@ fn balancer_scripts_reach_their_results() {
 
 /// The suite `sweep` injects faults into them.
 #[test]
-fn trunk_scripts_reach_their_results() {
-    for script in Script::all().filter(|script| matches!(script, Script::Trunk(_))) {
+fn trunk_and_port_scripts_reach_their_results() {
+    let trunks = Script::all().filter(|script| matches!(script, Script::Trunk(_)));
+    for script in trunks.chain([Script::DeletePort, Script::DeleteDuringDeletePort]) {
         let trial = trial::run(script, 1, &[]);
         assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }

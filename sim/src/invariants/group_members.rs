@@ -3,21 +3,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use driver_fake::FakeMachine;
 use networks::{AddressGroup, Port, Remote, SecurityGroup};
 
+use super::balancing::stored;
 use super::{Scene, all, trunks};
+use crate::cell::Cell;
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let (Ok(ports), Ok(groups)) = (all::<Port>(scene.reader), all::<SecurityGroup>(scene.reader)) else {
         return vec!["ports or security groups cannot be read".to_owned()];
     };
-    let (mut members, mut named) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
     let Ok(address_groups) = all::<AddressGroup>(scene.reader) else {
         return vec!["address groups cannot be read".to_owned()];
     };
+    wrong(&ports, &groups, address_groups, scene.machine)
+}
+
+/// The members that nodes have not applied. Only address groups change without an operation or a new location of a port.
+pub(crate) fn pending(cell: &Cell) -> Vec<String> {
+    let address_groups = stored::<AddressGroup>(cell);
+    if address_groups.is_empty() {
+        return Vec::new();
+    }
+    wrong(&stored::<Port>(cell), &stored::<SecurityGroup>(cell), address_groups, &cell.machine)
+}
+
+fn wrong(
+    ports: &[Port],
+    groups: &[SecurityGroup],
+    address_groups: Vec<AddressGroup>,
+    machine: &FakeMachine,
+) -> Vec<String> {
+    let (mut members, mut named) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
     members.extend(address_groups.into_iter().map(|group| (group.id.on_nodes(), group.addresses)));
-    let nodes: BTreeMap<_, _> = trunks::located(&ports).map(|(port, node)| (port.id, node)).collect();
-    for port in &ports {
+    let nodes: BTreeMap<_, _> = trunks::located(ports).map(|(port, node)| (port.id, node)).collect();
+    for port in ports {
         for group in groups.iter().filter(|group| port.groups.contains(&group.id)) {
             let pairs = port.allowed_pairs.iter().map(|pair| pair.address.trunc());
             let ranges = members.entry(group.id).or_default();
@@ -34,7 +55,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     }
     let mut complaints = Vec::new();
     for (node, network, group) in named {
-        let state = scene.machine.group(node, network, group);
+        let state = machine.group(node, network, group);
         let known: BTreeSet<_> = state.iter().flat_map(|state| state.members.iter()).collect();
         let expected = members.get(&group).cloned().unwrap_or_default();
         if known != expected {
