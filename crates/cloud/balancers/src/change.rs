@@ -7,6 +7,7 @@ mod member;
 mod monitor;
 mod policy;
 mod pool;
+mod regex;
 mod validate;
 
 use bytes::Bytes;

@@ -4,6 +4,8 @@
 pub const POOLS_MAX: usize = 60;
 /// The most subnets with members, besides those of the VIPs. Each needs a port.
 pub const MEMBER_SUBNETS_MAX: usize = 16;
+/// The most members in all of HAProxy's backends, where each takes about 4 KiB. A pool may have several backends.
+pub const BACKEND_MEMBERS_MAX: usize = 10_000;
 /// The most additional VIPs. They are addresses of the VIP port.
 pub const ADDITIONAL_VIPS_MAX: usize = networks::port::FIXED_IPS_MAX - 1;
 /// The most tags of an object.

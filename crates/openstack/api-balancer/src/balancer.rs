@@ -72,8 +72,8 @@ fn explain(reason: &str, is_admin: bool) -> &str {
     if is_admin || [NO_NODE, NODE_UNREACHABLE].contains(&reason) {
         return reason;
     }
-    "The last change could not be applied. Check the regular expressions of its L7 rules, and that the subnets of its \
-     members have a free address. An administrator sees the cause in this attribute."
+    "The last change could not be applied. Check that the subnets of its members have a free address, and update it to \
+     try again. An administrator sees the cause in this attribute."
 }
 
 fn select(context: &Context<'_>, selector: Selector) -> Vec<Entry> {

@@ -7,9 +7,10 @@ use networks::{Subnet, SubnetId};
 use store::Reader;
 
 use super::edit::check_count;
-use crate::choice::{Algorithm, Comparison, PoolProtocol};
+use super::regex;
+use crate::choice::{Algorithm, Comparison, ListenerProtocol, PoolProtocol};
 use crate::error::BalancerError;
-use crate::limits::MEMBER_SUBNETS_MAX;
+use crate::limits::{BACKEND_MEMBERS_MAX, MEMBER_SUBNETS_MAX};
 use crate::tree::BalancerTree;
 
 /// Checks that a node can serve `tree`.
@@ -24,12 +25,30 @@ pub(super) fn check(tree: &BalancerTree) -> Result<(), BalancerError> {
         let text = format!("{} is a VIP of this load balancer, and cannot be its member.", member.address);
         return Err(BalancerError::Invalid(text));
     }
-    let mut rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
-    if rules.any(|rule| rule.comparison == Comparison::Regex && is_malformed_regex(&rule.value)) {
-        let text = "The regular expression of an L7 rule is invalid. Check its brackets, escapes and quantifiers.";
-        return Err(BalancerError::invalid(text));
+    let rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
+    for rule in rules.filter(|rule| rule.comparison == Comparison::Regex) {
+        regex::check(&rule.value).map_err(|cause| {
+            BalancerError::Invalid(format!("The regular expression of an L7 rule is invalid: {cause}."))
+        })?;
+    }
+    if backend_members(tree) > BACKEND_MEMBERS_MAX {
+        return Err(BalancerError::Limit(format!(
+            "A load balancer can have at most {BACKEND_MEMBERS_MAX} members, where a pool counts again for each \
+             listener with another protocol or other member timeouts. Give those listeners the same member timeouts."
+        )));
     }
     Ok(())
+}
+
+/// The members that a node holds: it copies a pool for each protocol and pair of member timeouts of its listeners.
+fn backend_members(tree: &BalancerTree) -> usize {
+    let mut backends = BTreeSet::new();
+    for listener in &tree.balancer.listeners {
+        let is_http = listener.protocol == ListenerProtocol::Http;
+        let timeouts = (listener.timeouts.member_connect_ms, listener.timeouts.member_data_ms);
+        backends.extend(tree.balancer.pools_of(listener).map(|pool| (pool.id, is_http, timeouts)));
+    }
+    backends.iter().map(|(pool, ..)| tree.members(*pool).len()).sum()
 }
 
 /// Checks the subnets that a change adds. All subnets share one routing table, so their ranges must not overlap.
@@ -56,50 +75,4 @@ pub(super) fn check_subnets(
         ranges.push((id, cidr));
     }
     Ok(())
-}
-
-/// Finds the usual mistakes in a PCRE pattern, which would otherwise put the balancer into `ERROR`. Its node checks the
-/// whole syntax.
-fn is_malformed_regex(pattern: &str) -> bool {
-    // Quoted text and comments may contain anything.
-    if pattern.contains("\\Q") || pattern.contains("\\c") || pattern.contains('#') {
-        return false;
-    }
-    let (mut depth, mut in_class) = (0_u32, false);
-    let mut chars = pattern.chars().peekable();
-    while let Some(next) = chars.next() {
-        match (next, in_class) {
-            ('\\', _) if chars.peek().is_none() => return true,
-            ('\\', _) => {
-                chars.next();
-            }
-            ('[', false) => {
-                in_class = true;
-                chars.next_if_eq(&'^');
-                chars.next_if_eq(&']');
-            }
-            ('[', true) if chars.peek() == Some(&':') => in_class = chars.any(|it| it == ']') && chars.peek().is_some(),
-            (']', true) => in_class = false,
-            ('(', false) => depth += 1,
-            (')', false) if depth == 0 => return true,
-            (')', false) => depth -= 1,
-            _ => {}
-        }
-    }
-    depth > 0 || in_class || pattern.starts_with(['*', '+', '?'])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_malformed_patterns_are_refused() {
-        for valid in [r"^/api/(v1|v2)/", r"\(", r"[(]", r"[]()]", r"[^])]", r"[[:alpha:]()]+", r"(?<=a)b", r"\Q(\E"] {
-            assert!(!is_malformed_regex(valid), "{valid}");
-        }
-        for malformed in ["(", "a)", "[a", r"a\", "*.jpg", "[]", "(a))("] {
-            assert!(is_malformed_regex(malformed), "{malformed}");
-        }
-    }
 }

@@ -32,6 +32,26 @@ fn batch_update_retains_unchanged_members() {
 }
 
 #[test]
+fn pool_counts_once_per_set_of_member_timeouts() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let (id, _, pool) = cell.serving(ListenerProtocol::Tcp, 1000).await;
+        let create = |port: u16, timeout: u32| {
+            let mut listener = new_listener(ListenerProtocol::Tcp, port);
+            listener.settings.default_pool = Some(Some(PoolRef::Id(pool)));
+            listener.settings.timeout_member_data = Some(Some(timeout));
+            Request::CreateListener(id, listener)
+        };
+        for port in 1..=9 {
+            cell.send(create(port, u32::from(port))).await;
+        }
+        let refused = cell.refusal(create(10, 10)).await;
+        assert!(matches!(refused, BalancerError::Limit(_)), "{refused:?}");
+        cell.send(create(10, 9)).await;
+    });
+}
+
+#[test]
 fn special_and_duplicate_addresses_are_refused() {
     world_sim::run(async {
         let cell = Cell::new().await;
