@@ -16,10 +16,14 @@ use world::World;
 
 use crate::health::{agent_monitor, check_host, check_target, enabled_members};
 use crate::namespace::Namespace;
+use crate::socket_limit::SocketLimit;
 
 /// ICMP echo requests. The kernel fills in the identifier and the checksum.
 const ECHO_V4: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 const ECHO_V6: [u8; 8] = [128, 0, 0, 0, 0, 0, 0, 1];
+
+/// The longest time for which a check holds its socket, while those of other balancers may be waiting for one.
+const TIMEOUT_SECONDS_MAX: u32 = 60;
 
 /// The checks of one pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,13 +45,32 @@ impl PoolChecks {
         Duration::from_secs(self.monitor.delay_seconds.max(1).into())
     }
 
-    /// Checks all members at once, and returns whether each has passed. An error is the node's, not a member's.
-    pub(crate) async fn run(&self, world: &World, namespace: &Arc<Namespace>) -> Result<Vec<(MemberId, bool)>> {
-        let (namespace, targets, kind) = (Arc::clone(namespace), self.targets.clone(), self.monitor.kind);
+    /// Checks all members, and returns whether each has passed. An error is the node's, not a member's.
+    pub(crate) async fn run(
+        &self,
+        world: &World,
+        namespace: &Arc<Namespace>,
+        limit: &SocketLimit,
+    ) -> Result<Vec<(MemberId, bool)>> {
+        let mut results = Vec::with_capacity(self.targets.len());
+        for batch in self.targets.chunks(limit.batch_max()) {
+            let _permits = limit.acquire(batch.len()).await;
+            results.extend(self.run_batch(world, namespace, batch).await?);
+        }
+        Ok(results)
+    }
+
+    async fn run_batch(
+        &self,
+        world: &World,
+        namespace: &Arc<Namespace>,
+        batch: &[(MemberId, SocketAddr)],
+    ) -> Result<Vec<(MemberId, bool)>> {
+        let (namespace, targets, kind) = (Arc::clone(namespace), batch.to_vec(), self.monitor.kind);
         let open = move || namespace.enter(|| open_sockets(kind, &targets)).context("cannot open a socket");
         let sockets = qemu::files::off_thread("check members", open).await?;
-        let timeout = Duration::from_secs(self.monitor.timeout_seconds.max(1).into());
-        let checks = self.targets.iter().copied().zip(sockets).map(|((member, target), socket)| async move {
+        let timeout = Duration::from_secs(self.monitor.timeout_seconds.clamp(1, TIMEOUT_SECONDS_MAX).into());
+        let checks = batch.iter().copied().zip(sockets).map(|((member, target), socket)| async move {
             let result = world.timeout(timeout, self.check(socket, target)).await;
             // A UDP service need not respond.
             (member, result.map_or(kind == MonitorType::UdpConnect, |passed| passed.unwrap_or(false)))

@@ -5,6 +5,10 @@ use std::path::PathBuf;
 use node_spec::GuestId;
 use node_spec::balancer::BalancerId;
 use qemu::{Cgroups, Result, refused};
+use rustix::process::{Resource, getrlimit};
+
+/// The most sockets of the agent's health checks, unless that is over a quarter of its descriptors.
+const CHECK_SOCKETS_MAX: u16 = 16_384;
 
 /// The node's settings for load balancers.
 #[derive(Clone, Debug)]
@@ -17,12 +21,16 @@ pub struct Config {
     pub cgroups: Cgroups,
     /// The most old processes of a balancer that drain. Beyond it, the one with the fewest connections is killed.
     pub draining_max: usize,
+    /// The most sockets of the agent's health checks, for all balancers together.
+    pub check_sockets_max: u16,
 }
 
 impl Config {
     /// The settings for Debian's HAProxy.
     pub fn new(dir: PathBuf, cgroups: Cgroups) -> Config {
-        Config { dir, haproxy: "/usr/sbin/haproxy".into(), cgroups, draining_max: 32 }
+        let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4;
+        let check_sockets_max = u16::try_from(share).unwrap_or(u16::MAX).min(CHECK_SOCKETS_MAX);
+        Config { dir, haproxy: "/usr/sbin/haproxy".into(), cgroups, draining_max: 32, check_sockets_max }
     }
 
     pub(crate) fn probe(&self) -> Result<()> {

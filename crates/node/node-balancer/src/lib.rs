@@ -13,6 +13,7 @@ mod haproxy;
 mod health;
 mod instance;
 mod namespace;
+mod socket_limit;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use world::World;
 pub use crate::config::Config;
 use crate::instance::Instance;
 use crate::namespace::Namespace;
+use crate::socket_limit::SocketLimit;
 use crate::supervisor::{Callback, Slot, Supervisor};
 
 /// The load balancers of a node. Calls that change one balancer must not overlap.
@@ -41,6 +43,7 @@ pub struct Balancers {
     world: World,
     config: Arc<Config>,
     on_change: Callback,
+    sockets: SocketLimit,
     supervisors: Arc<Mutex<BTreeMap<BalancerId, Supervisor>>>,
 }
 
@@ -48,7 +51,8 @@ impl Balancers {
     /// Reads and starts nothing: [`Balancers::ensure`] adopts the balancers that already run.
     pub fn new(world: &World, config: Config) -> Balancers {
         let (on_change, supervisors) = (Callback::default(), Arc::default());
-        Balancers { world: world.clone(), config: Arc::new(config), on_change, supervisors }
+        let sockets = SocketLimit::new(config.check_sockets_max);
+        Balancers { world: world.clone(), config: Arc::new(config), on_change, sockets, supervisors }
     }
 
     /// Calls `on_change`, from any thread, when the result of [`Balancers::health`] has changed.
@@ -67,7 +71,8 @@ impl Balancers {
         spec.validate().map_err(|error| refused!("{error}"))?;
         let namespace = Namespace::open(namespace).context("cannot open the load balancer's namespace")?;
         let slot = {
-            let start = || Supervisor::start(&self.world, spec.id, Arc::clone(&self.on_change));
+            let start =
+                || Supervisor::start(&self.world, spec.id, Arc::clone(&self.on_change), self.sockets.for_balancer());
             self.supervisors.lock().entry(spec.id).or_insert_with(start).slot()
         };
         let (config, spec) = (Arc::clone(&self.config), Arc::new(spec.clone()));

@@ -16,6 +16,7 @@ use world::World;
 use crate::checks::PoolChecks;
 use crate::instance::{Instance, Watchlist};
 use crate::namespace::Namespace;
+use crate::socket_limit::SocketLimit;
 
 /// The shortest time between two reconciliations, and the same after a crash or a failure.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -49,7 +50,7 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(crate) fn start(world: &World, id: BalancerId, on_change: Callback) -> Supervisor {
+    pub(crate) fn start(world: &World, id: BalancerId, on_change: Callback, sockets: SocketLimit) -> Supervisor {
         let slot = Arc::new(Slot {
             id,
             instance: Mutex::new(None),
@@ -57,6 +58,7 @@ impl Supervisor {
             health: Mutex::new(None),
             changed: Notify::new(),
             on_change,
+            sockets,
         });
         Supervisor { _task: Task::spawn(world, "balancer", supervise(world.clone(), Arc::clone(&slot))), slot }
     }
@@ -75,6 +77,7 @@ pub(crate) struct Slot {
     health: Mutex<Option<BalancerHealth>>,
     changed: Notify,
     on_change: Callback,
+    sockets: SocketLimit,
 }
 
 impl Slot {
@@ -186,7 +189,7 @@ async fn has_output(path: &Path) -> std::io::Result<()> {
 async fn check(world: World, slot: Arc<Slot>, namespace: Arc<Namespace>, checks: PoolChecks) {
     loop {
         let next = world.now() + checks.interval();
-        let recorded = match checks.run(&world, &namespace).await {
+        let recorded = match checks.run(&world, &namespace, &slot.sockets).await {
             Ok(results) => {
                 let (monitor, changed) = (checks.monitor.clone(), Arc::clone(&slot));
                 slot.run(move |instance| {

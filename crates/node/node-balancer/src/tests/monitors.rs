@@ -100,6 +100,8 @@ fn ping_monitor_removes_and_restores_a_member() {
     lab.await_failed(&[b.member.id]);
     assert_eq!(lab.members(2), [8001, 8001]);
 
+    // From now on, its members are checked one after the other.
+    lab.config.check_sockets_max = 1;
     lab.restart();
     spec.pools[0].members[1].weight = 2;
     lab.ensure(&spec);
