@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use self::cli::Cli;
-use self::launch::Launcher;
+use self::launch::{Launcher, StartOutcome};
 pub(crate) use self::plan::Plan;
 use crate::config::{Config, cgroup};
 use crate::health::{CheckStates, enabled_members, haproxy_monitor, is_failed};
@@ -133,10 +133,11 @@ impl Workers {
         self.launcher.output_path()
     }
 
-    /// Ensures that exactly one process accepts connections, with this configuration; none if it is empty.
-    pub(crate) fn serve(&mut self, spec: &BalancerSpec, plan: &Plan, states: &mut CheckStates) -> Result<()> {
+    /// Ensures that exactly one process accepts connections, with this configuration; none if it is empty. Rules that
+    /// HAProxy rejects are removed from `plan`: a new node has no earlier configuration to serve instead.
+    pub(crate) fn serve(&mut self, spec: &BalancerSpec, plan: &mut Plan, states: &mut CheckStates) -> Result<()> {
         self.refresh()?;
-        if self.serving.map(|serving| serving.digest) != plan.digest() {
+        while self.serving.map(|serving| serving.digest) != plan.digest() {
             // A process that does not respond is replaced all the same.
             let _unresponsive = self.read_health(spec, states);
             self.replace(spec, plan, states)?;
@@ -209,15 +210,23 @@ impl Workers {
         })
     }
 
-    /// Starts a process for `plan`, and records it as the serving one.
-    fn replace(&mut self, spec: &BalancerSpec, plan: &Plan, states: &CheckStates) -> Result<()> {
+    /// Starts a process for `plan`, and records it as the serving one; or removes an invalid rule from `plan`.
+    fn replace(&mut self, spec: &BalancerSpec, plan: &mut Plan, states: &CheckStates) -> Result<()> {
         let Some(digest) = plan.digest() else {
             self.serving = None;
             return Ok(());
         };
         let admin = self.serving.map_or(0, |serving| serving.admin ^ 1);
         let previous = self.serving().zip(self.serving.map(|serving| serving.sockets));
-        let (process, mut cli) = self.launcher.start(plan, &plan.server_states(spec, states), admin, previous)?;
+        let started = self.launcher.start(plan, &plan.server_states(spec, states), admin, previous)?;
+        let (process, mut cli) = match started {
+            StartOutcome::Serving(process, cli) => (process, cli),
+            StartOutcome::InvalidRule(rule) => {
+                tracing::warn!(balancer = %spec.id, %rule, "HAProxy has rejected an L7 rule; continuing without it");
+                *plan = plan.without(spec, rule);
+                return Ok(());
+            }
+        };
         if let Some(old) = self.serving_worker().and_then(|worker| worker.cli.as_mut())
             && let Err(error) = plan.tables.iter().try_for_each(|table| old.copy_table(table, &mut cli))
         {

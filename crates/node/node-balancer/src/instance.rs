@@ -63,7 +63,7 @@ pub(crate) struct Instance {
 impl Instance {
     /// Adopts whatever runs, and makes it serve `spec`.
     pub(crate) fn open(config: Arc<Config>, namespace: Namespace, spec: Arc<BalancerSpec>) -> Result<Instance> {
-        let (dir, namespace, plan) = (config.dir_of(spec.id), Arc::new(namespace), Plan::of(&spec)?);
+        let (dir, namespace, plan) = (config.dir_of(spec.id), Arc::new(namespace), Plan::of(&spec));
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.context("cannot create the load balancer's directory")?;
         let record: Record = files::read(&dir.join(RECORD))?.unwrap_or_default();
@@ -82,8 +82,8 @@ impl Instance {
     /// Serves `spec`. If HAProxy does not start with it, the previous spec stays in force.
     pub(crate) fn apply(&mut self, spec: Arc<BalancerSpec>) -> Result<()> {
         if spec != self.spec {
-            let plan = Plan::of(&spec)?;
-            self.workers.serve(&spec, &plan, &mut self.states)?;
+            let mut plan = Plan::of(&spec);
+            self.workers.serve(&spec, &mut plan, &mut self.states)?;
             (self.spec, self.plan) = (spec, plan);
         }
         self.reconcile()?;
@@ -134,7 +134,10 @@ impl Instance {
 
     pub(crate) fn health(&self) -> BalancerHealth {
         let failed = self.states.iter().filter(|(_, state)| state.is_failed).map(|(member, _)| *member);
-        BalancerHealth { problem: self.problem.clone(), failed_members: failed.collect() }
+        BalancerHealth {
+            problem: self.problem.clone().or_else(|| self.plan.problem()),
+            failed_members: failed.collect(),
+        }
     }
 
     pub(crate) fn stats(&mut self) -> Result<BalancerStats> {
@@ -148,7 +151,7 @@ impl Instance {
         let monitored = self.spec.pools.iter().filter(|pool| active_monitor(pool).is_some());
         let monitored: BTreeSet<MemberId> = monitored.flat_map(enabled_members).map(|member| member.id).collect();
         self.states.retain(|member, _| monitored.contains(member));
-        let served = self.workers.serve(&self.spec, &self.plan, &mut self.states);
+        let served = self.workers.serve(&self.spec, &mut self.plan, &mut self.states);
         // UDP continues without a working HAProxy, but a spec that it has never accepted must change nothing.
         if self.rules.is_none() {
             served.clone()?;

@@ -12,8 +12,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use driver::DriverError;
-use node_spec::balancer::BalancerId;
+use node_spec::balancer::{BalancerId, RuleId};
 use qemu::accel::Accel;
 use qemu::{Context, Launch, Limits, Process, Result, Sandbox, failed, files, refused};
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags};
@@ -31,6 +30,13 @@ const BACKLOG: i32 = 4096;
 const OUTPUT: &str = "haproxy.pipe";
 /// The capacity of a pipe.
 const OUTPUT_BYTES_MAX: u64 = 1 << 16;
+
+/// The outcome of a start.
+pub(super) enum StartOutcome {
+    Serving(Process, Cli),
+    /// HAProxy has rejected this L7 rule, and has ended.
+    InvalidRule(RuleId),
+}
 
 pub(super) struct Launcher {
     pub(super) config: Arc<Config>,
@@ -84,7 +90,7 @@ impl Launcher {
         server_states: &str,
         admin: u8,
         previous: Option<(&Process, usize)>,
-    ) -> Result<(Process, Cli)> {
+    ) -> Result<StartOutcome> {
         self.config.probe()?;
         let limits = Limits::of_program(MEMORY_MIB, THREADS);
         let groups = self.config.cgroups.ensure(cgroup(self.id), limits).context("cannot create HAProxy's cgroups")?;
@@ -95,11 +101,11 @@ impl Launcher {
         match Cli::new(stream) {
             Ok(cli) => {
                 let _only_for_operators = std::fs::write(self.dir.join("haproxy.cfg"), &plan.text);
-                Ok((process, cli))
+                Ok(StartOutcome::Serving(process, cli))
             }
             Err(error) => {
                 super::kill(&process)?;
-                Err(start_error(plan, process.id(), &self.take_output(), &error))
+                invalid_rule(plan, process.id(), &self.take_output(), &error).map(StartOutcome::InvalidRule)
             }
         }
     }
@@ -178,24 +184,21 @@ fn memory_file(text: &str) -> io::Result<OwnedFd> {
     Ok(file.into())
 }
 
-/// Explains a failed start. An alert about an L7 rule quotes its value, which must not reach the logs.
-fn start_error(plan: &Plan, pid: u32, output: &str, error: &io::Error) -> DriverError {
+/// The rule that caused a failed start, or else its error. An alert about a rule quotes its value, which must not reach
+/// the logs.
+fn invalid_rule(plan: &Plan, pid: u32, output: &str, error: &io::Error) -> Result<RuleId> {
     // Older processes write to the same pipe.
     let own = format!("({pid})");
     let Some(alert) = output.lines().find(|line| line.starts_with("[ALERT]") && line.contains(&own)) else {
         let last = output.lines().next_back().map_or_else(|| error.to_string(), ToString::to_string);
-        return failed!("HAProxy has not started: {last}");
+        return Err(failed!("HAProxy has not started: {last}"));
     };
     let alert = alert.split_once(" : ").map_or(alert, |(_, text)| text);
     let location = alert.split_once(&format!("/fd/{CONFIG_FD}:")).and_then(|(_, rest)| rest.split_once(']'));
     let line = location.and_then(|(line, _)| line.parse::<usize>().ok());
     match line.map(|line| plan.rule_lines.get(&line)) {
-        Some(Some(rule)) => {
-            let reason = alert.rsplit_once("(error=").and_then(|(_, rest)| rest.rsplit_once(", erroffset"));
-            let reason = reason.map(|(reason, _)| format!(" ({reason})")).unwrap_or_default();
-            refused!("L7 rule {rule} has an invalid regular expression{reason}. Correct or delete the rule")
-        }
-        Some(None) => refused!("HAProxy has rejected the load balancer's configuration: {alert}"),
-        None => failed!("HAProxy has not started: {alert}"),
+        Some(Some(rule)) => Ok(*rule),
+        Some(None) => Err(refused!("HAProxy has rejected the load balancer's configuration: {alert}")),
+        None => Err(failed!("HAProxy has not started: {alert}")),
     }
 }

@@ -12,7 +12,6 @@ use node_spec::balancer::{
     Algorithm, BalancerSpec, CONNECTIONS_MAX, Comparison, L7Rule, Listener, ListenerProtocol, MemberId, Monitor,
     MonitorType, Persistence, PolicyAction, Pool, PoolId, PoolProtocol, RuleId, RuleType,
 };
-use qemu::{Result, refused};
 use rustix::process::{Resource, getrlimit};
 
 use super::text::{argument, log_format, word};
@@ -29,8 +28,6 @@ pub(super) const FIRST_LISTENER_FD: i32 = 6;
 const SPARE_DESCRIPTORS: usize = 256;
 /// How long an old process may drain its connections.
 const DRAIN_TIMEOUT: &str = "24h";
-/// The most servers in all backends; each takes about 4 KiB.
-const SERVERS_MAX: usize = 10_000;
 /// The most clients whose member a pool remembers.
 const TABLE_SIZE: &str = "10k";
 /// Consistent hashing uses 20 bits of a server's number.
@@ -62,6 +59,8 @@ pub(crate) struct Plan {
     pub(super) sockets: Vec<SocketAddr>,
     /// The rules by line number.
     pub(super) rule_lines: BTreeMap<usize, RuleId>,
+    /// The rules that HAProxy has rejected, which it omits.
+    invalid_rules: BTreeSet<RuleId>,
     /// The names of the stick tables.
     pub(super) tables: BTreeSet<String>,
     backends: Vec<Backend>,
@@ -110,13 +109,28 @@ fn server_numbers(pool: &Pool) -> BTreeMap<MemberId, u128> {
 
 impl Plan {
     /// The configuration for a valid spec.
-    pub(crate) fn of(spec: &BalancerSpec) -> Result<Plan> {
+    pub(crate) fn of(spec: &BalancerSpec) -> Plan {
+        Plan::omitting(spec, BTreeSet::new())
+    }
+
+    /// The same configuration without a rule that HAProxy has rejected.
+    pub(super) fn without(&self, spec: &BalancerSpec, rule: RuleId) -> Plan {
+        Plan::omitting(spec, self.invalid_rules.iter().copied().chain([rule]).collect())
+    }
+
+    /// Why it differs from its spec, if it does.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let rule = self.invalid_rules.first()?;
+        Some(format!("HAProxy cannot compile the value of L7 rule {rule}. Correct or delete the rule"))
+    }
+
+    fn omitting(spec: &BalancerSpec, invalid_rules: BTreeSet<RuleId>) -> Plan {
         let is_served = |listener: &&Listener| listener.is_enabled && listener.protocol != ListenerProtocol::Udp;
         let listeners: Vec<&Listener> = spec.listeners.iter().filter(is_served).collect();
         let checked: Vec<_> = spec.pools.iter().filter_map(|pool| Some((pool, haproxy_monitor(pool)?))).collect();
-        let mut plan = Plan::default();
+        let mut plan = Plan { invalid_rules, ..Plan::default() };
         if listeners.is_empty() && checked.is_empty() {
-            return Ok(plan);
+            return plan;
         }
         let checks: usize = checked.iter().map(|(pool, _)| pool.members.len()).sum();
         let connections = connections_max(listeners.len() * spec.vips.len() + checks);
@@ -126,19 +140,13 @@ impl Plan {
         }
         let backends = plan.backends.iter().filter_map(|backend| Some((*backend, spec.pool(backend.pool)?)));
         let backends: Vec<(Backend, &Pool)> = backends.collect();
-        if backends.iter().map(|(_, pool)| pool.members.len()).sum::<usize>() > SERVERS_MAX {
-            return Err(refused!(
-                "The load balancer's pools are shared by too many listeners with different timeouts. Give those \
-                 listeners the same member timeouts"
-            ));
-        }
         for (index, (backend, pool)) in backends.into_iter().enumerate() {
             plan.backend(&backend_name(index, pool.id), backend, pool);
         }
         for (pool, monitor) in checked {
             plan.checks(spec, pool, monitor);
         }
-        Ok(plan)
+        plan
     }
 
     /// Identifies the configuration; `None` if it is empty. Another release may compute another digest, and reload.
@@ -257,7 +265,12 @@ impl Plan {
         // HAProxy chooses the backend after all `http-request` rules, so a variable records the first match.
         let mut switches = Vec::new();
         for (index, policy) in listener.policies.iter().enumerate().filter(|(_, policy)| !policy.rules.is_empty()) {
-            policy.rules.iter().for_each(|rule| self.acl(rule));
+            let rules: Vec<&L7Rule> = policy.rules.iter().filter(|it| !self.invalid_rules.contains(&it.id)).collect();
+            // An invalid rule must not open what it protects: it matches in a rejecting policy, and in no other.
+            if rules.len() < policy.rules.len() && policy.action != PolicyAction::Reject {
+                continue;
+            }
+            rules.iter().for_each(|rule| self.acl(rule));
             let action = match &policy.action {
                 PolicyAction::Reject => "deny".to_owned(),
                 PolicyAction::RedirectToUrl(url, code) => {
@@ -272,7 +285,7 @@ impl Plan {
                 }
             };
             let term = |rule: &L7Rule| format!(" {}{}", if rule.is_inverted { "!" } else { "" }, rule.id);
-            let terms: String = policy.rules.iter().map(term).collect();
+            let terms: String = rules.into_iter().map(term).collect();
             put!(self, "  http-request {action} if !{{ var(txn.policy) -m found }}{terms}");
         }
         let headers = listener.insert_headers;

@@ -1,6 +1,5 @@
 //! L7 policies, headers, algorithms and session persistence, also with hostile text.
 
-use driver::DriverError;
 use node_spec::balancer::{
     Algorithm, Comparison, InsertHeaders, L7Rule, ListenerProtocol, MemberId, Pattern, Persistence, Policy,
     PolicyAction, PolicyId, PoolProtocol, RedirectCode, RedirectUrl, RuleId, RuleType, Token,
@@ -110,20 +109,27 @@ fn hostile_text_is_only_data() {
 }
 
 #[test]
-fn invalid_regex_is_refused_and_changes_nothing() {
-    let lab = Lab::new();
-    let spec = lab.spec(ListenerProtocol::Http, lab.pool(PoolProtocol::Http, &[&lab.server(PEERS[0], 8001)]));
+fn invalid_regex_affects_only_its_policy() {
+    let mut lab = Lab::new();
+    let mut spec = lab.spec(ListenerProtocol::Http, lab.pool(PoolProtocol::Http, &[&lab.server(PEERS[0], 8001)]));
+    let invalid = || rule(&lab, RuleType::Path, None, Comparison::Regex, "(secret");
+    let admin = rule(&lab, RuleType::Path, None, Comparison::StartsWith, "/admin");
+    let redirect = PolicyAction::RedirectToUrl(url("https://example.com/"), RedirectCode::default());
+    spec.listeners[0].policies =
+        vec![policy(&lab, redirect, vec![invalid()]), policy(&lab, PolicyAction::Reject, vec![admin, invalid()])];
     lab.ensure(&spec);
-    let (pids, mut broken) = (lab.pids(), spec.clone());
-    let invalid = rule(&lab, RuleType::Path, None, Comparison::Regex, "(secret");
-    let expected = format!("L7 rule {} has an invalid regular expression (missing closing parenthesis)", invalid.id);
-    broken.listeners[0].policies.push(policy(&lab, PolicyAction::Reject, vec![invalid]));
-    broken.listeners[0].allowed_cidrs = vec!["192.0.2.0/24".parse().unwrap()];
-    let Err(DriverError::Refused(why)) = lab.try_ensure(&broken) else { panic!("it was not refused") };
-    assert!(why.starts_with(&expected) && !why.contains("secret"), "{why}");
-    assert_eq!(lab.members(1), [8001]);
+    assert_eq!((lab.get("/", "").member(), lab.get("/admin", "").status()), (8001, 403));
+
+    let pids = lab.pids();
+    lab.restart();
     lab.ensure(&spec);
     assert_eq!(lab.pids(), pids);
+    let problem = lab.balancers.health(lab.id).unwrap().problem.unwrap();
+    assert!(problem.contains("L7 rule") && !problem.contains("secret"), "{problem}");
+
+    spec.listeners[0].policies.clear();
+    lab.ensure(&spec);
+    assert_eq!((lab.get("/admin", "").member(), lab.balancers.health(lab.id).unwrap().problem), (8001, None));
 }
 
 #[test]
