@@ -25,6 +25,7 @@ mod pace;
 mod service;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -55,6 +56,7 @@ use head_timer::HeadTimer;
 use idle::IdleTimeoutStream;
 use owner::Owner;
 use service::{ConnectionService, RouteFn};
+use upgrade::RefusedUpgrade;
 
 pub use client_address::{ClientAddress, ProxyHeader, TrustedProxies};
 pub(crate) use exchange::{
@@ -211,12 +213,14 @@ impl ConnectionServer {
         let builder = self.builder();
         // Fix the protocol from ALPN: auto-detection would wait for the first bytes without its own timeout.
         let builder = if h2 { builder.http2_only() } else { builder.http1_only() };
+        let refused_upgrade = RefusedUpgrade::default();
         let service = ConnectionService {
             router: Arc::clone(&self.router),
             resources: Arc::clone(&self.resources),
             connection: Arc::clone(&guard.connection),
             peer,
             proxies: self.proxies.clone(),
+            refused_upgrade: refused_upgrade.clone(),
         };
         let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(bounded), service));
         let mut end = self.end.clone();
@@ -225,7 +229,11 @@ impl ConnectionServer {
             let _gone = end.wait_for(|end| *end).await;
         });
         match select(connection.as_mut(), select(ending, evicted)).await {
-            Either::Left((_result, _)) => {}
+            Either::Left((Ok(()), interrupted)) => {
+                let close = pin!(refused_upgrade.close());
+                let _late = self.world.timeout(self.limits.linger, select(close, interrupted)).await;
+            }
+            Either::Left((Err(_broken), _)) => {}
             Either::Right((Either::Right(_evicted), _)) => {
                 if guard.begin_draining() {
                     connection.as_mut().graceful_shutdown();

@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, StatusCode, Version};
 use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 use world::BoxFuture;
 
 use super::bodies::{CHUNK_BYTES, RequestBody, ResponseBody, too_slow};
@@ -19,6 +20,7 @@ use super::client_address::TrustedProxies;
 use super::connections::Connection;
 use super::exchange::{Exchange, Resources};
 use super::owner::Owner;
+use super::upgrade::RefusedUpgrade;
 
 /// Passes a request to its route.
 pub(super) type RouteFn = Arc<dyn Fn(Request<Body>) -> RouteFuture<Infallible> + Send + Sync>;
@@ -30,6 +32,7 @@ pub(super) struct ConnectionService {
     pub(super) connection: Arc<Connection>,
     pub(super) peer: IpAddr,
     pub(super) proxies: TrustedProxies,
+    pub(super) refused_upgrade: RefusedUpgrade,
 }
 
 impl hyper::service::Service<Request<Incoming>> for ConnectionService {
@@ -47,6 +50,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         }
         request.extensions_mut().insert(client);
         request.extensions_mut().insert(self.connection.retry.clone());
+        let upgrade = request.extensions().get::<OnUpgrade>().map(|upgrade| (upgrade.clone(), self.refused_upgrade.clone()));
         let (exchange, is_http1) =
             (Exchange::new(&self.resources, &self.connection), request.version() < Version::HTTP_2);
         let request = request.map(|body| match body.is_end_stream() {
@@ -56,6 +60,9 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         let handler = (self.router)(request).map(|Ok(response)| response);
         Box::pin(async move {
             let mut response = exchange.run(handler).await;
+            if let Some((upgrade, refused)) = upgrade.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) {
+                refused.record(upgrade);
+            }
             // A handler cannot distinguish a slow body from a broken one.
             if exchange.is_too_slow.load(Ordering::Relaxed) && response.status() == StatusCode::BAD_REQUEST {
                 response = (StatusCode::REQUEST_TIMEOUT, too_slow()).into_response();

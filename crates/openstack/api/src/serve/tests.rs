@@ -149,6 +149,17 @@ async fn responses_use_the_nova_dialect() {
 }
 
 #[tokio::test]
+async fn refused_upgrade_ends_with_close_notify() {
+    let server = server(Limits::default()).await;
+    let mut stream = server.connect(b"http/1.1").await;
+    let request = b"GET /closed HTTP/1.1\r\nhost: x\r\nupgrade: websocket\r\nconnection: upgrade, close\r\n\r\n";
+    stream.write_all(request).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("TLS ends with close_notify");
+    assert!(response.starts_with("HTTP/1.1 401 "), "{response}");
+}
+
+#[tokio::test]
 async fn only_a_trusted_proxy_names_the_client() {
     let server = server(Limits::default()).await;
     let request = b"GET /client HTTP/1.1\r\nhost: x\r\nx-forwarded-for: 203.0.113.7\r\nconnection: close\r\n\r\n";
