@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::networks::{Network, NetworkId, Requester, plan};
+use ::networks::{Network, NetworkId, Requester, keys, plan};
 use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
 use axum::extract::State;
 use serde_json::{Value, json};
@@ -55,7 +55,15 @@ async fn visible(
         if requester.admin {
             return reader.all::<Network>().map(|found| found.map(|(network, _)| form(&network))).collect();
         }
-        Ok::<_, DecodeError>(plan::usable_networks(reader, &requester.project)?.iter().map(form).collect::<Vec<_>>())
+        let mut networks = plan::usable_networks(reader, &requester.project)?;
+        // As in the network API, every project sees the external networks.
+        for found in reader.by::<Network>(keys::NETWORKS, keys::EXTERNAL) {
+            let (external, _) = found?;
+            if networks.iter().all(|network| network.id != external.id) {
+                networks.push(external);
+            }
+        }
+        Ok::<_, DecodeError>(networks.iter().map(form).collect::<Vec<_>>())
     });
     Ok(Json(json!({ "networks": found.await?? })))
 }

@@ -66,6 +66,21 @@ impl Cloud {
 }
 
 #[tokio::test]
+async fn legacy_network_lists_include_external_networks() {
+    let cloud = Cloud::new().await;
+    cloud.behind_a_router().await;
+    for path in ["/os-networks", "/os-tenant-networks"] {
+        // `admin` owns the external network, and `blue` another one.
+        for (token, count) in [("red:member", 1), ("admin:member", 1), (BLUE, 2)] {
+            let listed = cloud.get(token, "2.1", path).await.is(200);
+            let networks = listed["networks"].as_array().unwrap();
+            assert_eq!(networks.len(), count, "{token}: {listed}");
+            assert_eq!(networks[count - 1]["label"], "public");
+        }
+    }
+}
+
+#[tokio::test]
 async fn legacy_api_associates_floating_ips() {
     let cloud = Cloud::new().await;
     cloud.send(BLUE, "2.1", "POST", "/os-floating-ips", json!({ "pool": "public" })).await.is(404);
