@@ -2,7 +2,7 @@
 //! routes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::extract::Request;
@@ -262,8 +262,13 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
         if let Some((title, about)) = document {
             let server = format!("{}{prefix}", platform.public_url);
             let newest = self.negotiation.map(|negotiation| negotiation.max);
-            let document = Bytes::from(openapi(title, &server, newest, &about).to_string());
-            let answer = move || std::future::ready(([(CONTENT_TYPE, "application/json")], document.clone()));
+            // Rendered at the first request: few processes get one, and it would be the largest cost of a start.
+            let render = move || Bytes::from(openapi(title, &server, newest, &about).to_string());
+            let document = Arc::new(LazyLock::new(render));
+            let answer = move || {
+                let body = Bytes::clone(LazyLock::force(&*document));
+                std::future::ready(([(CONTENT_TYPE, "application/json")], body))
+            };
             entries.push((Method::GET, "/openapi.json".to_owned(), routing::get(answer)));
         }
         let mut router = Router::new();
