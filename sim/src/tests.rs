@@ -1,5 +1,5 @@
-//! Self-tests of the simulator: runs are deterministic, its store conforms, and the core workflows survive a crash at
-//! each boundary between effects. The suites that take minutes are under `tests/`.
+//! Self-tests of the simulator: runs are deterministic, its store conforms, and the core workflows survive crashes
+//! at a sample of the boundaries between effects. The suites that take minutes are under `tests/`.
 
 use std::sync::Arc;
 
@@ -19,8 +19,9 @@ use crate::store::StoreDisk;
 use crate::sweep::trial::{self, FaultKind, Injection};
 use crate::sweep::{Change, Data, DedicatedCase, Script, Wide};
 
-/// The gate tries every fifth boundary of the longest scripts. The suite `sweep` tries all of them.
-const LONG_SCRIPT_STRIDE: usize = 5;
+/// The gate tries every n-th boundary, and the suite `sweep` all of them. Odd strides reach both sides of effects.
+const STRIDE: usize = 5;
+const LONG_SCRIPT_STRIDE: usize = 13;
 
 #[test]
 fn run_is_deterministic() {
@@ -32,28 +33,28 @@ fn run_is_deterministic() {
 }
 
 #[test]
-fn boot_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::Boot, 40);
+fn boot_survives_crashes() {
+    survives_crashes(Script::Boot, 40);
 }
 
 #[test]
-fn delete_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::Delete, 40);
+fn delete_survives_crashes() {
+    survives_crashes(Script::Delete, 40);
 }
 
 #[test]
-fn posted_password_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::PostPassword, 5);
+fn posted_password_survives_crashes() {
+    survives_crashes(Script::PostPassword, 5);
 }
 
 #[test]
-fn import_from_the_web_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::Import, 10);
+fn import_from_the_web_survives_crashes() {
+    survives_crashes(Script::Import, 10);
 }
 
 #[test]
-fn import_of_staged_data_survives_crash_at_every_boundary() {
-    survives_crash_at_every_boundary(Script::ImportStaged, 10);
+fn import_of_staged_data_survives_crashes() {
+    survives_crashes(Script::ImportStaged, 10);
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn erase_neither_trusts_nor_awaits_a_removed_node() {
 
 #[test]
 fn corrupt_backup_never_replaces_a_volume() {
-    survives_crash_at_every_boundary(Script::Data(Data::RestoreCorrupt), 10);
+    survives_crashes(Script::Data(Data::RestoreCorrupt), 10);
 }
 
 #[test]
@@ -183,8 +184,8 @@ fn overload_ends_with_its_triggers() {
     assert!(report.counts.refused > 50, "the cell was not overloaded: {:?}", report.counts);
 }
 
-fn survives_crash_at_every_boundary(script: Script, least: usize) {
-    survives(script, FaultKind::Crash, least, 1);
+fn survives_crashes(script: Script, least: usize) {
+    survives(script, FaultKind::Crash, least, STRIDE);
 }
 
 fn survives(script: Script, fault: FaultKind, least: usize, stride: usize) {

@@ -67,9 +67,11 @@ fn gate(stages: &mut Stages, quick: bool) -> anyhow::Result<count::Count> {
     stages.run("tests", || executables::run(built().args(["test", "--workspace", "--locked"]).args(which)))
 }
 
-/// Builds every program and every test, long suites too, and lints them in the same pass.
+/// Builds the product and every test, long suites too, and lints them in the same pass.
+///
+/// Cargo adds the programs of packages with integration tests. `bench` and `xtask` are compiled only as tests.
 fn build() -> anyhow::Result<()> {
-    lints::none(built().args(["build", "--workspace", "--bins", "--tests", "--locked"]))?;
+    lints::none(built().args(["build", "--workspace", "--bin", "mainstay", "--tests", "--locked"]))?;
     // Cargo cannot select the long targets and the others in one invocation.
     let long = suites::TARGETS.iter().flat_map(|target| ["--test", target]);
     lints::none(built().args(["build", "--workspace", "--locked"]).args(long))

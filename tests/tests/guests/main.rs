@@ -8,5 +8,4 @@ mod iso_install;
 mod local_disks;
 mod outlive;
 mod released;
-mod server_backups;
 mod volumes;

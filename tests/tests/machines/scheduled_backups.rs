@@ -7,3 +7,8 @@ use cell_tests::numbered_records::back_up_and_restore;
 fn backups_are_consistent_after_a_kill_in_each_phase() {
     back_up_and_restore(&[Paused, BetweenCaptures, RootDiskCopy, Streaming]);
 }
+
+#[test]
+fn backup_is_consistent_after_a_kill_between_captures() {
+    back_up_and_restore(&[BetweenCaptures]);
+}

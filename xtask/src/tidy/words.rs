@@ -57,8 +57,16 @@ pub(super) fn check(sources: &Sources) -> Vec<String> {
 
 fn violations(file: &File) -> Vec<String> {
     let mut violations = Vec::new();
+    // One search of the whole file rules out most marks.
+    let lower = file.text.to_lowercase();
+    let possible = |(mark, _): &&(Mark, &str)| match mark {
+        Mark::Path(text) | Mark::Text(text) => file.text.contains(*text),
+        Mark::Word(word) => lower.contains(*word),
+        Mark::Thread => true,
+    };
+    let marks: Vec<&(Mark, &str)> = MARKS.iter().filter(possible).collect();
     for (number, line) in (1..).zip(file.text.lines()) {
-        for (mark, why) in MARKS {
+        for (mark, why) in &marks {
             let Some(found) = mark.find(line) else { continue };
             let allowed = |(path, part, _): &&(&str, &str, &str)| {
                 (file.path == *path || (path.ends_with('/') && file.path.starts_with(path))) && line.contains(part)
