@@ -58,7 +58,14 @@ pub(crate) async fn begin(
         Login::Identity(identity) => issue_token(&console, &json!({ "identity": identity })).await?,
         Login::Project(id) => {
             let identity = json!({ "methods": ["token"], "token": { "id": before.as_deref().unwrap_or_default() } });
-            issue_token(&console, &json!({ "identity": identity, "scope": { "project": { "id": id } } })).await?
+            let auth = json!({ "identity": identity, "scope": { "project": { "id": id } } });
+            match issue_token(&console, &auth).await {
+                // The identity API's response to an invalid token.
+                Err(refusal) if refusal.status() == StatusCode::NOT_FOUND => {
+                    return Err(ConsoleError::logged_out().into_response());
+                }
+                issued => issued?,
+            }
         }
         Login::Ticket(ticket) => console.identity.login_operator(&ticket).await.map_err(ticket_error)?,
     };

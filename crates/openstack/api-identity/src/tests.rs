@@ -160,7 +160,11 @@ async fn token_can_be_validated_and_revoked() {
     let system = json!({ "auth": { "identity": { "methods": ["token"], "token": { "id": token } }, "scope": scope } });
     let system = cloud.call("", "POST", "/auth/tokens", system).await;
     assert_eq!((system.status.as_u16(), &system.body["token"]["system"]["all"]), (201, &json!(true)));
+    let scope = json!({ "project": { "id": "none" } });
+    let rescope = json!({ "auth": { "identity": { "methods": ["token"], "token": { "id": token } }, "scope": scope } });
+    assert_eq!(cloud.call("", "POST", "/auth/tokens", rescope.clone()).await.status, 401, "no role there");
     assert_eq!(ask("DELETE").await.status, 204);
+    assert_eq!(cloud.call("", "POST", "/auth/tokens", rescope).await.status, 404, "a revoked token");
     let refused = ask("GET").await;
     assert_eq!(refused.status, 401);
     assert_eq!(refused.headers["www-authenticate"], "Keystone uri=\"https://here:1/identity/v3\"");

@@ -105,11 +105,30 @@ async fn issue(
     let (token, verified) = match cloud.login(&proofs, &scope).await.inspect_err(login_audit::failed) {
         Ok(issued) => issued,
         Err(LoginError::Incomplete(receipt)) => return receipt::response(&receipt),
-        Err(error) => return Err(login_fault(&cx, error)),
+        Err(error) => {
+            let is_refused = matches!(error, LoginError::Refused(_));
+            let fault = login_fault(&cx, error);
+            if is_refused && has_invalid_token(&cloud, &proofs).await {
+                return Err(Fault::not_found("The token is invalid, revoked or expired. Log in again."));
+            }
+            return Err(fault);
+        }
     };
     login_audit::accepted(&verified.caller);
     let (headers, body) = token_response(&cloud, &cx, &verified, &params.pairs).await?;
     Ok((StatusCode::CREATED, with_token(headers, &token)?, Json(body)))
+}
+
+/// Whether a login presents an invalid token, to which Keystone responds with 404.
+async fn has_invalid_token(cloud: &Identity, proofs: &[Proof]) -> bool {
+    for proof in proofs {
+        if let Proof::Token(token) = proof
+            && matches!(cloud.inspect(token).await, Err(AuthError::Invalid(_)))
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Maps a login error. The client gets few details; the log has the full reason.
