@@ -172,6 +172,7 @@ async fn server_boots_from_a_volume_created_with_it() {
         with(json!({ "source_type": "snapshot" })),
         with(json!({ "source_type": "blank" })),
         with(json!({ "source_type": "volume" })),
+        with(json!({ "destination_type": "invalid" })),
         with(json!({ "uuid": "none" })),
         json!([root, root]),
         json!(vec![json!({ "source_type": "blank", "destination_type": "volume", "volume_size": 1 }); 9]),

@@ -194,7 +194,9 @@ pub(super) fn read(disks: Vec<Disk>, version: Microversion) -> Result<Disks, Fau
         let old = [&disk.old_image, &disk.old_volume, &disk.old_snapshot].into_iter().flatten().next();
         let id = disk.id.clone().or_else(|| old.cloned());
         let is_local = match disk.target.as_deref() {
-            Some(target) => target == "local",
+            Some("local") => true,
+            Some("volume") => false,
+            Some(other) => return Err(invalid("destination_type", other, "It must be local or volume")),
             None => source != "volume" && source != "snapshot",
         };
         let source = match (source.as_str(), id) {
