@@ -4,7 +4,7 @@ use api::time::iso_micro;
 use api::{Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
-use node_spec::MigrationControl;
+use node_spec::{MigrationControl, Progress};
 use serde_json::{Value, json};
 use servers::Migration;
 use servers::migration::MigrationType;
@@ -72,8 +72,18 @@ fn common_part(migration: &Migration, version: Microversion) -> Value {
 }
 
 fn in_progress(migration: &Migration, version: Microversion) -> Value {
-    let (mut out, sent) = (common_part(migration, version), &migration.progress);
+    let mut out = common_part(migration, version);
     out["server_uuid"] = json!(migration.server.to_string());
+    out["expected_hold_ms"] = json!(migration.progress.downtime_ms);
+    for (name, amount) in byte_counts(migration.progress) {
+        out[name] = json!(amount);
+    }
+    out
+}
+
+/// The amounts of a transfer. As in Nova, they are null until the source has reported them.
+fn byte_counts(sent: Progress) -> [(&'static str, Option<u64>); 6] {
+    let is_reported = sent != Progress::default();
     let amounts = [
         ("memory_total_bytes", sent.memory_total),
         ("memory_processed_bytes", sent.memory_sent),
@@ -81,12 +91,8 @@ fn in_progress(migration: &Migration, version: Microversion) -> Value {
         ("disk_total_bytes", sent.disk_total),
         ("disk_processed_bytes", sent.disk_sent),
         ("disk_remaining_bytes", sent.disk_total.saturating_sub(sent.disk_sent)),
-        ("expected_hold_ms", sent.downtime_ms),
     ];
-    for (name, amount) in amounts {
-        out[name] = json!(amount);
-    }
-    out
+    amounts.map(|(name, amount)| (name, is_reported.then_some(amount)))
 }
 
 fn listed(migration: &Migration, cx: &RequestCx) -> Value {
@@ -224,4 +230,17 @@ pub(crate) async fn force(
 /// Replays the force-complete action.
 pub(crate) async fn replay_force() -> Result<StatusCode, Fault> {
     Ok(StatusCode::ACCEPTED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_counts_are_null_until_reported() {
+        let amounts = |sent| byte_counts(sent).map(|(_, amount)| amount);
+        assert_eq!(amounts(Progress::default()), [None; 6]);
+        let copying_disks = Progress { disk_total: 5, disk_sent: 2, ..Progress::default() };
+        assert_eq!(amounts(copying_disks), [0, 0, 0, 5, 2, 3].map(Some));
+    }
 }
