@@ -33,6 +33,8 @@ api::body! {
         "os-retype" => retype: Option<Retype>,
         /// Not supported yet.
         "os-migrate_volume" => _migrate: IgnoredMembers,
+        /// Not supported yet.
+        "os-migrate_volume_completion" => _complete_migration: IgnoredMembers,
         /// Sets image metadata, which determines the hardware of a server that boots from the volume.
         "os-set_image_metadata" => set_image_metadata: Option<SetImageMetadata>,
         "os-unset_image_metadata" => unset_image_metadata: Option<UnsetImageMetadata>,
@@ -55,6 +57,12 @@ api::body! {
         "os-reserve" => _reserve: IgnoredMembers,
         /// Use the compute API instead.
         "os-unreserve" => _unreserve: IgnoredMembers,
+        /// Use the compute API instead.
+        "os-begin_detaching" => _begin_detaching: IgnoredMembers,
+        /// Use the compute API instead.
+        "os-roll_detaching" => _roll_detaching: IgnoredMembers,
+        /// Not needed: `os-extend` also notifies the server.
+        "os-extend_volume_completion" => _complete_extension: IgnoredMembers,
         /// Use the compute API instead.
         "os-initialize_connection" => _connect: IgnoredMembers,
         /// Use the compute API instead.

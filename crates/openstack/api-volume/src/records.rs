@@ -1,6 +1,6 @@
 //! Creating, showing, updating and deleting a volume.
 
-use api::body::{IgnoredMembers, Nullable, OrBlank, OrNull, Text, UnsupportedMember};
+use api::body::{IgnoredMembers, LenientBool, Nullable, OrBlank, OrNull, Text, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
@@ -41,7 +41,8 @@ api::body! {
         "backup_id" => backup: OrBlank<Text<0, 255>> = since(3, 47),
         "consistencygroup_id" => _consistency_group: UnsupportedMember,
         "group_id" => _group: UnsupportedMember,
-        "multiattach" => _multiattach: UnsupportedMember,
+        /// Must be false.
+        "multiattach" => multiattach: OrBlank<LenientBool>,
         /// Ignored: older clients send it.
         "user_id" => _user: IgnoredMembers = until(3, 53),
         /// Ignored: older clients send it.
@@ -108,6 +109,9 @@ pub(crate) async fn create(
     caller: ScopedCaller,
     Body(NewVolumeBody { volume: request, hints }): Body<NewVolumeBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
+    if request.multiattach == Some(true) {
+        return Err(Fault::not_implemented("The attribute multiattach is not supported by this cloud."));
+    }
     let name = request.name.or(request.display_name).unwrap_or_default();
     let description = request.description.or(request.display_description).filter(|text| !text.is_empty());
     let metadata = request.metadata.unwrap_or_default();

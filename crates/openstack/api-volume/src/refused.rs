@@ -32,6 +32,7 @@ pub(crate) const ALL: &[Refused] = &[
     (ACTION, &["os-reset_status.status"], STATUSES),
     ("POST /snapshots/{id}/action", &["os-reset_status.status"], STATUSES),
     ("POST /backups/{id}/action", &["os-reset_status.status"], STATUSES),
+    ("POST /volumes", &["volume.multiattach"], "The value true: a volume is attached to one server at a time."),
     ("POST /volumes", &["volume.volume_type"], "A type whose extra specs no backend satisfies, such as `multiattach`."),
     (
         ACTION,

@@ -292,7 +292,9 @@ async fn volume_is_created_shown_updated_and_deleted() {
     act(json!({ "os-extend": { "new_size": 3 } })).await.is(202);
     act(json!({ "os-set_bootable": { "bootable": true } })).await.is(200);
     act(json!({ "os-retype": { "new_type": "fast" } })).await.is(404);
-    act(json!({ "os-migrate_volume": {} })).await.is(501);
+    for unsupported in ["os-migrate_volume", "os-begin_detaching", "os-roll_detaching"] {
+        act(json!({ unsupported: {} })).await.is(501);
+    }
     act(json!({ "os-force_delete": {} })).await.is(403);
     act(json!({ "dance": null })).await.is(400);
     act(json!({ "os-force_detach": {} })).await.is(403);
@@ -342,7 +344,7 @@ async fn invalid_or_unsupported_requests_are_rejected() {
         volume.as_object_mut().unwrap().extend(member.as_object().unwrap().clone());
         cloud.call(BLUE, "POST volumes", json!({ "volume": volume })).await.is(status);
     }
-    let none = json!({ "volume": { "size": "1", "snapshot_id": null, "multiattach": false, "imageRef": "" } });
+    let none = json!({ "volume": { "size": "1", "snapshot_id": null, "multiattach": "False", "imageRef": "" } });
     cloud.call(BLUE, "POST volumes", none).await.is(202);
     // Clients of old microversions send extra fields.
     let old = json!({ "volume": { "size": 1, "status": "creating", "attach_status": "detached", "project_id": null } });
