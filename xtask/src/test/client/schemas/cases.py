@@ -24,7 +24,8 @@ class Case:
     @property
     def is_repeatable(self) -> bool:
         """Whether it can be sent again with the same resources."""
-        return self.line.startswith("PUT") or self.line.endswith(("metadata", "extra_specs")) or "{migration}" in self.line
+        is_update = self.line.startswith("PUT") and not self.line.endswith("delete_keys")
+        return is_update or self.line.endswith(("metadata", "extra_specs")) or "{migration}" in self.line
 
 
 def reads(paths: str, needs: str = "", **more) -> list[Case]:
@@ -328,6 +329,8 @@ SAMPLES = {
     "backup_id": ["{backup}"],
     "flavor.id": ["{unique}", 12345, ""],
     "os-unset_image_metadata.key": ["image_name"],
+    "volumeAttachment.id": ["{attached}"],
+    "volumeAttachment.serverId": ["{server}"],
     "binary": ["nova-compute"],
     "pool": ["{public}"],
     "new_size": [2, "2"],
@@ -336,6 +339,7 @@ SAMPLES = {
     "keypair.type": ["ssh", Together("x509", {"public_key": CERTIFICATE})],
     "security_groups": [[{"name": "default"}]],
     "security_groups.name": [],
+    "addSecurityGroup.name": ["{security_group}"],
     "security_group_rule.cidr": ["192.0.2.0/24"],
     "security_group_rule.group_id": ["{security_group}"],
     "ip_protocol": ["udp"],

@@ -20,9 +20,9 @@ from tempest.lib.common import jsonschema_validator as tempests
 import cases
 import completeness
 import probes
-from cloud import Cloud, Scope
+from cloud import Cloud, Scope, wait
 from differences import DIFFERENCES
-from fixtures import FIXTURES, permanent
+from fixtures import FIXTURES, discard_ended_migration, permanent
 from originals import Cinder, Contract, Nova, Tempest, Version, best_match, text
 
 # Stands for each resource when a body is checked against the original's schema.
@@ -131,11 +131,17 @@ class Checker:
     def send(self, subject: Subject, version: Version, body, query: str = "", token: str = "") -> tuple[int, object]:
         """Sends a request. Reads share their resources. A change gets new ones, unless the previous request left them usable."""
         scope = self.shared if subject.method == "GET" else subject.scope or self.scope()
-        for name in subject.case.needs.split():
-            scope[name]
-        line = scope.fill(subject.case.line + query)
-        status, answer = self.cloud.send(self.service, line, scope.fill(body), version, token)
-        is_shared_server = self.cloud.reused and self.cloud.reused in line
+
+        def attempt():
+            for name in subject.case.needs.split():
+                scope[name]
+            status, answer = self.cloud.send(self.service, scope.fill(subject.case.line + query), scope.fill(body), version, token)
+            missed_migration = "{stranded}/migrations" in subject.path and (status in (400, 404) or answer == {"migrations": []})
+            return None if missed_migration and discard_ended_migration(self.cloud, scope) else (status, answer)
+
+        status, answer = wait("a migration that outlasts a request", attempt)
+        # Other cases change the shared server, so its fixtures run again. A request that does not exist needs none of their effects.
+        is_shared_server = self.cloud.reused and self.cloud.reused == scope.known.get("server") and subject.contracts[version]
         subject.scope = scope if (status >= 400 or subject.case.is_repeatable) and not is_shared_server else None
         return status, answer
 
@@ -216,7 +222,8 @@ class Checker:
         status, answer = self.send(subject, version, body, query)
         self.counts["variants of requests"] += 1
         if status >= 400:
-            if status in FAULTS or not (subject.refuses(name) and probes.may_be_refused(path, value)):
+            is_listed = subject.refuses(name) and (name == subject.action or probes.may_be_refused(path, value))
+            if status in FAULTS or not is_listed:
                 self.report(subject, f"{name} = {json.dumps(value, default=str):.40} is refused with {status}", version, answer)
             return
         self.check_response(subject, version, status, answer)

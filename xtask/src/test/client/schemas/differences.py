@@ -17,6 +17,8 @@ DIFFERENCES = {
     "compute": [
         Difference(r"^GET /os-hypervisors/(detail|{id}): Tempest", "Tempest has no schema for 2.88, and Nova's is met", since=88),
         Difference(r"^GET /os-migrations: Tempest: the body: has migrations_links", "Nova sends it, and Tempest omits it", since=59),
+        Difference(r"^GET /servers/{id}/migrations: Tempest: migrations: has uuid", "Tempest's client skips its schema of 2.59", since=59),
+        Difference(r": migrations?: has expected_hold_ms", "release 0.1.0 has this attribute, and the manual documents it", since=23),
         Difference(r"evacuate: Tempest: the body: dict violates type null", "Tempest compares 2.2 to 2.9 with 2.14 as strings", since=2),
         Difference(r"hosts_not_run: str violates format uuid", "Nova's schema is wrong: Nova also lists host names"),
         Difference(r"^GET /servers(/detail)?: \w+ = .*Invalid filter field", "Nova's handler refuses these filters too"),

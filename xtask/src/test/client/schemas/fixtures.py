@@ -156,9 +156,17 @@ def stranded(cloud, scope):
 
 @fixture
 def migration(cloud, scope):
-    """The number of a live migration that waits for its source."""
+    """The number of a live migration that waits for its source, and fails after a few seconds."""
     cloud.ok("compute", scope.fill("POST /servers/{stranded}/action"), LIVE_MIGRATION)
-    return cloud.ok("compute", scope.fill("GET /servers/{stranded}/migrations"))["migrations"][0]["id"]
+    return cloud.ok("compute", scope.fill("GET /os-migrations?instance_uuid={stranded}"))["migrations"][0]["id"]
+
+
+def discard_ended_migration(cloud: Cloud, scope: Scope) -> bool:
+    """Whether the scope's `migration` has ended. Its next use then starts another."""
+    has_ended = not cloud.ok("compute", scope.fill("GET /servers/{stranded}/migrations"))["migrations"]
+    if has_ended:
+        del scope.known["stranded"], scope.known["migration"]
+    return has_ended
 
 
 @fixture
