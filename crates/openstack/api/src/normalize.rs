@@ -47,12 +47,13 @@ fn normalize_path(routes: &[Route], method: &Method, path: &str) -> Option<Strin
 }
 
 /// Whether a script has dropped the last segment of this path. A DELETE meant for one resource must not delete all.
-/// Glance does not list all either, and its clients rely on that.
+/// Glance and Cinder do not list all either, and their clients rely on that.
 fn lacks_last_segment(routes: &[Route], method: &Method, path: &str, segments: &[&str]) -> bool {
     let normalized = format!("/{}", segments.join("/"));
     let one = |route: &Route| {
         let name = route.path.strip_prefix(&normalized).and_then(|rest| rest.strip_prefix('/'));
-        matches!(route.dialect, Dialect::Glance) && name.is_some_and(|name| parameter(name).is_some())
+        let is_strict = matches!(route.dialect, Dialect::Glance) || (matches!(route.dialect, Dialect::Cinder) && *method == Method::GET);
+        is_strict && name.is_some_and(|name| parameter(name).is_some())
     };
     match *method {
         Method::DELETE => last(routes, segments).is_some_and(|last| parameter(last).is_none()),
@@ -122,6 +123,16 @@ mod tests {
         let routes = ["/v2", "/v2/images", "/v2/images/{id}"].map(route);
         assert_eq!(normalize(&routes, &Method::GET, &"/v2/images/".parse().unwrap()), None);
         assert_eq!(normalize(&routes, &Method::GET, &"/v2/".parse().unwrap()).unwrap(), "/v2");
+    }
+
+    #[test]
+    fn empty_volume_id_does_not_list_volumes() {
+        let route = |path: &str| Route { method: Method::GET, path: path.to_owned(), dialect: Dialect::Cinder };
+        let routes = ["/v3", "/v3/volumes", "/v3/volumes/{id}", "/v3/{project}/volumes"].map(route);
+        let uri: Uri = "/v3/volumes/".parse().unwrap();
+        assert_eq!(normalize(&routes, &Method::GET, &uri), None);
+        assert_eq!(normalize(&routes, &Method::POST, &uri).unwrap(), "/v3/volumes");
+        assert_eq!(normalize(&routes, &Method::GET, &"/v3/".parse().unwrap()).unwrap(), "/v3");
     }
 
     #[test]
