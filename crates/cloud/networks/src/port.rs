@@ -214,6 +214,7 @@ pub(crate) fn build(
     binding::check_profile(&new.binding_profile)?;
     let mut standard = Standard::new(new.name, new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
+    let dhcp = Dhcp::default().changed(new.dhcp, &fixed_ips)?;
     let mut port = Port {
         id,
         standard,
@@ -224,7 +225,7 @@ pub(crate) fn build(
         groups,
         allowed_pairs: new.allowed_pairs,
         port_security,
-        dhcp: Dhcp::default().changed(new.dhcp)?,
+        dhcp,
         requested_node: new.requested_node,
         binding_profile: new.binding_profile,
         is_direct: new.is_direct,
@@ -386,7 +387,7 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.standard.name = change.name.unwrap_or(port.standard.name);
     port.standard.description = change.description.unwrap_or(port.standard.description);
     port.admin_state_up = change.admin_state_up.unwrap_or(port.admin_state_up);
-    port.dhcp = port.dhcp.changed(change.dhcp)?;
+    port.dhcp = port.dhcp.changed(change.dhcp, &port.fixed_ips)?;
     port.requested_node = change.requested_node.unwrap_or(port.requested_node);
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
     binding::check_profile(&port.binding_profile)?;

@@ -1,6 +1,7 @@
 //! A port's DHCP and DNS settings: its name and extra options.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 
 use node_spec::Dhcpv6Option;
 use node_spec::port::DhcpOption;
@@ -8,6 +9,7 @@ use node_spec::port::DhcpOption;
 use crate::domain;
 use crate::error::NetError;
 use crate::record::dhcp::Dhcp;
+use crate::record::port::FixedIp;
 
 /// The code of an option and the length of its value; `None`: it is never sent. An error says why it cannot be set.
 type ParsedOption = Result<Option<(u16, usize)>, String>;
@@ -23,11 +25,21 @@ struct OptionRules {
 
 /// Simple guests accept only 576-octet replies.
 const DHCPV4: OptionRules = OptionRules { parse: parse_v4, header_octets: 2, octets_max: 200 };
+/// For a port that has only IPv6 addresses, and so gets no DHCPv4 replies.
+const UNUSED_DHCPV4: OptionRules = OptionRules { parse: parse_unused_v4, ..DHCPV4 };
 /// Replies fit the smallest MTU of IPv6.
 const DHCPV6: OptionRules = OptionRules { parse: parse_v6, header_octets: 4, octets_max: 500 };
 
 fn parse_v4(name: &str, value: &str) -> ParsedOption {
     Ok(DhcpOption::parse(name, value)?.map(|option| (option.code.into(), option.value.len())))
+}
+
+/// Clients omit `ip_version` on IPv6 networks too. Neutron then stores a DHCPv4 option with an IPv6 address.
+fn parse_unused_v4(name: &str, value: &str) -> ParsedOption {
+    match parse_v4(name, value) {
+        Err(_) if value.parse::<Ipv6Addr>().is_ok() => Ok(None),
+        parsed => parsed,
+    }
 }
 
 fn parse_v6(name: &str, value: &str) -> ParsedOption {
@@ -83,10 +95,12 @@ pub struct DhcpChange {
 }
 
 impl Dhcp {
-    /// The settings after applying `change`.
-    pub(crate) fn changed(mut self, change: DhcpChange) -> Result<Dhcp, NetError> {
+    /// The settings after applying `change`, for a port with these addresses.
+    pub(crate) fn changed(mut self, change: DhcpChange, fixed_ips: &[FixedIp]) -> Result<Dhcp, NetError> {
         let invalid = |reason: String| NetError::Invalid(format!("Invalid input for extra_dhcp_opts: {reason}."));
-        DHCPV4.apply(&mut self.options, change.options).map_err(invalid)?;
+        let is_ipv6_only = !fixed_ips.is_empty() && fixed_ips.iter().all(|fixed| fixed.address.is_ipv6());
+        let dhcpv4 = if is_ipv6_only { UNUSED_DHCPV4 } else { DHCPV4 };
+        dhcpv4.apply(&mut self.options, change.options).map_err(invalid)?;
         DHCPV6.apply(&mut self.options_v6, change.options_v6).map_err(invalid)?;
         if let Some(host_name) = change.host_name {
             domain::check_host_name(&host_name)?;

@@ -137,6 +137,18 @@ async fn statefulness_is_not_mixed_and_is_fixed_while_in_use() {
 }
 
 #[tokio::test]
+async fn ipv6_address_in_ipv4_option_needs_an_ipv6_only_port() {
+    let site = site().await;
+    let network = site.network().await;
+    site.subnet(&network, "fd00:1::/64").await;
+    let options = json!([{ "opt_name": "server-ip-address", "opt_value": "fd00::9", "ip_version": 4 }]);
+    let new = json!({ "port": { "network_id": network, "extra_dhcp_opts": options } });
+    assert_eq!(site.ok(ME, "POST ports", new.clone()).await["port"]["extra_dhcp_opts"], options);
+    site.subnet(&network, "10.1.0.0/24").await;
+    assert_eq!(site.refused(ME, "POST ports", new).await, "400 InvalidInput");
+}
+
+#[tokio::test]
 async fn dhcp_options_of_both_ip_versions_are_independent() {
     let site = site().await;
     let network = site.network().await;
