@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use api::{Dialect, Fault, Json, Repeat, Routes, Support};
+use api::{Dialect, Fault, Json, Path, Repeat, Routes, Support};
 use serde_json::{Value, json};
 
 use crate::BlockStorage;
-use crate::common::ScopedCaller;
+use crate::common::{Id, ScopedCaller};
 
 /// The paths of the lists, and their keys in the responses.
 const LISTS: [(&str, &str); 11] = [
@@ -71,7 +71,11 @@ const EXTENSIONS: [(&str, &str); 14] = [
 ];
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
-    let mut routes = Routes::new(Dialect::Cinder).get(&format!("{at}/extensions"), extensions);
+    let mut routes = Routes::new(Dialect::Cinder)
+        .get(&format!("{at}/extensions"), extensions)
+        .get(&format!("{at}/extensions/{{id}}"), extension)
+        .get(&format!("{at}/clusters/{{id}}"), cluster)
+        .is(Support::AlwaysEmpty);
     for (path, name) in LISTS {
         let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
         routes = routes.get(&format!("{at}{path}"), list).is(Support::AlwaysEmpty);
@@ -118,8 +122,21 @@ pub(crate) fn default_types() -> Routes<Arc<BlockStorage>> {
 
 /// `GET /extensions`
 async fn extensions(_caller: ScopedCaller) -> Json<Value> {
-    let shown = EXTENSIONS.map(|(alias, name)| {
-        json!({ "alias": alias, "name": name, "description": name, "links": [], "updated": "2011-06-09T00:00:00+00:00" })
-    });
-    Json(json!({ "extensions": shown }))
+    Json(json!({ "extensions": EXTENSIONS.map(render_extension) }))
+}
+
+/// `GET /extensions/{id}`: the id is the alias.
+async fn extension(_caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    let found = EXTENSIONS.into_iter().find(|(alias, _)| *alias == id);
+    let found = found.ok_or_else(|| Fault::not_found(format!("Extension {id:.64} could not be found.")))?;
+    Ok(Json(json!({ "extension": render_extension(found) })))
+}
+
+fn render_extension((alias, name): (&str, &str)) -> Value {
+    json!({ "alias": alias, "name": name, "description": name, "links": [], "updated": "2011-06-09T00:00:00+00:00" })
+}
+
+/// `GET /clusters/{id}`: volume services form no clusters.
+async fn cluster(_caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    Err(Fault::not_found(format!("Cluster {id:.64} could not be found.")))
 }

@@ -21,4 +21,12 @@ async fn unsupported_resources_have_empty_lists() {
         let name = path.trim_start_matches('/');
         assert_eq!(cloud.get(ADMIN, name).await.is(200)[name], json!([]), "{name}");
     }
+    cloud.get(ADMIN, "clusters/none").await.is(404);
+}
+
+#[tokio::test]
+async fn extension_is_shown_by_alias() {
+    let cloud = Cloud::new().await;
+    assert_eq!(cloud.get(ADMIN, "extensions/backups").await.is(200)["extension"]["name"], "Backups");
+    cloud.get(ADMIN, "extensions/none").await.is(404);
 }

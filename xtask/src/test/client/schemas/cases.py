@@ -193,11 +193,11 @@ ALL_VOLUMES = "volume bootable attached encrypted"
 CONNECTOR = {"connector": {}}
 
 VOLUME = [
-    *reads("/ /extensions /limits /os-availability-zone /os-hosts /os-hosts/{backend} /os-services /resource_filters"),
+    *reads("/ /extensions /extensions/backups /limits /os-availability-zone /os-hosts /os-hosts/{backend} /os-services /resource_filters"),
     *reads("/capabilities/{backend} /scheduler-stats/get_pools /scheduler-stats/get_pools?detail=true"),
     *reads("/attachments /attachments/detail /attachments/{attachment}", "attached"),
     Case("POST /attachments", {"attachment": {"volume_uuid": "{volume}"}}),
-    *reads("/clusters /consistencygroups /consistencygroups/detail /default-types /default-types/{project} /group_types"),
+    *reads("/clusters /clusters/none /consistencygroups /consistencygroups/detail /default-types /default-types/{project} /group_types"),
     *reads("/groups /groups/detail /group_snapshots /group_snapshots/detail /cgsnapshots /cgsnapshots/detail /clusters/detail"),
     *reads("/backups /backups/detail /backups/{backup}", "backup"),
     Case("POST /backups", {"backup": {"volume_id": "{volume}"}}),

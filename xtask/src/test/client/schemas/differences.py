@@ -41,6 +41,8 @@ DIFFERENCES = {
         ),
         Difference(r"^GET /messages: answers 200", "earlier releases served this list at all microversions"),
         Difference(r"^GET /default-types/{id}: (fails with 404|has no checked response)", "as in Cinder for a project without a default type"),
+        Difference(r"^GET /clusters/{id}: (fails with 404|has no checked response)", "as in Cinder without clusters"),
+        Difference(r"^PUT /os-hosts: is neither served", "Cinder's handler fails without a host in the path"),
         Difference(r": (backup|restore) = null is refused with 400", "Cinder's handler fails on null too"),
         Difference(r"volume.size = null is refused with 400", "Cinder's handler also needs a size or a source"),
     ],
