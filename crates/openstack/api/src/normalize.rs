@@ -52,7 +52,8 @@ fn lacks_last_segment(routes: &[Route], method: &Method, path: &str, segments: &
     let normalized = format!("/{}", segments.join("/"));
     let one = |route: &Route| {
         let name = route.path.strip_prefix(&normalized).and_then(|rest| rest.strip_prefix('/'));
-        let is_strict = matches!(route.dialect, Dialect::Glance) || (matches!(route.dialect, Dialect::Cinder) && *method == Method::GET);
+        let is_strict = matches!(route.dialect, Dialect::Glance)
+            || (matches!(route.dialect, Dialect::Cinder) && *method == Method::GET);
         is_strict && name.is_some_and(|name| parameter(name).is_some())
     };
     match *method {

@@ -50,7 +50,8 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         }
         request.extensions_mut().insert(client);
         request.extensions_mut().insert(self.connection.retry.clone());
-        let upgrade = request.extensions().get::<OnUpgrade>().map(|upgrade| (upgrade.clone(), self.refused_upgrade.clone()));
+        let upgrade =
+            request.extensions().get::<OnUpgrade>().map(|upgrade| (upgrade.clone(), self.refused_upgrade.clone()));
         let (exchange, is_http1) =
             (Exchange::new(&self.resources, &self.connection), request.version() < Version::HTTP_2);
         let request = request.map(|body| match body.is_end_stream() {
