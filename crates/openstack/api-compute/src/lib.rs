@@ -120,6 +120,7 @@ pub fn routes() -> Routes<Arc<Compute>> {
         .microversions("compute", VERSION_MIN, VERSION_MAX)
         .titled("Compute")
         .get("/", versions::v2_1)
+        .get("/versions/{id}", versions::show)
         .merge(servers::routes())
         .merge(flavors::routes())
         .merge(keypairs::routes())

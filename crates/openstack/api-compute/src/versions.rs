@@ -1,6 +1,6 @@
 //! API version discovery.
 
-use api::{Json, RequestCx};
+use api::{Caller, Fault, Json, Path, RequestCx};
 use serde_json::{Value, json};
 
 use crate::{VERSION_MAX, VERSION_MIN};
@@ -27,4 +27,12 @@ pub(crate) async fn v2_1(cx: RequestCx) -> Json<Value> {
     version["media-types"] =
         json!([{ "base": "application/json", "type": "application/vnd.openstack.compute+json;version=2.1" }]);
     Json(json!({ "version": version }))
+}
+
+/// `GET /compute/v2.1/versions/{id}`
+pub(crate) async fn show(cx: RequestCx, _caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    if id != "v2.1" {
+        return Err(Fault::not_found(format!("Version {id:.64} could not be found. This API has only v2.1.")));
+    }
+    Ok(v2_1(cx).await)
 }

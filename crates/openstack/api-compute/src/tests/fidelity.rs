@@ -68,3 +68,10 @@ async fn topology_is_refused_only_for_a_visible_server() {
         cloud.get(token, version, &path).await.is(status);
     }
 }
+
+#[tokio::test]
+async fn version_is_shown_by_id() {
+    let cloud = Cloud::new().await;
+    assert_eq!(cloud.get(BLUE, "2.1", "/versions/v2.1").await.is(200)["version"]["min_version"], "2.1");
+    cloud.get(BLUE, "2.1", "/versions/v3").await.is(404);
+}

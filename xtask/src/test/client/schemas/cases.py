@@ -62,7 +62,7 @@ PERIOD = "?start=2020-01-01T00:00:00&end=2100-01-01T00:00:00"
 ALL_SERVERS = "server stopped shelved rescued resized migrated locked failed volume_backed attached associated_address deleted"
 
 COMPUTE = [
-    *reads("/ /extensions /extensions/os-keypairs /limits /os-availability-zone /os-availability-zone/detail"),
+    *reads("/ /versions/v2.1 /extensions /extensions/os-keypairs /limits /os-availability-zone /os-availability-zone/detail"),
     *reads("/flavors /flavors/detail", "own_flavor", marker="{flavor}"),
     *reads("/flavors/{flavor} /flavors/{own_flavor} /flavors/{own_flavor}/os-flavor-access", "own_flavor"),
     *reads("/flavors/{own_flavor}/os-extra_specs /flavors/{own_flavor}/os-extra_specs/key"),
