@@ -47,13 +47,14 @@ fn normalize_path(routes: &[Route], method: &Method, path: &str) -> Option<Strin
 }
 
 /// Whether a script has dropped the last segment of this path. A DELETE meant for one resource must not delete all.
-/// Glance and Cinder do not list all either, and their clients rely on that.
+/// Glance does not list all either, nor Cinder all volumes, and their clients rely on that.
 fn lacks_last_segment(routes: &[Route], method: &Method, path: &str, segments: &[&str]) -> bool {
     let normalized = format!("/{}", segments.join("/"));
     let one = |route: &Route| {
         let name = route.path.strip_prefix(&normalized).and_then(|rest| rest.strip_prefix('/'));
-        let is_strict = matches!(route.dialect, Dialect::Glance)
-            || (matches!(route.dialect, Dialect::Cinder) && *method == Method::GET);
+        let is_volume = *method == Method::GET && segments.last() == Some(&"volumes");
+        let is_strict =
+            matches!(route.dialect, Dialect::Glance) || (matches!(route.dialect, Dialect::Cinder) && is_volume);
         is_strict && name.is_some_and(|name| parameter(name).is_some())
     };
     match *method {
@@ -129,11 +130,12 @@ mod tests {
     #[test]
     fn empty_volume_id_does_not_list_volumes() {
         let route = |path: &str| Route { method: Method::GET, path: path.to_owned(), dialect: Dialect::Cinder };
-        let routes = ["/v3", "/v3/volumes", "/v3/volumes/{id}", "/v3/{project}/volumes"].map(route);
+        let routes = ["/v3", "/v3/volumes", "/v3/volumes/{id}", "/v3/types", "/v3/types/{id}"].map(route);
         let uri: Uri = "/v3/volumes/".parse().unwrap();
         assert_eq!(normalize(&routes, &Method::GET, &uri), None);
         assert_eq!(normalize(&routes, &Method::POST, &uri).unwrap(), "/v3/volumes");
         assert_eq!(normalize(&routes, &Method::GET, &"/v3/".parse().unwrap()).unwrap(), "/v3");
+        assert_eq!(normalize(&routes, &Method::GET, &"/v3/types/".parse().unwrap()).unwrap(), "/v3/types");
     }
 
     #[test]
