@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 const SECTOR: usize = 2048;
 /// Sectors 0 to 15 belong to the system, 16 and 17 are the descriptors, 18 and 19 the path tables.
 const FIRST_FREE: u32 = 20;
+/// Empty sectors at the end, as many as genisoimage adds for Nova. BusyBox finds no label on a device that ends before
+/// the superblocks of other filesystems, which it probes first.
+const PADDING: u32 = 150;
 
 #[derive(Default)]
 struct Directory<'a> {
@@ -33,6 +36,7 @@ pub(crate) fn build(label: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
             at += sectors(content.len());
         }
     }
+    at += PADDING;
     let mut image = vec![0; at as usize * SECTOR];
     let tables = [
         path_table(&tree, extent_of, u32::to_le_bytes, u16::to_le_bytes),
@@ -232,6 +236,11 @@ mod tests {
                 out.insert(format!("{prefix}{name}"), image[extent * SECTOR..extent * SECTOR + bytes].to_vec());
             }
         }
+    }
+
+    #[test]
+    fn smallest_image_is_large_enough_for_label_probes() {
+        assert!(build("config-2", &[]).len() >= 300 << 10);
     }
 
     #[test]
