@@ -50,14 +50,14 @@ fn visibility(text: Option<&str>) -> Result<Visibility, Fault> {
 }
 
 /// Deletes the image record of a rejected upload, also if the request asked for its protection.
-async fn withdraw(images: Images, viewer: &Viewer, image: ImageId, is_protected: bool) -> Result<(), ImageError> {
+async fn withdraw(images: Arc<Images>, viewer: &Viewer, image: ImageId, is_protected: bool) -> Result<(), ImageError> {
     if is_protected {
         let unprotect = |_: &Image| Ok::<_, Infallible>(vec![Change::Protected(false)]);
         if let Err(UpdateError::Image(error)) = images.update(viewer, image, unprotect).await {
             return Err(error);
         }
     }
-    Arc::new(images).withdraw(viewer, image).await
+    images.withdraw(viewer, image).await
 }
 
 /// Creates the image's record first, because the operation references it. The record is deleted if the upload is
