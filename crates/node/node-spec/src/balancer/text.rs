@@ -65,7 +65,7 @@ text! {
 }
 
 text! {
-    /// The value of an L7 rule. Only the node can check the syntax of a regular expression.
+    /// The value of an L7 rule. The syntax of a regular expression is checked with its rule.
     Pattern, is_pattern, "The value of an L7 rule must have 1 to 255 bytes, and no control characters"
 }
 
