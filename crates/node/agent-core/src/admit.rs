@@ -56,6 +56,14 @@ impl Core {
         self.enqueue(ticket, command, out);
     }
 
+    /// Whether the answer to `command` follows from earlier ones: it is fenced or superseded, or its step has ended.
+    pub fn is_stale(&self, command: &Command) -> bool {
+        let known = self.state.operations.get(&command.operation);
+        fenced(known.map(|operation| operation.epoch), command, self.state.floor).is_some()
+            || known
+                .is_some_and(|operation| command.step < operation.step || operation.ended.contains_key(&command.step))
+    }
+
     /// The refusal for a sender of `generation`, if the cell has moved on to a later generation.
     pub(crate) fn check_generation(&self, generation: Generation) -> Option<Refusal> {
         let served = self.state.generation;

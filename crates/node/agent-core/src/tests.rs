@@ -6,5 +6,6 @@ mod groups;
 mod model;
 mod recording;
 mod script;
+mod staleness;
 mod sweep;
 mod trunks;

@@ -161,7 +161,8 @@ impl Node {
     /// Executes `command`, and answers on completion. A caller that disconnects does not cancel it.
     pub async fn perform(self: &Arc<Self>, cx: &Cx, command: Command) -> Answer {
         let summary = CommandSummary::of(&command);
-        let attempt = StartAttempt::of(&command.action);
+        // A late or repeated command says nothing about the node's health.
+        let attempt = StartAttempt::of(&command.action).filter(|_| !self.inner.lock().core.is_stale(&command));
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
