@@ -1,5 +1,7 @@
 //! The web console without a browser: authentication, the data that each user receives, and the end of a session.
 
+mod load;
+
 use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;
 

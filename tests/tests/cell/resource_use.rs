@@ -1,4 +1,4 @@
-//! The resource use of a server, as diagnostics, in `mainstay top` and as metrics. Fake guests have fixed rates.
+//! The resource use of a server, as diagnostics, in `mainstay top` and as metrics.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,10 @@ fn server_is_measured_for_all_three_readers() {
     assert!(old["cpu0_time"].as_u64() > Some(0) && old["vda_read"].as_u64() > old["vda_write"].as_u64(), "{old}");
     let new = diagnostics(&id, "2.48").is(200).body;
     assert_eq!(json!([new["state"], new["num_cpus"], new["num_disks"], new["num_nics"]]), json!(["running", 1, 1, 1]));
-    assert_eq!(new["memory_details"], json!({ "maximum": memory_mib, "used": memory_mib / 2 }));
+    // A fake guest uses about half of its memory.
+    let is_about_half = |used: Option<u64>, size: u64| used.is_some_and(|used| (size / 3..size * 2 / 3).contains(&used));
+    assert_eq!(new["memory_details"]["maximum"], memory_mib);
+    assert!(is_about_half(new["memory_details"]["used"].as_u64(), memory_mib), "{new}");
     assert!(new["nic_details"][0]["rx_octets"].as_u64() > new["nic_details"][0]["tx_octets"].as_u64(), "{new}");
 
     let top = cell.operator(&["top", "--interval", "100ms", "--sort", "memory"]);
@@ -31,7 +34,7 @@ fn server_is_measured_for_all_three_readers() {
         json!([top["nodes_measured"], top["unmeasured"], server["name"], server["node"]]),
         json!([2, [], "web", node])
     );
-    assert_eq!(server["memory_used_bytes"], memory_mib << 19);
+    assert!(is_about_half(server["memory_used_bytes"].as_u64(), memory_mib << 20), "{top}");
     assert!(server["cpus_used"].as_f64() > Some(0.0) && server["read_bytes_per_second"].as_f64() > Some(0.0), "{top}");
     let (fine, table) = cell.operator_text(&["top", "--interval", "0.1", "--node", &node]);
     assert!(fine && table.starts_with("1 of 1 nodes and 1 of 1 running servers\n") && table.contains(&id), "{table}");

@@ -53,6 +53,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/Unquiesce", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/GetBalancerStats", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.StatsService/GetStats", &[Role::Coordinator]),
+    rule("/mainstay.agent.v1.StatsService/GetLoad", &[Role::Coordinator]),
     // The only node-to-node calls. They require the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
     rule("/mainstay.agent.v1.AgentService/TakeConnections", &[Role::Agent]),
@@ -66,6 +67,9 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.coordinator.v1.FirmwareStateService/PutFirmwareState", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/ReadConsole", &[Role::Api]),
     rule("/mainstay.coordinator.v1.ServersService/GetDiagnostics", &[Role::Api]),
+    rule("/mainstay.coordinator.v1.LoadService/GetServerLoad", &[Role::Api]),
+    rule("/mainstay.coordinator.v1.LoadService/GetNodeLoad", &[Role::Api]),
+    rule("/mainstay.coordinator.v1.LoadService/ListNodeLoads", &[Role::Api]),
     rule("/mainstay.coordinator.v1.BalancerStatsService/ReadBalancerStats", &[Role::Api]),
     endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility
     rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility

@@ -3,7 +3,8 @@
 //! [`Journal`] is the write-ahead log of the process; several nodes may share it and its syncs. [`Node`] feeds one core
 //! and executes its effects: appends, driver calls, replies, reports. [`service`] verifies and answers the cell's calls, and
 //! [`Blobs`] transfers image content between [`Files`] and the image service. Once a node has recovered its guests, it
-//! connects to its coordinators, and checks periodically that it can start guests. A [`Sampler`] measures its resource use.
+//! connects to its coordinators, and checks periodically that it can start guests. A [`Sampler`] measures its resource use,
+//! and a [`LoadRecorder`] retains that of the last day.
 //!
 //! ```text
 //!   AgentService ─▶ Node::feed ─▶ Core ─▶ effects ─┬▶ Journal ── durable ──▶ feed
@@ -26,6 +27,7 @@ mod files;
 mod firmware_state;
 mod hand_over;
 mod journal;
+mod load;
 mod log_history;
 mod neighbours;
 mod node;
@@ -48,6 +50,7 @@ pub use blobs::Blobs;
 pub use config::Config;
 pub use files::{Chunks, FileWriter, Files, OnDisk};
 pub use journal::{Journal, OpenError};
+pub use load::{LoadRecorder, LoadRecorders};
 pub use node::Node;
 pub use offer::OfferOverrides;
 pub use report::{diagnostics_provider, offline_diagnostics_provider};

@@ -1,5 +1,5 @@
-//! Measures a node and its guests on demand, for metrics, diagnostics and `mainstay top`. Nothing is measured or stored
-//! while no reader asks.
+//! Measures a node and its guests on demand, for metrics, diagnostics and `mainstay top`. The same service reads the
+//! histories of the node's [`LoadRecorder`].
 
 mod metrics;
 mod sample;
@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use driver::{DriverError, GuestId, GuestSpec};
 use proto::agent::v1::stats_service_server::{StatsService, StatsServiceServer};
-use proto::agent::v1::{GetStatsRequest, GetStatsResponse};
+use proto::agent::v1::{GetLoadRequest, GetLoadResponse, GetStatsRequest, GetStatsResponse};
 use tokio::sync::{Mutex, oneshot};
 use tonic::{Request, Response, Status};
 
 use self::sample::{GuestSample, Sample};
+use crate::load::LoadRecorder;
 use crate::node::Node;
 
 /// How long a reader waits for a measurement.
@@ -26,12 +27,18 @@ pub struct Sampler {
     node: Arc<Node>,
     /// Locked during a measurement, so one that hangs in the kernel is not followed by others.
     latest: Arc<Mutex<Option<Arc<Sample>>>>,
+    recorder: Arc<LoadRecorder>,
 }
 
 impl Sampler {
     /// The sampler of `node`.
     pub fn new(node: &Arc<Node>) -> Sampler {
-        Sampler { node: Arc::clone(node), latest: Arc::default() }
+        Sampler { node: Arc::clone(node), latest: Arc::default(), recorder: LoadRecorder::new(node) }
+    }
+
+    /// The recorder of the node's load, for [`LoadRecorders::start`](crate::LoadRecorders::start).
+    pub fn recorder(&self) -> Arc<LoadRecorder> {
+        Arc::clone(&self.recorder)
     }
 
     /// Its RPC service.
@@ -112,5 +119,13 @@ impl StatsService for Sampler {
         let measured = world.timeout(WAIT_MAX, measure_guests(&self.node, &ids)).await;
         let guests = measured.unwrap_or_else(|_| Err(too_slow())).map_err(rpc::Error::not_now)?;
         Ok(Response::new(wire::response(begun, None, &guests)))
+    }
+
+    async fn get_load(&self, request: Request<GetLoadRequest>) -> Result<Response<GetLoadResponse>, Status> {
+        let request = request.into_inner();
+        let guest = (!request.guest.is_empty()).then(|| crate::wire::guest(&request.guest));
+        let guest = guest.transpose().map_err(rpc::Error::no)?;
+        let history = self.recorder.read(guest, request.period()).await;
+        Ok(Response::new(GetLoadResponse { history: Some(history) }))
     }
 }

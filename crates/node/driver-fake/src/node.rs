@@ -221,7 +221,7 @@ impl Hypervisor for FakeDriver {
     }
 
     async fn node_stats(&self) -> Result<NodeStats, DriverError> {
-        Ok(stats::of_node(&self.capacity, self.machine.elapsed()))
+        Ok(stats::of_node(&self.node, &self.capacity, self.machine.elapsed()))
     }
 
     async fn guest_stats(&self, guests: &[Arc<GuestSpec>]) -> Result<Vec<GuestStats>, DriverError> {

@@ -18,6 +18,7 @@ mod error;
 mod gate;
 mod guest;
 mod live;
+mod load;
 mod notification;
 mod relay;
 mod session;
@@ -83,6 +84,7 @@ pub fn router(console: Console) -> Router {
         .route("/console/api/{*path}", any(gate::proxy))
         .nest("/console/cell", cell::routes())
         .merge(live::routes(&console))
+        .merge(load::routes())
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), audit::layer))
         .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), admission::layer))

@@ -102,6 +102,7 @@ pub struct RunningAgents {
     journal: Arc<Journal>,
     outbox: Option<Outbox>,
     members: Vec<Membership>,
+    load: agent::LoadRecorders,
     /// The lock on the directory.
     _lock: std::fs::File,
 }
@@ -112,9 +113,10 @@ impl RunningAgents {
         self.journal.failed().await
     }
 
-    /// Leaves the cell, then flushes the remaining spans.
+    /// Leaves the cell, then saves the load history and flushes the remaining spans.
     pub async fn stop(self) {
         futures_util::future::join_all(self.members.iter().map(Membership::leave)).await;
+        self.load.save().await;
         if let Some(outbox) = self.outbox {
             outbox.flush(otlp::FLUSH_WAIT_MAX).await;
         }
@@ -182,11 +184,13 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
         certificates.push(started.certificates);
     }
     Certificates::follow_files(certificates);
+    let recorders = samplers.iter().map(agent::Sampler::recorder).collect();
+    let load = agent::LoadRecorders::start(world, dir.join("load"), recorders).await;
     agent::export_stats(&process.metrics, samplers);
     offers_file::follow(world, home, &process.health, nodes)?;
     super::bootstrap_file::report_problems(home, &process.health);
     process.health.serving();
-    Ok(RunningAgents { journal: process.journal, outbox, members, _lock: lock })
+    Ok(RunningAgents { journal: process.journal, outbox, members, load, _lock: lock })
 }
 
 /// The driver for the guests under `dir`.

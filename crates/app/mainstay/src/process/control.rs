@@ -334,7 +334,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if plan.has(Role::Coordinator) {
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
-        routes = routes.add_service(operator.top());
+        routes = routes.add_service(operator.top()).add_service(operator.load());
         routes = routes.add_service(operator::reservations::service(process.servers()));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
