@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use list_index::{Column, Marker, Search, SortOrder, Summary, summaries, summary_term};
 use networks::{ProjectId, Requester};
 use store::{DecodeError, Index, Key, Reader, Terms};
 use world::Wall;
@@ -26,6 +27,12 @@ const NODES: &str = "balancers by node";
 const STATUSES: &str = "balancers by status";
 /// Balancers by name, unless that is empty.
 const NAMES: &str = "balancers by name";
+/// The [summaries](list_index) of balancers.
+const SUMMARIES: &str = "balancer summaries";
+/// The column of a balancer's VIP in its summary.
+pub const VIP_COLUMN: Column = Column::DETAILS[0];
+/// The column of its additional VIPs, separated by spaces.
+const ADDITIONAL_VIPS_COLUMN: Column = Column::DETAILS[1];
 /// Health records that name a problem, under the empty term.
 const PROBLEMS: &str = "balancer problems";
 
@@ -36,6 +43,7 @@ pub fn indexes() -> Vec<Index> {
             terms.extend(objects(balancer).map(|(kind, id, _)| object_term(kind, id)));
         }),
         Index::of(LISTS, list_terms),
+        Index::of(SUMMARIES, summary_terms),
         Index::of::<Balancer>(NODES, |balancer, terms| terms.add(balancer.node.as_deref().unwrap_or_default())),
         Index::of::<Balancer>(STATUSES, |balancer, terms| terms.add(balancer.provisioning_status())),
         Index::of::<Balancer>(NAMES, |balancer, terms| {
@@ -92,6 +100,36 @@ fn list_terms(balancer: &Balancer, terms: &mut Terms) {
             terms.extend(scopes.map(|scope| list_term(&scope.prefix(), (common.created, *id))));
         }
     }
+}
+
+fn summary_terms(balancer: &Balancer, terms: &mut Terms) {
+    let additional: Vec<String> = balancer.additional_vips.iter().map(|vip| vip.address.to_string()).collect();
+    let (vip, additional) = (balancer.vip.address.to_string(), additional.join(" "));
+    let details = [vip.as_str(), additional.as_str(), "", ""];
+    terms.add(summary_term(balancer.project.as_str(), balancer.common.created, details, &balancer.common.name));
+}
+
+/// The balancers of one project, or of all, that `search` finds. With an order, they are sorted and follow its marker.
+/// None is decoded.
+pub fn scan(
+    reader: &Reader<'_>,
+    project: Option<&ProjectId>,
+    search: Option<&Search>,
+    order: Option<(SortOrder, Option<Marker>)>,
+) -> Vec<BalancerId> {
+    let all = move || {
+        let all = summaries(reader, SUMMARIES, project.map(ProjectId::as_str));
+        all.filter(move |summary| search.is_none_or(|search| is_found(search, *summary)))
+    };
+    match order {
+        Some((order, marker)) => order.sorted(marker, all).filter_map(|summary| id_of(summary.key)).collect(),
+        None => all().filter_map(|summary| id_of(summary.key)).collect(),
+    }
+}
+
+fn is_found(search: &Search, summary: Summary<'_>) -> bool {
+    let mut vips = summary.get(ADDITIONAL_VIPS_COLUMN).split(' ').chain([summary.get(VIP_COLUMN)]);
+    search.matches_summary(summary) || vips.any(|vip| search.matches_ip(vip))
 }
 
 fn id_of(key: &Key) -> Option<BalancerId> {

@@ -3,6 +3,9 @@
 //! One index stores both orders for every [`Part`] that a list can include. Parts are merged in order, so a page costs
 //! only the decoding of its own images, however many there are.
 
+use std::borrow::Cow;
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use store::{Key, Reader, Record, merged};
 
@@ -83,11 +86,36 @@ impl ImageList {
         order: SortOrder,
         after: Option<&Image>,
     ) -> impl Iterator<Item = Image> {
+        self.in_order_where(reader, order, after, |_| true)
+    }
+
+    /// The same, without the images whose keys `is_wanted` rejects. Those are not decoded.
+    pub fn in_order_where(
+        &self,
+        reader: &Reader<'_>,
+        order: SortOrder,
+        after: Option<&Image>,
+        is_wanted: impl Fn(&Key) -> bool,
+    ) -> impl Iterator<Item = Image> {
         let after = after.map(|image| (self.position(image, order), image.key()));
         let run = |part: &Part| run(reader, &self.prefix(part, order), after.clone(), order.descending);
         let positions = merged(self.parts.iter().map(run).collect(), order.descending);
+        let positions = positions.filter(move |((_, key), ())| is_wanted(key));
         // A record that cannot be decoded is in no index.
         positions.filter_map(move |((_, key), ())| Image::decode_entry(reader.entry(key)?).ok()).map(|(image, _)| image)
+    }
+
+    /// The keys of the images in its parts that `matches` accepts by their name and key. None is decoded.
+    pub fn keys_where<'r>(&self, reader: &'r Reader<'_>, matches: impl Fn(&str, &Key) -> bool) -> HashSet<&'r Key> {
+        let mut keys = HashSet::new();
+        for part in &self.parts {
+            for ((position, key), ()) in run(reader, &(part.head(self.hidden) + BY_NAME), None, false) {
+                if matches(&name_in(position), key) {
+                    keys.insert(key);
+                }
+            }
+        }
+        keys
     }
 
     /// The keys of its images, part by part, without decoding.
@@ -132,6 +160,12 @@ fn name_term(name: Option<&str>) -> String {
     name.map_or_else(|| "-".to_owned(), |name| format!("={}", terminated(name)))
 }
 
+/// The name at the start of a position in the order by name; empty if there is none.
+fn name_in(position: &str) -> Cow<'_, str> {
+    let name = position.strip_prefix('=').and_then(|rest| rest.split_once("\0\0")).map_or("", |(name, _)| name);
+    if name.contains('\0') { Cow::Owned(name.replace("\0\u{1}", "\0")) } else { Cow::Borrowed(name) }
+}
+
 /// Escapes and terminates a string, so that it sorts before all its extensions and is never a prefix of another.
 pub(crate) fn terminated(text: &str) -> String {
     text.replace('\0', "\0\u{1}") + "\0\0"
@@ -172,5 +206,8 @@ mod tests {
         let names = [None, Some(""), Some("a"), Some("a\0"), Some("a\0b"), Some("a\u{1}"), Some("a b"), Some("ab")];
         let terms = names.map(|name| name_term(name) + "0006");
         assert!(names.is_sorted() && terms.is_sorted_by(|one, other| one < other), "{terms:?}");
+        for (name, term) in names.iter().zip(&terms) {
+            assert_eq!(name_in(term), name.unwrap_or_default());
+        }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 
 /// The indexes that this crate reads. Pass them when opening a view.
 pub fn indexes() -> Vec<Index> {
-    vec![
+    let mut all = vec![
         Index::of(PORTS, port_terms),
         Index::new(NETWORKS, Network::TABLE, |_, bytes| {
             let Ok(network) = Network::decode(bytes) else { return Vec::new() };
@@ -71,7 +71,9 @@ pub fn indexes() -> Vec<Index> {
             let Ok(scope) = AddressScope::decode(bytes) else { return Vec::new() };
             sharable(&scope.standard, scope.shared)
         }),
-    ]
+    ];
+    all.extend(crate::search::indexes());
+    all
 }
 
 /// The terms of a resource that can be shared with all projects.
@@ -104,6 +106,10 @@ fn port_terms(port: &Port, terms: &mut Terms) {
     let device = port.device_id();
     if !device.is_empty() {
         terms.add(PortTerm::Device(&device));
+    }
+    let owner = port.device_owner();
+    if !owner.is_empty() {
+        terms.add(PortTerm::DeviceOwner(&owner));
     }
     match &port.holder {
         Holder::Free { .. } => {}

@@ -207,6 +207,8 @@ pub enum PortTerm<'a> {
     Behind(NetworkId, PortId),
     /// Its `device_id` in the API.
     Device(&'a str),
+    /// Its `device_owner` in the API.
+    DeviceOwner(&'a str),
 }
 
 impl PortTerm<'_> {
@@ -231,6 +233,7 @@ impl Display for PortTerm<'_> {
             PortTerm::Subports(parent) => write!(f, "t:{parent}"),
             PortTerm::Behind(network, parent) => write!(f, "{PARENTS}{network}@{parent}"),
             PortTerm::Device(device) => write!(f, "d:{device}"),
+            PortTerm::DeviceOwner(owner) => write!(f, "w:{owner}"),
         }
     }
 }

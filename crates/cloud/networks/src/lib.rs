@@ -57,6 +57,7 @@ mod record;
 pub mod router;
 pub mod router_nodes;
 pub mod scope;
+pub mod search;
 pub mod segment;
 mod server;
 pub mod sharing;

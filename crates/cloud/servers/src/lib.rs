@@ -65,6 +65,7 @@ pub mod request_groups;
 pub mod reservation;
 pub mod server;
 pub mod step;
+pub mod summary;
 mod ticket;
 pub mod trunks;
 mod user_data;
@@ -120,6 +121,7 @@ pub fn indexes() -> Vec<Index> {
         Index::of(needs::BY_TRAIT, needs::trait_terms),
         Index::of(list::BY_AGE, list::terms),
         Index::of(list::BY_STATUS, list::status_terms),
+        Index::of::<Server>(summary::INDEX, |server, terms| terms.add(summary::term(server))),
         Index::of::<Server>(BY_NODE, |server, terms| terms.extend(&server.node)),
         Index::of(location::INACTIVE_BY_NODE, location::inactive_terms),
         Index::of(location::BUSY_BY_NODE, location::busy_terms),

@@ -12,6 +12,11 @@ pub fn name_bits(name: &str) -> u128 {
     trigram_bits([START].into_iter().chain(name.chars().map(fold)).chain([END]))
 }
 
+/// The bits of every name that contains `part`, in any letter case.
+pub fn part_bits(part: &str) -> u128 {
+    trigram_bits(part.chars().map(fold))
+}
+
 /// The bits that distinguish the servers of a project from most others.
 pub(crate) fn project_bits(project: &str) -> u128 {
     let hash = project.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte)));

@@ -6,7 +6,7 @@
 //!   types and their I/O limits. [`message`]: failed operations, as tenants see them.
 //! - Rules over them. [`check`]: preconditions of requests. [`VolumeStatus`]: derived from the running [`operation`].
 //!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`], [`hints`]: where it is stored.
-//!   [`list`]: sorted listings. [`node`]: a volume's description for a node.
+//!   [`list`], [`summary`]: sorted listings. [`node`]: a volume's description for a node.
 //! - [`quiesce`]: freezing a server for a copy. [`server_backup`]: the backups that belong to that of a whole server.
 //! - [`Volumes`] accepts requests; [`workflow`] executes those that need a node. [`export`]: NBD exports.
 //!
@@ -44,6 +44,7 @@ pub mod server_backup;
 mod server_disk;
 mod service;
 mod status;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -80,7 +81,7 @@ pub const BY_SECRETS_KEY: &str = "volume by secrets key";
 
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
-    vec![
+    let mut all = vec![
         Index::new(list::BY_AGE, VolumeRecord::TABLE, list::terms),
         list::attachment_index(),
         Index::joined(
@@ -105,7 +106,9 @@ pub fn indexes() -> Vec<Index> {
         Index::new(message::INDEX, UserMessage::TABLE, message::terms),
         content::index(),
         pool::index(),
-    ]
+    ];
+    all.extend(summary::indexes());
+    all
 }
 
 store::tables! {

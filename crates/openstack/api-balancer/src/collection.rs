@@ -133,6 +133,11 @@ impl Collection {
         } else if let Some(named) = self.named_in(&query) {
             let candidates = found(self.select_in(&call, named, selector).await)?;
             query.extend(&mut page, marker.as_ref(), candidates.unwrap_or_default());
+        } else if self.kind == ObjectKind::Balancer
+            && query.only("name").is_none()
+            && (query.search.is_some() || !query.is_in_creation_order())
+        {
+            page = self.scan(&call, &query, marker.as_ref()).await?;
         } else {
             // In the order of the index, reading begins at the marker and ends with the page.
             let is_indexed = query.is_in_creation_order();
@@ -150,6 +155,32 @@ impl Collection {
         Ok(Json(query.document(self.many, page, &call.url())))
     }
 
+    /// A page of balancers. Their summaries select and sort the candidates, so that few are rendered.
+    async fn scan(&self, call: &Call, query: &Query, marker: Option<&Entry>) -> Result<ResultPage<Entry>, Fault> {
+        let (project, order) = (project_of(call, query), query.summary_order(marker));
+        let ids = call.read(|reader| Ok(query::scan(reader, project.as_ref(), query.search.as_ref(), order.clone())));
+        let ids = ids.await?;
+        let mut page = ResultPage { entries: Vec::new(), more: false };
+        for slice in ids.chunks(SLICE_OBJECTS) {
+            let candidates = call.read(|reader| {
+                let (selector, mut entries) = (Selector { parent: None, id: None }, Vec::new());
+                for id in slice {
+                    if let Some(tree) = query::load(reader, *id)? {
+                        entries.extend(call.render(reader, &tree, |context| (self.select)(context, selector))?);
+                    }
+                }
+                Ok::<_, BalancerError>(entries)
+            });
+            let candidates = candidates.await?;
+            query.extend(&mut page, marker, candidates);
+            if order.is_some() && page.more {
+                break;
+            }
+            api::serve::offload().await;
+        }
+        Ok(page)
+    }
+
     /// An object that a filter names. Only its balancer can have matching objects.
     fn named_in(&self, query: &Query) -> Option<(ObjectKind, Uuid)> {
         let filters = [
@@ -164,11 +195,7 @@ impl Collection {
 
     /// The next visible objects after `from`, in the direction of the page.
     async fn slice(&self, call: &Call, query: &Query, from: Option<Position>) -> Result<Vec<Entry>, Fault> {
-        let project: Option<ProjectId> = if call.requester.admin {
-            query.only("project_id").and_then(|project| project.parse().ok())
-        } else {
-            Some(call.requester.project.clone())
-        };
+        let project = project_of(call, query);
         let scope = Scope { kind: self.kind, project: project.as_ref(), name: query.only("name").unwrap_or_default() };
         let slice = call.read(|reader| {
             let mut entries = Vec::new();
@@ -181,6 +208,11 @@ impl Collection {
         });
         slice.await
     }
+}
+
+/// The one project that a list is limited to, if any.
+fn project_of(call: &Call, query: &Query) -> Option<ProjectId> {
+    if call.requester.admin { query.only("project_id")?.parse().ok() } else { Some(call.requester.project.clone()) }
 }
 
 /// `None` for an id in a query that is unknown, or another project's.

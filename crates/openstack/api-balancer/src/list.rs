@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use api::list::{FilterBudget, Order, PageRequest};
+use api::list::{FilterBudget, Order, PageRequest, SEARCH};
 use api::paging::{PAGE_ENTRIES_MAX, Page, ResultPage, next_url, previous_url};
 use api::{Fault, Param, Parameters};
+use balancers::Balancer;
+use balancers::query::VIP_COLUMN;
+use list_index::{Column, Marker, Search, SortOrder, summary_term};
 use serde_json::{Value, json};
+use store::Record;
 
 use crate::kinds::flag;
 use crate::object::{COMMON, Entry, Object};
@@ -36,6 +40,7 @@ pub(crate) struct ListParams;
 impl Parameters for ListParams {
     const ALL: &'static [Param] = &[
         FIELDS,
+        SEARCH,
         Param::new("project_id", "Only this project's. Without it, administrators see all projects."),
         Param::new("tags", "Only objects with all of these tags."),
         Param::new("tags-any", "Only objects with one of these tags."),
@@ -72,6 +77,7 @@ pub(crate) struct Query {
     pairs: Vec<(String, String)>,
     /// An attribute or a tag filter, and its values.
     filters: BTreeMap<&'static str, BTreeSet<String>>,
+    pub(crate) search: Option<Search>,
     fields: Vec<String>,
     pub(crate) page: PageRequest,
 }
@@ -84,13 +90,14 @@ impl Query {
             known(name).or_else(|| ALIASES.iter().find(|(alias, _)| *alias == name).and_then(|(_, of)| known(of)))
         };
         let (mut filters, mut budget) = (BTreeMap::<_, BTreeSet<String>>::new(), FilterBudget::default());
-        let mut page = Page::default();
+        let (mut page, mut search) = (Page::default(), None);
         for (name, value) in &pairs {
             match name.as_str() {
                 "fields" | "sort" | "sort_key" | "sort_dir" | "page_reverse" => {}
                 "limit" => page.limit = Some(value.clone()),
                 "marker" => page.marker = Some(value.clone()),
                 "tags" | "tags-any" | "not-tags" | "not-tags-any" => {}
+                other if other == SEARCH.name => search = Search::parse(value),
                 _ => {
                     let unknown = || Fault::bad_request(format!("The filter '{name:.64}' is not an attribute."));
                     budget.admit(name, value)?;
@@ -110,7 +117,7 @@ impl Query {
             marker: page.marker().map(str::to_ascii_lowercase),
             back: flag(&pairs, "page_reverse")?,
         };
-        Ok(Query { fields: fields(&pairs)?, pairs, filters, page })
+        Ok(Query { fields: fields(&pairs)?, pairs, filters, search, page })
     }
 
     /// The value of a filter that has exactly one, for an index lookup.
@@ -123,8 +130,28 @@ impl Query {
         self.page.order == Order::new(vec![("created_at".to_owned(), false)], false)
     }
 
+    /// The order of a list of balancers and the position of its `marker`, if their summaries have that order.
+    pub(crate) fn summary_order(&self, marker: Option<&Entry>) -> Option<(SortOrder, Option<Marker>)> {
+        let order = SortOrder::of(self.page.order.attributes(), |attribute| match attribute {
+            "name" => Some(Column::NAME),
+            "created_at" => Some(Column::CREATED),
+            "project_id" => Some(Column::PROJECT),
+            "vip_address" => Some(VIP_COLUMN),
+            _ => None,
+        });
+        let marker = marker.map(|Entry { id, created, object }| {
+            let details = [text_of(object, "vip_address"), "", "", ""];
+            let term = summary_term(text_of(object, "project_id"), *created, details, text_of(object, "name"));
+            Marker { term, computed: "", key: Balancer::key_of(id) }
+        });
+        order.filter(|_| !self.page.back).map(|order| (order, marker))
+    }
+
     /// Whether an object passes all filters.
     fn admits(&self, object: &Object) -> bool {
+        if self.search.as_ref().is_some_and(|search| !is_found(search, object)) {
+            return false;
+        }
         let has_tag = |tag: &String| object.get("tags").is_some_and(|tags| matches(tags, tag));
         self.filters.iter().all(|(name, wanted)| match *name {
             "tags" => wanted.iter().all(has_tag),
@@ -189,6 +216,19 @@ fn order(pairs: &[(String, String)], attribute: impl Fn(&str) -> Option<&'static
     };
     let by = keys.into_iter().chain([("created_at", "asc")]).map(parse).collect::<Result<_, Fault>>()?;
     Ok(Order::new(by, false))
+}
+
+/// An attribute that is a string; otherwise empty.
+fn text_of<'o>(object: &'o Object, attribute: &str) -> &'o str {
+    object.get(attribute).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// Whether a search finds an object by its name, its id, a VIP, or the address of a member.
+fn is_found(search: &Search, object: &Object) -> bool {
+    let additional = object.get("additional_vips").and_then(Value::as_array).into_iter().flatten();
+    let additional = additional.filter_map(|vip| vip["ip_address"].as_str());
+    let mut addresses = additional.chain([text_of(object, "vip_address"), text_of(object, "address")]);
+    search.matches(text_of(object, "name"), text_of(object, "id")) || addresses.any(|it| search.matches_ip(it))
 }
 
 fn sort_value(entry: &Entry, attribute: &str) -> Value {

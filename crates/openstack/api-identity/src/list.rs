@@ -5,12 +5,13 @@
 //!
 //! Pages are read as described in [`api::list`], from the [`Source`] that each resource names.
 
-use api::list::{FilterBudget, List, Order, PageEntries, PageRequest};
+use api::list::{FilterBudget, List, Order, PageEntries, PageRequest, SEARCH};
 use api::paging::{Page, ResultPage, next_url, no_marker, url};
 use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
 use identity::index::Term;
 use identity::record::NameOf;
+use list_index::Search;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
@@ -50,6 +51,7 @@ pub(crate) fn named_in_domain<T: Resource>(
 pub(crate) struct Query<'a, T: 'static> {
     pairs: &'a [(String, String)],
     filters: Vec<Filter<'a, T>>,
+    search: Option<Search>,
     page_request: PageRequest,
 }
 
@@ -80,7 +82,9 @@ impl<'a, T: Resource> Query<'a, T> {
                 filters.push(filter);
             }
         }
-        Ok(Query { pairs, filters, page_request: page_request(pairs, sort_key)? })
+        let has_search = P::ALL.iter().any(|param| param.name == SEARCH.name);
+        let search = get(pairs, SEARCH.name).filter(|_| has_search).and_then(Search::parse);
+        Ok(Query { pairs, filters, search, page_request: page_request(pairs, sort_key)? })
     }
 
     /// The value of a parameter.
@@ -95,7 +99,13 @@ impl<'a, T: Resource> Query<'a, T> {
     }
 
     fn matches(&self, item: &T) -> bool {
-        self.filters.iter().all(|filter| value_matches(&(filter.field.value)(item), filter.comparison, filter.expected))
+        let is_found =
+            |search: &Search| search.matches(item.attribute("name").as_str().unwrap_or_default(), &item.id_text());
+        self.search.as_ref().is_none_or(is_found)
+            && self
+                .filters
+                .iter()
+                .all(|filter| value_matches(&(filter.field.value)(item), filter.comparison, filter.expected))
     }
 }
 

@@ -6,6 +6,7 @@ mod roots;
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
+use api::list::SEARCH;
 use api::{Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::{DomainId, ProjectId};
 use http::StatusCode;
@@ -78,7 +79,8 @@ const IS_DOMAIN: Param = Param::new("is_domain", "If `true`, lists domains actin
 pub(crate) struct Filters;
 
 impl Parameters for Filters {
-    const ALL: &'static [Param] = &[NAME, DOMAIN, PARENT, ENABLED, IS_DOMAIN, LIMIT, MARKER, SORT_KEY, SORT_DIR];
+    const ALL: &'static [Param] =
+        &[NAME, SEARCH, DOMAIN, PARENT, ENABLED, IS_DOMAIN, LIMIT, MARKER, SORT_KEY, SORT_DIR];
 }
 
 /// Parameters of the list of all projects.
@@ -87,6 +89,7 @@ struct WithTags;
 impl Parameters for WithTags {
     const ALL: &'static [Param] = &[
         NAME,
+        SEARCH,
         DOMAIN,
         PARENT,
         ENABLED,

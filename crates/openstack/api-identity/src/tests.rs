@@ -272,6 +272,8 @@ async fn pages_cover_a_filtered_list() {
         ("unknown=x".to_owned(), 19),
         ("name=web".to_owned(), 5),
         ("name__istartswith=WEB".to_owned(), 10),
+        ("mainstay:search=EB%202&sort_key=name".to_owned(), 5),
+        (format!("mainstay:search={}", above[..12].to_uppercase()), 1),
         ("name=web&sort_key=id&sort_dir=desc".to_owned(), 5),
         ("tags=Web%202&sort_key=name".to_owned(), 5),
         (format!("domain_id={domain}"), 6),

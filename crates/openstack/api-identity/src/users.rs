@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Flag, IgnoredMembers, Nullable, OrNull, Rest};
+use api::list::SEARCH;
 use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::ProjectId;
 use axum::extract::State;
@@ -80,6 +81,7 @@ pub(crate) struct Filters;
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         NAME,
+        SEARCH,
         DOMAIN,
         ENABLED,
         Param::new(

@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::list::SEARCH;
 use api::paging::no_marker;
 use api::{Caller, Fault, Json, Param, Parameters, QueryParams};
 use axum::extract::State;
 use images::{Image, ImageList, Images, SortOrder};
+use list_index::id_in;
 use serde_json::{Value, json};
-use store::Reader;
+use store::{Key, Reader};
 
 use crate::query::ListQuery;
 use crate::{viewer, wire};
@@ -28,6 +30,7 @@ impl Parameters for ListParameters {
         Param::new("sort_dir", "`asc` or `desc`, once for all fields or once for each."),
         Param::new("id", "This image, or one of several: `in:ID,ID`."),
         Param::new("name", "Images with this name, or one of several: `in:one,\"two, with a comma\"`."),
+        SEARCH,
         Param::new("owner", "Images of this project."),
         Param::new(
             "visibility",
@@ -94,14 +97,18 @@ fn find(reader: &Reader<'_>, query: &ListQuery, list: &ImageList) -> Result<(Opt
         (list.has(&image) && query.matches(&image)).then_some(image)
     };
     let marker = query.marker.as_ref().map(|id| by_id(id).ok_or_else(|| no_marker(id))).transpose()?;
+    let search = query.search.as_ref();
+    let keys = search.map(|search| list.keys_where(reader, |name, key| search.matches(name, id_in(key))));
+    let is_wanted = |key: &Key| keys.as_ref().is_none_or(|keys| keys.contains(key));
     let found = match (query.ids(), query.index_order()) {
         (Some(ids), _) => ids.iter().collect::<BTreeSet<_>>().into_iter().filter_map(by_id).collect(),
         (None, Some(order)) => {
-            let after_marker = list.in_order(reader, order, marker.as_ref());
+            let after_marker = list.in_order_where(reader, order, marker.as_ref(), is_wanted);
             after_marker.filter(|image| query.matches(image)).take(query.limit + 1).collect()
         }
         (None, None) => {
-            list.in_order(reader, SortOrder::default(), None).filter(|image| query.matches(image)).collect()
+            let all = list.in_order_where(reader, SortOrder::default(), None, is_wanted);
+            all.filter(|image| query.matches(image)).collect()
         }
     };
     Ok((marker, found))

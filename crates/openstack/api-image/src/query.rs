@@ -4,8 +4,9 @@
 //! administrator sees all. Hidden images are omitted unless requested.
 
 use api::Fault;
-use api::list::FilterBudget;
+use api::list::{FilterBudget, SEARCH};
 use images::{Image, ImageList, MemberStatus, Part, Project, SortOrder, Viewer, Visibility};
+use list_index::Search;
 
 use crate::field::Field;
 use crate::filter::{Filter, boolean, number, word};
@@ -17,6 +18,8 @@ const PAGE_ENTRIES_MAX: usize = 1000;
 /// Filters, sort order and pagination of an image list.
 pub(crate) struct ListQuery {
     filters: Vec<Filter>,
+    /// A part of the name, or the id.
+    pub(crate) search: Option<Search>,
     visibility: Option<Visibility>,
     /// Whether to include other projects' community images, which are usable but unlisted by default.
     community: bool,
@@ -36,7 +39,7 @@ impl ListQuery {
         let (mut filters, mut sorting) = (Vec::new(), SortParams::default());
         let (mut visibility, mut membership, mut hidden) = (None, Some(MemberStatus::Accepted), false);
         let (mut limit, mut marker, mut community) = (PAGE_ENTRIES_DEFAULT, None, false);
-        let mut budget = FilterBudget::default();
+        let (mut budget, mut search) = (FilterBudget::default(), None);
         for (name, value) in pairs {
             match name.as_str() {
                 "limit" => limit = number(&name, &value)?.min(PAGE_ENTRIES_MAX),
@@ -52,11 +55,22 @@ impl ListQuery {
                 "sort" => sorting.combined = Some(value),
                 "sort_key" => sorting.keys.push(value),
                 "sort_dir" => sorting.directions.push(value),
+                other if other == SEARCH.name => search = Search::parse(&value),
                 _ if budget.admit(&name, &value)? => filters.push(Filter::parse(name, value)?),
                 _ => {}
             }
         }
-        Ok(ListQuery { filters, visibility, community, hidden, membership, sort: sorting.parse()?, limit, marker })
+        Ok(ListQuery {
+            filters,
+            search,
+            visibility,
+            community,
+            hidden,
+            membership,
+            sort: sorting.parse()?,
+            limit,
+            marker,
+        })
     }
 
     /// The candidate images for this viewer. Fewer may [match](ListQuery::matches) the filters.
@@ -96,7 +110,9 @@ impl ListQuery {
 
     /// Whether a candidate image passes all filters.
     pub(crate) fn matches(&self, image: &Image) -> bool {
-        self.filters.iter().all(|filter| filter.matches(image))
+        let is_found =
+            |search: &Search| search.matches(image.name.as_deref().unwrap_or_default(), &image.id.to_string());
+        self.search.as_ref().is_none_or(is_found) && self.filters.iter().all(|filter| filter.matches(image))
     }
 
     /// The values of the id filter, if there is one.

@@ -350,6 +350,9 @@ async fn lists_filter_sort_and_page() {
     check("p1:reader", "visibility=private", &[]).await;
     check("p1:reader", "owner=p1&sort=name:asc", &["large", "small"]).await;
     check("p1:reader", "name=small", &["small"]).await;
+    check("p1:reader", "mainstay:search=E", &["everyone's", "large"]).await;
+    check("p1:reader", "mainstay:search=L&sort=size:asc", &["small", "large"]).await;
+    check("p1:reader", &format!("mainstay:search={}", &small[..13]), &["small"]).await;
     check("p1:reader", &format!("id=in:{small},{large}&sort_key=size&sort_dir=asc"), &["small", "large"]).await;
     check("p1:reader", "tag=t&tag=u", &["small"]).await;
     check("p1:reader", "colour=blue", &["small"]).await;

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use api::body::BodyItems;
 use api::describe::{Description, Input};
+use api::list::SEARCH;
 use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
 use axum::extract::{FromRequestParts, RawQuery, State};
 use http::StatusCode;
@@ -44,6 +45,22 @@ impl<P> Input for ChangeRequest<P> {
     fn describe(route: &mut Description) {
         Caller::describe(route);
         IfMatch::describe(route);
+    }
+}
+
+/// The query string of a list. Its other filters are the attributes of the resource.
+pub(crate) struct ListQuery(Option<String>);
+
+impl FromRequestParts<Networking> for ListQuery {
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, _state: &Networking) -> Result<ListQuery, Fault> {
+        Ok(ListQuery(parts.uri.query().map(str::to_owned)))
+    }
+}
+
+impl Input for ListQuery {
+    fn describe(route: &mut Description) {
+        route.params.push(&SEARCH);
     }
 }
 
@@ -90,7 +107,7 @@ pub(crate) async fn list<T: Listable>(
     State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     cx: RequestCx,
     caller: Caller,
-    RawQuery(query): RawQuery,
+    ListQuery(query): ListQuery,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
@@ -104,7 +121,7 @@ pub(crate) fn sharable(context: &RenderContext<'_>, query: &Query, index: &'stat
     let project = &context.requester.project;
     match query.only("name") {
         Some(name) if context.requester.admin => vec![term(keys::named(name))],
-        None if context.requester.admin => vec![Source::All],
+        None if context.requester.admin => vec![query.project().map_or(Source::All, |it| term(it.to_string()))],
         // Few are shared with all projects.
         Some(name) => vec![term(keys::SHARED.into()), term(keys::named_in(project, name))],
         None => vec![term(keys::SHARED.into()), term(project.to_string())],

@@ -6,7 +6,7 @@ use networks::floating::{self as decide, Change, FloatingTerm, NewFloatingIp, Ta
 use networks::keys;
 use networks::plan::Plan;
 use networks::{
-    FloatingIp, FloatingIpId, NetError, NetworkId, Networks, Port, PortId, Requester, RoutingError, SubnetId,
+    FloatingIp, FloatingIpId, NetError, NetworkId, Networks, Port, PortId, Requester, RouterId, RoutingError, SubnetId,
 };
 use serde_json::{Value, json};
 
@@ -84,16 +84,21 @@ fn details(context: &RenderContext<'_>, ip: &FloatingIp) -> Result<Value, NetErr
 
 impl Resource for FloatingIp {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        let address = query.only("floating_ip_address").and_then(|address| address.parse().ok());
-        let port = query.only("port_id").and_then(|port| port.parse().ok());
-        let term = match (Source::by_id(query), address, port) {
-            (Some(one), ..) => return Ok(vec![one]),
-            (None, Some(address), _) => FloatingTerm::Address(address),
-            (None, None, Some(port)) => FloatingTerm::Port(port),
-            (None, None, None) if context.requester.admin => return Ok(vec![Source::All]),
-            (None, None, None) => FloatingTerm::Project(&context.requester.project),
-        };
-        Ok(vec![Source::Term(keys::FLOATING, term.text())])
+        let term = |term: FloatingTerm<'_>| Source::Term(keys::FLOATING, term.text());
+        if let Some(one) = Source::by_id(query) {
+            return Ok(vec![one]);
+        }
+        if let Some(address) = query.only("floating_ip_address").and_then(|address| address.parse().ok()) {
+            return Ok(vec![term(FloatingTerm::Address(address))]);
+        }
+        if let Some(ports) = query.ids::<PortId>("port_id") {
+            return Ok(ports.into_iter().map(|port| term(FloatingTerm::Port(port))).collect());
+        }
+        if let Some(routers) = query.ids::<RouterId>("router_id") {
+            return Ok(routers.into_iter().map(|router| term(FloatingTerm::Router(router))).collect());
+        }
+        let project = if context.requester.admin { query.project() } else { Some(context.requester.project.clone()) };
+        Ok(vec![project.map_or(Source::All, |project| term(FloatingTerm::Project(&project)))])
     }
 }
 

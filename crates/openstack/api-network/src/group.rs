@@ -2,7 +2,7 @@
 
 use api::body::LenientBool;
 use api::{Caller, Fault, Json, OneOrMany, RequestCx};
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use networks::group::{self as decide, NewGroup};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
@@ -10,7 +10,7 @@ use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester,
 use serde_json::Value;
 
 use crate::Networking;
-use crate::common::{self, viewer};
+use crate::common::{self, ListQuery, viewer};
 use crate::edit::Editable;
 use crate::fault::fault;
 use crate::kinds::{Label, Project, owner};
@@ -76,7 +76,7 @@ pub(crate) async fn list<T: Listable>(
     State(all): State<Networking>,
     cx: RequestCx,
     caller: Caller,
-    query: RawQuery,
+    query: ListQuery,
 ) -> Result<Json<Value>, Fault> {
     ensure_default(&all.networks, &viewer(&caller)?).await?;
     common::list::<T>(State(all), cx, caller, query).await

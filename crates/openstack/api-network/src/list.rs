@@ -2,15 +2,19 @@
 //!
 //! Pagination follows [`api::list`], for which a resource names the [`Source`]s of its records.
 
+pub(crate) mod scan;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::IpAddr;
+use std::str::FromStr;
 
 use api::Fault;
-use api::list::{FILTERS_MAX, List, Order, PageRequest};
+use api::list::{FILTERS_MAX, List, Order, PageRequest, SEARCH};
 use api::paging::{self, ResultPage, next_url, previous_url};
+use list_index::Search;
 use network_status::Statuses;
-use networks::{Mac, NetError, Networks, OwnedResource, PortId, Requester};
+use networks::{Mac, NetError, Networks, OwnedResource, PortId, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 use store::Record;
 
@@ -30,6 +34,7 @@ pub(crate) struct Query {
     pairs: Vec<(String, String)>,
     /// Filters: a field, and its accepted values.
     filters: BTreeMap<String, BTreeSet<String>>,
+    search: Option<Search>,
     /// The requested attributes. If empty, all.
     pub(crate) fields: Vec<String>,
     options: PageRequest,
@@ -62,6 +67,18 @@ pub(crate) trait Listable: ApiObject {
 
     /// Its id.
     fn id_text(&self) -> String;
+
+    /// Whether a search finds it.
+    fn is_found(&self, context: &RenderContext<'_>, search: &Search) -> Result<bool, NetError> {
+        let field = Self::fields(context.requester).find(|field| field.name == "name");
+        let name = field.map(|field| (field.value)(self, context)).transpose()?.unwrap_or_default();
+        Ok(search.matches(name.as_str().unwrap_or_default(), &self.id_text()))
+    }
+
+    /// The page of a sorted list, if an index has its order.
+    fn sorted_page(_context: &RenderContext<'_>, _query: &Query) -> Result<Option<ResultPage<Self>>, Fault> {
+        Ok(None)
+    }
 }
 
 impl<R: Resource> Listable for R {
@@ -73,7 +90,7 @@ impl<R: Resource> Listable for R {
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<R, NetError>> + 'a>, NetError> {
-        let records = context.reader.walk::<R>(R::sources(context, query)?, from, back);
+        let records = context.reader.walk::<R>(scan::sources::<R>(context, query)?, from, back);
         let records = records.map(|record| Ok(record?));
         let visible = |record: &Result<R, NetError>| match record {
             Ok(record) => is_visible(context, record).unwrap_or(true),
@@ -90,6 +107,14 @@ impl<R: Resource> Listable for R {
     fn id_text(&self) -> String {
         Record::id(self)
     }
+
+    fn is_found(&self, context: &RenderContext<'_>, search: &Search) -> Result<bool, NetError> {
+        networks::search::matches(context.reader, self, search)
+    }
+
+    fn sorted_page(context: &RenderContext<'_>, query: &Query) -> Result<Option<ResultPage<R>>, Fault> {
+        scan::sorted_page::<R>(context, query)
+    }
 }
 
 fn is_visible<R: Resource>(context: &RenderContext<'_>, record: &R) -> Result<bool, NetError> {
@@ -102,7 +127,7 @@ impl Query {
         let pairs: Vec<_> = form_urlencoded::parse(raw.unwrap_or("").as_bytes()).into_owned().collect();
         let (mut filters, mut fields) = (BTreeMap::<String, BTreeSet<String>>::new(), Vec::new());
         let (mut keys, mut directions) = (Vec::new(), Vec::new());
-        let (mut most, mut marker, mut back) = (None, None, false);
+        let (mut most, mut marker, mut back, mut search) = (None, None, false, None);
         for (name, value) in &pairs {
             match name.as_str() {
                 "fields" => fields.push(value.clone()),
@@ -114,6 +139,7 @@ impl Query {
                 "tags" | "tags-any" | "not-tags" | "not-tags-any" => {
                     filters.entry(name.clone()).or_default().extend(value.split(',').map(str::to_owned));
                 }
+                other if other == SEARCH.name => search = Search::parse(value),
                 _ => {
                     filters.entry(name.clone()).or_default().insert(normalize_filter(name, value));
                 }
@@ -131,13 +157,28 @@ impl Query {
         directions.resize(keys.len(), false);
         let order = Order::new(keys.into_iter().zip(directions).collect(), false);
         let options = PageRequest { order, limit: most.unwrap_or(PAGE_ENTRIES_MAX), marker, back };
-        Ok(Query { pairs, filters, fields, options, has_pages: most.is_some() })
+        Ok(Query { pairs, filters, search, fields, options, has_pages: most.is_some() })
     }
 
     /// The value of a filter that has exactly one, for an index lookup instead of a full scan.
     pub(crate) fn only(&self, field: &str) -> Option<&str> {
         let values = self.filters.get(field).filter(|values| values.len() == 1)?;
         values.first().map(String::as_str).filter(|one| !one.is_empty())
+    }
+
+    /// The values of a filter, if none is empty.
+    pub(crate) fn values(&self, field: &str) -> Option<&BTreeSet<String>> {
+        self.filters.get(field).filter(|values| !values.contains(""))
+    }
+
+    /// The values of a filter, if all are ids.
+    pub(crate) fn ids<I: FromStr>(&self, field: &str) -> Option<Vec<I>> {
+        self.values(field)?.iter().map(|id| id.parse().ok()).collect()
+    }
+
+    /// The one project that the query filters by, if any.
+    pub(crate) fn project(&self) -> Option<ProjectId> {
+        self.only("project_id").or_else(|| self.only("tenant_id"))?.parse().ok()
     }
 
     /// The response to a list request. `url` is the list's address.
@@ -209,9 +250,14 @@ impl Query {
     /// The response to a list request, from a single read.
     pub(crate) fn answer<T: Listable>(&self, context: &RenderContext<'_>, url: &str) -> Result<Value, Fault> {
         self.check::<T>(context)?;
-        let found = self.options.read(&VisibleList { context, query: self, of: PhantomData::<T> })?;
-        let marker = self.options.marker.as_deref();
-        let page = self.options.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?;
+        let page = match T::sorted_page(context, self)? {
+            Some(page) => page,
+            None => {
+                let found = self.options.read(&VisibleList { context, query: self, of: PhantomData::<T> })?;
+                let marker = self.options.marker.as_deref();
+                self.options.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?
+            }
+        };
         let fields = self.known_fields::<T>(context);
         let entries = page.entries.iter().map(|thing| render(thing, context, &fields)).collect::<Result<_, _>>()?;
         Ok(self.document(T::MANY, ResultPage { entries, more: page.more }, url))
@@ -311,6 +357,11 @@ impl<T: Listable> List for VisibleList<'_, T> {
     }
 
     fn matches(&self, thing: &T) -> Result<bool, Fault> {
+        if let Some(search) = &self.query.search
+            && !thing.is_found(self.context, search).map_err(fault)?
+        {
+            return Ok(false);
+        }
         self.query.admits(self.context, thing)
     }
 

@@ -5,18 +5,22 @@ use std::iter::repeat;
 
 use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::{Fault, OneOrMany};
+use list_index::{FEW_RECORDS, id_in};
 use networks::domain::{self, Assignment};
 use networks::keys::{self, PortTerm};
 use networks::plan::Plan;
 use networks::port::{self as decide, Change, DhcpChange, IpRequest, NewPort};
+use networks::search::{port_addresses, ports_with_mac};
 use networks::{
-    AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, QosPolicyId, Requester,
-    SubnetId, trunk,
+    AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, ProjectId, QosPolicyId,
+    Requester, SubnetId, trunk,
 };
 use serde_json::{Value, json};
+use store::Reader;
 
 use crate::edit::Editable;
 use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};
+use crate::list::scan::{CANDIDATES_MAX, by_ids, size};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard, status_word};
 
@@ -86,21 +90,47 @@ impl ApiObject for Port {
 
 impl Resource for Port {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        let network = query.only("network_id").and_then(|id| id.parse::<NetworkId>().ok());
-        // Another project's network can have the ports of all projects, so the caller's own are read instead.
-        let found = network.map(|id| context.reader.get::<networks::Network>(&id)).transpose()?.flatten();
-        let network =
-            network.filter(|_| found.is_none_or(|(found, _)| context.requester.owns(&found.standard.project)));
-        let term = match (Source::by_id(query), query.only("device_id"), query.only("name"), network) {
-            (Some(one), ..) => return Ok(vec![one]),
-            (None, Some(device), ..) => PortTerm::Device(device).text(),
-            (None, None, Some(name), _) if context.requester.admin => keys::named(name),
-            (None, None, Some(name), _) => keys::named_in(&context.requester.project, name),
-            (None, None, None, Some(network)) => PortTerm::Network(network).text(),
-            (None, None, None, None) if context.requester.admin => return Ok(vec![Source::All]),
-            (None, None, None, None) => PortTerm::Project(&context.requester.project).text(),
-        };
-        Ok(vec![Source::Term(keys::PORTS, term)])
+        if let Some(one) = Source::by_id(query) {
+            return Ok(vec![one]);
+        }
+        let reader = context.reader;
+        let project = if context.requester.admin { query.project() } else { Some(context.requester.project.clone()) };
+        let mut best = vec![project.as_ref().map_or(Source::All, |project| term(PortTerm::Project(project)))];
+        for sources in indexed_filters(query, project.as_ref()) {
+            if size(reader, &sources) < size(reader, &best) {
+                best = sources;
+            }
+        }
+        let max = size(reader, &best).min(CANDIDATES_MAX);
+        let by_address = if max > FEW_RECORDS { with_address(reader, query, max + 1) } else { None };
+        Ok(by_address.filter(|sources| sources.len() <= max).unwrap_or(best))
+    }
+}
+
+fn term(term: PortTerm<'_>) -> Source {
+    Source::Term(keys::PORTS, term.text())
+}
+
+/// For each filter that has an index, the sources of its matches.
+fn indexed_filters(query: &Query, project: Option<&ProjectId>) -> impl Iterator<Item = Vec<Source>> {
+    let name = query.only("name").map(|name| project.map_or_else(|| keys::named(name), |it| keys::named_in(it, name)));
+    let subnet = query.only("fixed_ips").and_then(|it| it.strip_prefix("subnet_id=")?.parse::<SubnetId>().ok());
+    let all: [Option<Vec<Source>>; 6] = [
+        query.values("device_id").map(|ids| ids.iter().map(|id| term(PortTerm::Device(id))).collect()),
+        query.values("device_owner").map(|all| all.iter().map(|owner| term(PortTerm::DeviceOwner(owner))).collect()),
+        query.ids::<NetworkId>("network_id").map(|ids| ids.into_iter().map(PortTerm::Network).map(term).collect()),
+        query.ids::<GroupId>("security_groups").map(|ids| ids.into_iter().map(PortTerm::Group).map(term).collect()),
+        subnet.map(|subnet| vec![term(PortTerm::Subnet(subnet))]),
+        name.map(|name| vec![Source::Term(keys::PORTS, name)]),
+    ];
+    all.into_iter().flatten()
+}
+
+/// Up to `max` ports of any project, if the query filters by one IP or MAC address.
+fn with_address(reader: &Reader<'_>, query: &Query, max: usize) -> Option<Vec<Source>> {
+    match query.only("fixed_ips").and_then(|it| it.strip_prefix("ip_address=")) {
+        Some(address) => Some(by_ids(port_addresses(reader, address, true).take(max).map(|it| id_in(it.port)))),
+        None => Some(by_ids(ports_with_mac(reader, query.only("mac_address")?).into_iter().take(max))),
     }
 }
 

@@ -1,6 +1,7 @@
 //! An API resource: its names and attributes. They determine responses, filters, sort keys and the list of collections.
 
 use network_status::Statuses;
+use networks::search::Searchable;
 use networks::{NetError, OwnedResource, Requester};
 use serde_json::{Map, Value, json};
 use store::Reader;
@@ -123,7 +124,7 @@ pub(crate) trait ApiObject: Sized + 'static {
 }
 
 /// A stored resource.
-pub(crate) trait Resource: ApiObject + OwnedResource + Send {
+pub(crate) trait Resource: ApiObject + Searchable + Send {
     /// Whether it is visible to the requester without being owned.
     fn is_public(&self, context: &RenderContext<'_>) -> Result<bool, NetError> {
         Ok(self.is_shared_with(context.reader, &context.requester.project))

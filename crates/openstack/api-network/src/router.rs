@@ -59,7 +59,9 @@ impl Resource for Router {
             (Some(one), _) => one,
             (None, Some(name)) if context.requester.admin => Source::Term(keys::ROUTERS, keys::named(name)),
             (None, Some(name)) => Source::Term(keys::ROUTERS, keys::named_in(&context.requester.project, name)),
-            (None, None) if context.requester.admin => Source::All,
+            (None, None) if context.requester.admin => {
+                query.project().map_or(Source::All, |project| Source::Term(keys::ROUTERS, project.to_string()))
+            }
             (None, None) => Source::Term(keys::ROUTERS, context.requester.project.to_string()),
         }])
     }

@@ -88,6 +88,9 @@ impl Resource for Subnet {
 
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let term = |term: String| Source::Term(keys::SUBNETS, term);
+        if let Some(networks) = query.ids::<NetworkId>("network_id").filter(|networks| networks.len() > 1) {
+            return Ok(networks.into_iter().map(|network| term(keys::on(network))).collect());
+        }
         let network = query.only("network_id").map(str::parse::<NetworkId>);
         let pool = query.only("subnetpool_id").and_then(|pool| pool.parse::<SubnetPoolId>().ok());
         Ok(match (Source::by_id(query), network, query.only("name")) {
@@ -95,7 +98,9 @@ impl Resource for Subnet {
             (None, None, None) if pool.is_some() => pool.map(|pool| term(keys::from_pool(pool))).into_iter().collect(),
             (None, Some(Ok(network)), _) => vec![term(keys::on(network))],
             (None, _, Some(name)) if context.requester.admin => vec![term(keys::named(name))],
-            (None, _, None) if context.requester.admin => vec![Source::All],
+            (None, _, None) if context.requester.admin => {
+                vec![query.project().map_or(Source::All, |it| term(it.to_string()))]
+            }
             (None, _, name) => {
                 let seen = [keys::SHARED, context.requester.project.as_str()];
                 let seen = seen.map(|by| term(name.map_or_else(|| by.to_owned(), |name| keys::named_in(by, name))));

@@ -1,6 +1,7 @@
 //! Volumes, snapshots and backups share one record type, under separate paths. Their common handlers are generic over a
 //! [`Collection`].
 
+use api::list::SEARCH;
 use api::{Param, Parameters};
 use volumes::ResourceKind;
 
@@ -64,6 +65,7 @@ impl Parameters for SnapshotListParameters {
         Param::new("project_id", "The project, with `all_tenants`."),
         Param::new("name", "The name."),
         Param::new("name~", "A part of the name. Since 3.34."),
+        SEARCH,
         Param::new("status", "The status."),
         Param::new("status~", "A part of the status. Since 3.34."),
         Param::new("volume_id", "The volume that it was taken of."),
@@ -92,6 +94,7 @@ impl Parameters for BackupListParameters {
         Param::new("project_id", "The project, with `all_tenants`."),
         Param::new("name", "The name."),
         Param::new("name~", "A part of the name. Since 3.34."),
+        SEARCH,
         Param::new("status", "The status."),
         Param::new("status~", "A part of the status. Since 3.34."),
         Param::new("volume_id", "The volume that was backed up."),

@@ -1,5 +1,6 @@
 //! `GET /resource_filters`: the filters that each list has.
 
+use api::list::SEARCH;
 use api::{Fault, Json, Param, Parameters, QueryParams, RequestCx};
 use serde_json::{Value, json};
 
@@ -29,7 +30,9 @@ pub(crate) async fn list(
     QueryParams { pairs, .. }: QueryParams<FilterListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 33)?;
-    let is_filter = |name: &&str| *name != "all_tenants" && PAGE.iter().all(|paging| paging.name != *name);
+    // Clients take each of these for the name of an attribute.
+    let is_filter =
+        |name: &&str| !["all_tenants", SEARCH.name].contains(name) && PAGE.iter().all(|paging| paging.name != *name);
     let wanted = LISTS.iter().filter(|(resource, _)| last(&pairs, "resource").is_none_or(|wanted| wanted == *resource));
     let shown = wanted.map(|(resource, params)| {
         let filters: Vec<&str> = params.iter().map(|param| param.name).filter(is_filter).collect();

@@ -3,13 +3,16 @@
 //! Volumes are indexed by age ([`volumes::list`]), and lists start with the newest. So the ids that [`api::list`] sees
 //! are positions in that order, and a volume's own id is an ordinary attribute.
 
+mod scan;
+
 use std::collections::BTreeMap;
 
-use api::list::{FilterBudget, List, Order, PageRequest};
+use api::list::{FilterBudget, List, Order, PageRequest, SEARCH};
 use api::paging::{PAGE_ENTRIES_MAX, ResultPage, try_filter};
 use api::time::iso_micro;
 use api::{Fault, Microversion, Param};
 use auth::ProjectId;
+use list_index::Search;
 use serde_json::{Value, json};
 use store::Reader;
 use volumes::list::{id_at, in_order, position_of};
@@ -37,11 +40,12 @@ pub(crate) const PAGE: [Param; 7] = [
 pub(crate) const CONSUMES_QUOTA: Param = Param::new("consumes_quota", "All count against quota. Since 3.65.");
 
 /// The query parameters of the volume list.
-pub(crate) const LIST: [Param; 25] = [
+pub(crate) const LIST: [Param; 26] = [
     Param::new("all_tenants", "Volumes of all projects. Ignored unless the caller is an administrator."),
     Param::new("project_id", "The project, with `all_tenants`."),
     Param::new("name", "The name."),
     Param::new("name~", "A part of the name. Since 3.34."),
+    SEARCH,
     Param::new("status", "The status."),
     Param::new("status~", "A part of the status. Since 3.34."),
     Param::new("availability_zone", "The availability zone."),
@@ -93,6 +97,8 @@ enum Filter {
     Is(String, String),
     /// An attribute contains this.
     Has(String, String),
+    /// A part of its name, or its id.
+    Search(Search),
     /// It has these items of metadata.
     Metadata(BTreeMap<String, String>),
     /// Its image metadata has these items.
@@ -114,6 +120,7 @@ impl Filter {
         match self {
             Filter::Is(attribute, wanted) => text(attribute) == *wanted,
             Filter::Has(attribute, part) => text(attribute).contains(part),
+            Filter::Search(search) => search.matches(&info.volume.name, &info.volume.id.to_string()),
             Filter::Metadata(items) => has(&info.volume.metadata, items),
             Filter::ImageMetadata(items) => has(&info.volume.image_metadata(), items),
             Filter::Time { of, compared, to, holds } => {
@@ -207,7 +214,11 @@ impl Query {
         };
         let (order, limit) = (self.order.clone(), self.limit.saturating_add(self.offset));
         let page_request = PageRequest { order, limit, marker, back: false };
-        let mut page = page_request.page(page_request.read(&list)?).ok_or_else(wrong)?;
+        let found = match scan::read(&list, &page_request)? {
+            Some(found) => found,
+            None => page_request.read(&list)?,
+        };
+        let mut page = page_request.page(found).ok_or_else(wrong)?;
         page.entries.drain(..self.offset.min(page.entries.len()));
         let count = self.counts.then(|| self.all(reader).map(|all| all.len())).transpose()?;
         Ok(QueryResult { page, count })
@@ -270,6 +281,7 @@ fn filter(name: &str, value: &str, version: Microversion) -> Result<Option<Filte
         "metadata" => Filter::Metadata(items(value).ok_or_else(wrong)?),
         "glance_metadata" if version.at_least(3, 4) => Filter::ImageMetadata(items(value).ok_or_else(wrong)?),
         "created_at" | "updated_at" if version.at_least(3, 60) => time_filter(name, value)?,
+        _ if name == SEARCH.name => return Ok(Search::parse(value).map(Filter::Search)),
         _ => return Ok(None),
     }))
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod dashboards;
 mod encryption;
+mod long_lists;
 mod messages;
 mod pools;
 mod requests;

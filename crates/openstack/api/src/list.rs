@@ -2,7 +2,7 @@
 //!
 //! Each resource implements [`List`] to define its source, filters and attributes. A page in the default order, by id,
 //! costs only its own entries: reading starts after the marker and stops when the page is full. Any other order first
-//! reads all matching entries.
+//! reads all matching entries, unless the family selects the page from an index of summaries (crate `list-index`).
 //!
 //! Resources indexed in another order, such as servers by age, are read by their family, which builds pages with
 //! [`fill`].
@@ -12,11 +12,19 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::Fault;
+use crate::describe::Param;
+use crate::fault::Fault;
 use crate::paging::{ResultPage, fill, try_filter};
 
 /// The attribute by which entries are stored in order.
 const ID: &str = "id";
+
+/// The filter for search boxes, which the long lists of all APIs have.
+pub const SEARCH: Param = Param::new(
+    "mainstay:search",
+    "An extension: a literal part of the name in any letter case, the id or its first eight or more digits, or an \
+     address of the resource.",
+);
 
 /// The maximum number of different conditions that each entry of a list is tested for. Alternative values of one
 /// attribute, as in `id=A&id=B`, are one condition.
@@ -70,6 +78,11 @@ impl Order {
             None => by.push((ID.to_owned(), ids_descend)),
         }
         Order(by)
+    }
+
+    /// The attributes, each with whether it descends. The last one is the id.
+    pub fn attributes(&self) -> &[(String, bool)] {
+        &self.0
     }
 
     /// If this is the storage order, whether it descends.

@@ -3,9 +3,10 @@
 //! Pages are read as [`api::list`] says.
 
 use ::servers::Flavor;
-use api::list::{List, Order, PageRequest};
+use api::list::{List, Order, PageRequest, SEARCH};
 use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
 use axum::extract::State;
+use list_index::Search;
 use serde_json::{Value, json};
 use store::{Reader, Source};
 
@@ -23,6 +24,7 @@ impl Parameters for ListParameters {
         Param::new("is_public", "Whether all projects may use it; `none`: all flavors. For administrators."),
         Param::new("minDisk", "The smallest root disk, in GiB."),
         Param::new("minRam", "The minimum memory, in MiB."),
+        SEARCH,
         LIMIT,
         MARKER,
         Param::new("sort_key", "A field to sort by, `flavorid` by default."),
@@ -116,6 +118,7 @@ struct Filter<'a> {
     public: Option<bool>,
     min_ram_mib: u64,
     min_disk_gib: u64,
+    search: Option<Search>,
 }
 
 impl<'a> Filter<'a> {
@@ -132,7 +135,8 @@ impl<'a> Filter<'a> {
                 Some(common::parse_flag(word).ok_or_else(wrong)?)
             }
         };
-        Ok(Filter { caller, public, min_ram_mib: number("minRam")?, min_disk_gib: number("minDisk")? })
+        let search = common::last(pairs, SEARCH.name).and_then(Search::parse);
+        Ok(Filter { caller, public, min_ram_mib: number("minRam")?, min_disk_gib: number("minDisk")?, search })
     }
 
     fn admits(&self, flavor: &Flavor) -> bool {
@@ -145,6 +149,7 @@ impl<'a> Filter<'a> {
         shown
             && flavor.ram_mib >= self.min_ram_mib
             && flavor.disk_gib >= self.min_disk_gib
+            && self.search.as_ref().is_none_or(|search| search.matches(&flavor.name, &flavor.id))
             && (!flavor.disabled || self.caller.is_admin())
     }
 }

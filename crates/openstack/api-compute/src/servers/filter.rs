@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use api::list::FilterBudget;
 use api::time::iso_micro;
 use api::{Caller, Fault, RequestCx};
+use list_index::Search;
 use regex::{Regex, RegexBuilder};
 use servers::list::{Existence, ListEntry};
+use servers::name_filter::{part_bits, pattern_bits};
 use servers::{Server, ServerId};
 use store::Reader;
 use world::Wall;
@@ -58,12 +60,13 @@ pub(super) struct ServerQuery {
     pub(super) matches_nothing: bool,
     /// The project that the caller may see, unless it is an administrator.
     confined: Option<String>,
-    filters: Vec<Filter>,
+    pub(super) filters: Vec<Filter>,
     pub(super) order: SortOrder,
 }
 
-enum Filter {
+pub(super) enum Filter {
     Name(Regex),
+    Search(Search),
     Description(Regex),
     Address(Regex, bool),
     Status(Vec<String>),
@@ -154,6 +157,10 @@ impl ServerQuery {
                 return Ok(());
             }
             Effect::Name => Filter::Name(pattern(value)?),
+            Effect::Search => match Search::parse(value) {
+                Some(search) => Filter::Search(search),
+                None => return Ok(()),
+            },
             Effect::Description => Filter::Description(pattern(value)?),
             Effect::Address { v6 } => Filter::Address(pattern(value)?, v6),
             Effect::Status => {
@@ -178,9 +185,11 @@ impl ServerQuery {
             Effect::Is(field) => Filter::Is(field, all_values(pairs, name).map(str::to_owned).collect()),
         };
         self.filters.push(filter);
-        let is_pattern = |it: &&Filter| matches!(it, Filter::Name(_) | Filter::Description(_) | Filter::Address(..));
+        let is_pattern = |it: &&Filter| {
+            matches!(it, Filter::Name(_) | Filter::Search(_) | Filter::Description(_) | Filter::Address(..))
+        };
         if self.filters.iter().filter(is_pattern).count() > PATTERNS_MAX {
-            let text = format!("The query has more than {PATTERNS_MAX} regular expressions. Send fewer.");
+            let text = format!("The query has more than {PATTERNS_MAX} regular expressions and searches. Send fewer.");
             return Err(Fault::bad_request(text));
         }
         Ok(())
@@ -198,6 +207,7 @@ impl ServerQuery {
             Filter::Is(Field::Host, hosts) => Some(hosts),
             Filter::Is(..)
             | Filter::Name(_)
+            | Filter::Search(_)
             | Filter::Description(_)
             | Filter::Address(..)
             | Filter::Status(_)
@@ -219,6 +229,7 @@ impl ServerQuery {
             Filter::Status(wanted) if wanted.len() == 1 => wanted.first().map(String::as_str),
             Filter::Status(_)
             | Filter::Name(_)
+            | Filter::Search(_)
             | Filter::Description(_)
             | Filter::Address(..)
             | Filter::Is(..)
@@ -235,13 +246,16 @@ impl ServerQuery {
     /// The filter bits that the name of every matching server has.
     pub(super) fn name_bits(&self) -> u128 {
         let names = self.filters.iter().filter_map(|it| if let Filter::Name(name) = it { Some(name) } else { None });
-        names.fold(0, |bits, name| bits | servers::name_filter::pattern_bits(name.as_str()))
+        let parts =
+            self.filters.iter().filter_map(|it| if let Filter::Search(text) = it { text.only_name() } else { None });
+        names.map(|name| pattern_bits(name.as_str())).chain(parts.map(part_bits)).fold(0, |all, bits| all | bits)
     }
 
     /// Whether a server can match, judging by its index entry alone.
     pub(super) fn may_match(&self, listed: &ListEntry<'_>) -> bool {
         !self.filters.iter().any(|filter| match filter {
             Filter::Name(pattern) => !pattern.is_match(listed.name),
+            Filter::Search(search) => search.only_name().is_some() && !search.matches(listed.name, ""),
             Filter::Since(moment) => listed.deleted.is_some_and(|deleted| deleted.as_secs() < moment.as_secs()),
             Filter::Before(moment) => listed.deleted.is_some_and(|deleted| deleted.as_secs() > moment.as_secs()),
             Filter::Description(_)
@@ -273,6 +287,11 @@ impl Filter {
     fn matches(&self, reader: &Reader<'_>, server: &Server) -> Result<bool, Fault> {
         Ok(match self {
             Filter::Name(pattern) => pattern.is_match(&server.name),
+            Filter::Search(search) => {
+                search.matches(&server.name, &server.id.to_string())
+                    || networks::search::server_has_address(reader, server.id.guest(), search)
+                        .map_err(fault::network)?
+            }
             Filter::Description(pattern) => pattern.is_match(server.description.as_deref().unwrap_or_default()),
             Filter::Address(pattern, v6) => {
                 let ports = networks::ports_of(reader, server.id.guest()).map_err(fault::network)?;
@@ -315,7 +334,7 @@ fn existence(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<
 }
 
 /// A full timestamp, or a prefix of one.
-struct TimePattern {
+pub(super) struct TimePattern {
     full: Option<Wall>,
     prefix: String,
 }
@@ -361,7 +380,7 @@ fn parse_bool(name: &str, text: &str) -> Result<bool, Fault> {
 
 #[cfg(test)]
 mod tests {
-    use servers::name_filter::{name_bits, pattern_bits};
+    use servers::name_filter::name_bits;
 
     use super::*;
 
@@ -378,6 +397,11 @@ mod tests {
             for name in matching {
                 assert_eq!(name_bits(name) & bits, bits, "{text} matches {name}");
             }
+        }
+        for (text, name) in [("EB-1", "web-12"), ("kiss", "Kiſs"), ("οδος", "ΟΔΟΣ"), ("ßẞß", "ẞßẞ")] {
+            let search = Search::parse(text).unwrap();
+            let bits = part_bits(search.only_name().unwrap());
+            assert!(search.matches(name, "") && bits != 0 && name_bits(name) & bits == bits, "{text}");
         }
     }
 }

@@ -14,6 +14,7 @@ use world::Wall;
 use super::filter::ServerQuery;
 use super::params::ListParameters;
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
+use super::scan;
 use crate::Compute;
 use crate::common::{self, Cloud};
 
@@ -21,6 +22,8 @@ use crate::common::{self, Cloud};
 const PAGE_ENTRIES_MAX: usize = 1000;
 /// A page with more entries is rendered off the async workers.
 const INLINE_ENTRIES_MAX: usize = 200;
+/// Hosts with at most this many servers are read from their index, which costs less than a scan of a large cell.
+const HOSTED_MAX: usize = 2048;
 
 /// `GET /servers`
 pub(crate) async fn brief(
@@ -78,7 +81,16 @@ fn find(reader: &Reader<'_>, query: &ServerQuery, page: &Page, now: Wall) -> Res
         return Ok(ResultPage { entries: Vec::new(), more: false });
     }
     // Deleted servers are on no host.
-    match (&query.id, query.hosts().filter(|_| query.existence == Existence::Present)) {
+    let hosts = query.hosts().filter(|_| query.existence == Existence::Present);
+    let on_hosts = hosts.as_ref().map(|hosts| hosts.iter().map(|host| reader.count_by(BY_NODE, host)).sum::<usize>());
+    if query.id.is_none()
+        && on_hosts.is_none_or(|count| count > HOSTED_MAX)
+        && let Some(order) = scan::plan(reader, query, hosts.is_none() && query.order.is_default())
+    {
+        let marker = page.marker().map(|marker| marker_server(reader, query, marker)).transpose()?;
+        return scan::page(reader, query, order, marker.as_ref(), page.limit(PAGE_ENTRIES_MAX)?);
+    }
+    match (&query.id, hosts) {
         (Some(id), _) => {
             let found = list::find_with_deleted(reader, id)?.filter(|server| match query.existence {
                 Existence::Present => server.terminated.is_none(),
@@ -136,7 +148,7 @@ fn marker_server(reader: &Reader<'_>, query: &ServerQuery, marker: &str) -> Resu
     found.filter(|server| query.covers(server)).ok_or_else(|| common::no_marker(marker))
 }
 
-/// For another sort order or index: reads and sorts all matching servers first.
+/// For few servers, or a sort order without an index: reads and sorts all matching servers first.
 fn sorted_page(
     reader: &Reader<'_>,
     query: &ServerQuery,

@@ -207,9 +207,14 @@ impl SortOrder {
         self.0.is_empty() || self.0 == DEFAULT_ORDER
     }
 
+    /// The fields, each with whether it descends.
+    pub(super) fn fields(&self) -> &[(Field, bool)] {
+        if self.0.is_empty() { &DEFAULT_ORDER } else { &self.0 }
+    }
+
     /// Sorts servers, breaking ties by id.
     pub(super) fn sort(&self, servers: &mut [Server]) {
-        let fields: &[(Field, bool)] = if self.0.is_empty() { &DEFAULT_ORDER } else { &self.0 };
+        let fields = self.fields();
         servers.sort_by_cached_key(|server| {
             let key = |(field, descending): &(Field, bool)| SortKey(field.text(server), *descending);
             (fields.iter().map(key).collect::<Vec<_>>(), server.id)

@@ -2,6 +2,7 @@
 //!
 //! Unknown parameters are ignored before 2.75 and rejected since. A parameter that the caller may not use is ignored.
 
+use api::list::SEARCH;
 use api::{Microversion, Param, Parameters};
 
 use super::order::{Field, TimeField};
@@ -13,6 +14,8 @@ pub(super) enum Effect {
     Scope,
     /// A pattern that the name must match.
     Name,
+    /// A part of the name, the id or an address.
+    Search,
     /// A pattern that the description must match.
     Description,
     /// A pattern that an address must match.
@@ -89,6 +92,7 @@ pub(super) const PARAMS: &[ParamSpec] = &[
     ParamSpec::new("sort_dir", Effect::Scope, "`asc` or `desc` (default), for each `sort_key`."),
     ParamSpec::new("name", Effect::Name, "A case-insensitive regular expression that matches part of the name."),
     ParamSpec::new("display_name", Effect::Name, "The same as `name`."),
+    ParamSpec::new(SEARCH.name, Effect::Search, SEARCH.doc),
     ParamSpec::new("status", Effect::Status, "A status such as `ACTIVE`. May be repeated."),
     ParamSpec::new("flavor", Effect::Is(Field::Flavor), "The id of the flavor."),
     ParamSpec::new("image", Effect::Is(Field::Image), "The id of the image."),

@@ -114,6 +114,17 @@ async fn legacy_api_associates_floating_ips() {
     let listed = cloud.get(BLUE, "2.96", "/servers/detail").await.is(200)["servers"][0]["addresses"].clone();
     assert_eq!(listed, server["addresses"]);
 
+    // A short list is searched in its records, and a long one in the indexes.
+    let (mac, address) = (addresses[0]["OS-EXT-IPS-MAC:mac_addr"].as_str().unwrap(), floating["ip"].as_str().unwrap());
+    let searches = [fixed.to_string().as_str(), "10.1.", mac, address].map(|text| format!("mainstay:search={text}"));
+    for copies in [0, 70] {
+        cloud.add_copies(&id, copies, |_, _| ()).await;
+        for filter in searches.iter().map(String::as_str).chain(["ip=%5E10.1"]) {
+            let found = cloud.get(BLUE, "2.96", &format!("/servers?{filter}")).await.is(200)["servers"].clone();
+            assert_eq!((&found[0]["id"], found.as_array().unwrap().len()), (&json!(id), 1), "{filter}");
+        }
+    }
+
     cloud.send(BLUE, "2.43", "POST", &action, remove).await.is(202);
     let listed = cloud.get(BLUE, "2.1", "/os-floating-ips").await.is(200)["floating_ips"].clone();
     assert_eq!(listed[0]["instance_id"], json!(null));

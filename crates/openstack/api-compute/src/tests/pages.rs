@@ -1,10 +1,27 @@
 //! Pagination: the links traverse the whole list, and no entry is lost or repeated.
 
 use serde_json::{Value, json};
+use servers::{Server, ServerId, VmState};
 use store::Record;
+use world::Wall;
 
 use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
+
+impl Cloud {
+    /// Stores copies of a server, each changed by `vary` with its number from 1.
+    pub(super) async fn add_copies(&self, id: &str, count: u64, vary: impl Fn(u64, &mut Server)) {
+        let (original, _) = self.view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap();
+        for number in 1..=count {
+            let id = ServerId::from_uuid(world::ids::uuid::Uuid::from_u64_pair(number * 37 % 127, 1));
+            let mut server = Server { id, ..original.clone() };
+            vary(number, &mut server);
+            let mut txn = store::Txn::new();
+            txn.create(server.key(), server.encode());
+            self.view.store().commit(txn).await.unwrap();
+        }
+    }
+}
 
 /// The names in a list: all pages of it, or only the first.
 async fn names(cloud: &Cloud, token: &str, path: &str, all: bool) -> Vec<String> {
@@ -116,20 +133,14 @@ async fn repeated_filters_count_once_and_patterns_are_few() {
 #[tokio::test]
 async fn search_among_many_servers_pages_like_a_scan() {
     let cloud = Cloud::new().await;
-    let id: servers::ServerId = cloud.server(BLUE, "first", json!({})).await.parse().unwrap();
-    let (first, _) = cloud.view.read(|reader| reader.get::<servers::Server>(&id)).await.unwrap().unwrap().unwrap();
-    for number in 1..=120_u64 {
-        let server = servers::Server {
-            id: servers::ServerId::from_uuid(world::ids::uuid::Uuid::from_u64_pair(number * 37 % 127, 1)),
-            name: format!("Web-{}", number % 30),
-            created: world::Wall::from_micros(number % 2),
-            project: if number > 90 { "red".parse().unwrap() } else { first.project.clone() },
-            ..first.clone()
-        };
-        let mut txn = store::Txn::new();
-        txn.create(server.key(), server.encode());
-        cloud.view.store().commit(txn).await.unwrap();
-    }
+    let first = cloud.server(BLUE, "first", json!({})).await;
+    let vary = |number: u64, server: &mut Server| {
+        (server.name, server.created) = (format!("Web-{}", number % 30), Wall::from_micros(number % 2));
+        if number > 90 {
+            server.project = "red".parse().unwrap();
+        }
+    };
+    cloud.add_copies(&first, 120, vary).await;
     for (token, list, copies) in [(BLUE, "/servers?", 3), (ADMIN, "/servers?all_tenants=1&", 4)] {
         for (pattern, distinct) in [("web-1", 11), ("%5Eweb-1$", 1), ("web-29", 1), ("web-30", 0)] {
             // A group has no literals to look up, so its search reads every name.
@@ -138,4 +149,43 @@ async fn search_among_many_servers_pages_like_a_scan() {
             assert_eq!(names(&cloud, token, &format!("{list}name={pattern}&limit=2"), true).await, scanned);
         }
     }
+}
+
+#[tokio::test]
+async fn summaries_give_the_same_pages_as_records() {
+    let cloud = Cloud::new().await;
+    let first = cloud.server(BLUE, "first", json!({})).await;
+    let vary = |number: u64, server: &mut Server| {
+        (server.name, server.created) = (format!("Web-{}", number * 7 % 81), Wall::from_micros(number % 3));
+        (server.state, server.task) = ([VmState::Active, VmState::Stopped, VmState::Error][number as usize % 3], None);
+        server.node = (!number.is_multiple_of(5)).then(|| format!("node-{}", number % 5));
+        server.flavor.id = (number % 4).to_string();
+        if number > 70 {
+            server.project = "red".parse().unwrap();
+        }
+    };
+    cloud.add_copies(&first, 80, vary).await;
+    for (token, query, count) in [
+        (BLUE, "sort_key=display_name&sort_dir=desc", 71),
+        (BLUE, "sort_key=vm_state&sort_dir=asc", 71),
+        (BLUE, "sort_key=instance_type_id&sort_key=created_at&sort_key=display_name", 71),
+        (BLUE, "sort_key=created_at&sort_dir=asc&status=ACTIVE", 23),
+        (BLUE, "sort_key=display_name&mainstay:search=wE", 70),
+        (BLUE, "flavor=0&flavor=2&flavor=3", 52),
+        (BLUE, "mainstay:search=00000000-0000", 70),
+        (ADMIN, "all_tenants=1&sort_key=host&sort_dir=asc", 81),
+        (ADMIN, "all_tenants=1&sort_key=project_id&host=&host=node-1", 33),
+    ] {
+        // Deleted servers have no summaries, so a list that may include them is read from the records.
+        let expected =
+            names(&cloud, token, &format!("/servers?{query}&changes-since=2000-01-01T00:00:00Z"), false).await;
+        assert_eq!(expected.len(), count, "{query}");
+        assert_eq!(names(&cloud, token, &format!("/servers?{query}&limit=30"), true).await, expected, "{query}");
+    }
+    for (query, expected) in
+        [("/servers?mainstay:search=EB-77", "Web-77"), ("/flavors?mainstay:search=1.TIN", "m1.tiny")]
+    {
+        assert_eq!(names(&cloud, BLUE, query, true).await, [expected]);
+    }
+    assert!(names(&cloud, BLUE, "/servers?mainstay:search=(web.", true).await.is_empty());
 }

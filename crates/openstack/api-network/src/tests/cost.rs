@@ -29,6 +29,40 @@ async fn long_list_is_complete_across_slices() {
 }
 
 #[tokio::test]
+async fn summaries_give_the_same_pages_as_records() {
+    let site = site().await;
+    for first in (0..80).step_by(10) {
+        let networks: Vec<_> = (first..first + 10).map(|it| json!({ "name": format!("Net-{}", it % 9) })).collect();
+        site.ok(if first < 70 { ME } else { OTHER }, "POST networks", json!({ "networks": networks })).await;
+    }
+    let list = async |token: &str, query: &str| {
+        let (mut path, mut ids) = (format!("networks?fields=id&{query}"), Vec::new());
+        loop {
+            let page = site.ok(token, &format!("GET {path}"), Value::Null).await;
+            ids.extend(page["networks"].as_array().unwrap().iter().map(|it| it["id"].clone()));
+            let link = &page["networks_links"][0];
+            let Some(next) = link["href"].as_str().filter(|_| link["rel"] == "next") else { return ids };
+            path = next.strip_prefix("https://cloud/network/v2.0/").unwrap().to_owned();
+        }
+    };
+    for (token, query, count) in [
+        (ME, "sort_key=name&sort_dir=desc", 70),
+        (ME, "sort_key=created_at&sort_dir=asc&mainstay:search=nET", 70),
+        (ME, "sort_key=name&sort_dir=asc&mainstay:search=t-8", 7),
+        (ADMIN, "sort_key=project_id&sort_dir=desc&sort_key=name&sort_dir=asc", 80),
+        (ADMIN, "sort_key=name&sort_dir=asc&project_id=p1", 70),
+    ] {
+        // All have the same MTU, and the summaries lack that attribute.
+        let expected = list(token, &format!("{query}&sort_key=mtu&sort_dir=asc")).await;
+        assert_eq!(expected.len(), count, "{query}");
+        assert_eq!(list(token, &format!("{query}&limit=30")).await, expected, "{query}");
+    }
+    let foreign = list(OTHER, "").await;
+    let line = format!("GET networks?sort_key=name&marker={}", foreign[0].as_str().unwrap());
+    assert_eq!(site.refused(ME, &line, Value::Null).await, "400 HTTPBadRequest");
+}
+
+#[tokio::test]
 async fn oversized_lists_are_refused_before_the_work() {
     let site = site().await;
     let route = |number: usize| json!({ "destination": format!("10.{}.{}.0/24", number / 256, number % 256), "nexthop": "10.0.0.1" });

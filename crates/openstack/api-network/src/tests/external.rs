@@ -1,6 +1,7 @@
 //! External connectivity: external networks, router gateways and floating IPs.
 
 mod forwarding;
+mod search;
 
 use config::{ChangeRequest, Scope, Slot};
 
