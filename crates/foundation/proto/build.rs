@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use protox::prost_reflect::DescriptorPool;
 
 /// Packages whose messages the console forwards as JSON.
-const AS_JSON: [&str; 3] = [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1"];
+const AS_JSON: [&str; 4] =
+    [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1", ".mainstay.upgrade.v1"];
 
 /// The protocols of the previous release, below `proto/`.
 const PREVIOUS_RELEASE: &str = "released/0.1.0.binpb";

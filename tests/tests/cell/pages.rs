@@ -1,6 +1,8 @@
 //! The web console without a browser: authentication, the data that each user receives, and the end of a session.
 
 mod load;
+mod operator_routes;
+mod tenant_routes;
 
 use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;

@@ -6,6 +6,7 @@
 pub mod agents;
 mod bootstrap_file;
 pub mod bundle_part;
+pub mod bundle_plan;
 pub mod certificates;
 pub mod control;
 pub mod etcd_store;

@@ -14,6 +14,7 @@ mod content;
 mod context;
 mod events;
 mod fencing;
+mod inventory;
 mod load;
 mod load_balancers;
 mod lookup;

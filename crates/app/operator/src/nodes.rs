@@ -22,7 +22,7 @@ pub(crate) fn describe_unknown_guest(guest: &UnknownGuest) -> String {
     format!("{} {}{name}", guest.guest, guest.state)
 }
 
-fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wire::Node {
+pub(crate) fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wire::Node {
     let provider = reader.get::<Provider>(&node.provider).ok().flatten();
     let amounts = provider.map(|(provider, _)| {
         let amount = |(class, inventory): (&String, &placement::Inventory)| wire::Amount {

@@ -11,6 +11,7 @@
 //! - [`archiver`]: those steps. [`chain`]: the head, and the next header. [`maintenance`]: catch-up, indexes, expiry.
 //! - [`segment`]: the file format. [`replica`]: the files of one process. [`index`], [`filter`]: finding entries.
 //! - [`read`]: queries and scans. [`verify`]: comparison with the chain. [`export`]: S3 and syslog.
+//! - [`page`]: pages for the console. [`tenant`]: the part of an entry that a project may read.
 //! - [`backup`]: the blocks that belong to a backup of the store.
 //!
 //! Out of scope: the content of entries, and when they are written (`audit-log`).
@@ -26,18 +27,21 @@ mod index;
 pub mod json;
 mod maintenance;
 pub mod moment;
+mod page;
 mod peers;
 mod problems;
 mod read;
 mod replica;
 pub mod segment;
 mod service;
+mod tenant;
 mod verify;
 
 use std::sync::Arc;
 
 pub use archive::{Archive, Context};
 pub use filter::Filter;
+pub use page::is_marker;
 pub use read::{FoundEntry, ReadError, Scan};
 pub use service::service;
 

@@ -160,6 +160,22 @@ impl Scan {
         }
     }
 
+    /// The entries in the store, then those of each file from the newest on. Files that end before `since_us` are not read.
+    pub(crate) async fn next_newest(&mut self, since_us: u64) -> Result<Option<Vec<FoundEntry>>, ReadError> {
+        self.filter.since_us = self.filter.since_us.max(since_us);
+        if self.stored.is_some() {
+            return Ok(self.stored.take());
+        }
+        match self.segments.pop_back() {
+            Some(segment) => self.read(&segment).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
     /// The newest `limit` entries in the log's order, and whether older ones match too.
     pub async fn newest(&mut self, limit: usize) -> Result<(Vec<FoundEntry>, bool), ReadError> {
         let mut found = self.stored.take().unwrap_or_default();

@@ -15,11 +15,14 @@ use world::DiskError;
 use crate::archive::Archive;
 use crate::block_set::label;
 use crate::filter::Filter;
+use crate::page::{Page, PageRequest, Position};
 use crate::read::{FoundEntry, ReadError, Scan};
 use crate::{json, segment, verify};
 
 /// The highest limit of a query. Its matches are in memory together; without a limit they are streamed.
 const LIMIT_MAX: u32 = 100_000;
+/// The highest limit of a page.
+const PAGE_LIMIT_MAX: u32 = 2000;
 /// A response message ends with the item that passes this size.
 const MESSAGE_BYTES: usize = 1 << 20;
 
@@ -92,6 +95,33 @@ impl LogService for Service {
             }))
         });
         Ok(Response::new(Box::pin(parts.map_ok(|part| stream::iter(part).map(Ok)).try_flatten())))
+    }
+
+    async fn list_entries(
+        &self,
+        request: Request<wire::ListEntriesRequest>,
+    ) -> Result<Response<wire::ListEntriesResponse>, Status> {
+        self.require_format()?;
+        let wire::ListEntriesRequest { query, marker, tenant } = request.into_inner();
+        let (query, before) = (query.unwrap_or_default(), Position::parse(&marker));
+        if !(1..=PAGE_LIMIT_MAX).contains(&query.limit) {
+            return Err(rpc::Error::no(format!("the limit of a page must be 1 to {PAGE_LIMIT_MAX}")).into());
+        }
+        if before.is_none() && !marker.is_empty() {
+            return Err(rpc::Error::no("the marker is invalid; begin with the first page").into());
+        }
+        let (filter, is_tenant) = (self.filter(&query).await.map_err(read_error)?, !tenant.is_empty());
+        let page = PageRequest { filter, before, limit: query.limit as usize, tenant: is_tenant.then_some(tenant) };
+        let Page { entries, next, scan } = Box::pin(page.read(&self.0)).await.map_err(read_error)?;
+        // The scan's own warnings name files and hosts.
+        let warnings = if is_tenant && !scan.warnings().is_empty() {
+            vec!["some entries may be missing; contact an operator".to_owned()]
+        } else {
+            last_message(&scan, query.since_us, next.is_some()).warnings
+        };
+        let matches = entries.into_iter().map(|it| wire::Match { sequence: it.sequence, entry: it.entry }).collect();
+        let next_marker = next.map(|position| position.to_string()).unwrap_or_default();
+        Ok(Response::new(wire::ListEntriesResponse { matches, next_marker, warnings }))
     }
 
     async fn verify(&self, _: Request<wire::VerifyRequest>) -> Result<Response<wire::VerifyResponse>, Status> {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod exports;
+mod pages;
 mod tampering;
 
 use std::sync::atomic::Ordering;

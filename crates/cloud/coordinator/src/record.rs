@@ -28,6 +28,8 @@ world::uuid_id! {
 
 /// Prefix of all keys of this crate.
 pub const PREFIX: &str = "w/";
+/// Prefix of each [`busy_key`].
+pub const BUSY: &str = "w/busy/";
 
 /// Maximum journal entries that an operation's final transaction can delete; a longer journal is shortened first.
 const ENTRIES_AT_END_MAX: usize = 24;
@@ -325,7 +327,7 @@ fn number_in(key: &Key) -> u32 {
 
 /// The key that a running operation holds on its subject.
 pub fn busy_key(subject: &str) -> Key {
-    Key::from(["w/busy/", subject].concat())
+    Key::from([BUSY, subject].concat())
 }
 
 /// The key of the operation that waits for a subject.

@@ -13,6 +13,7 @@ pub mod balancer_plan;
 mod drain;
 mod migrate;
 pub mod node_plan;
+pub mod node_progress;
 mod service;
 pub mod volume_plan;
 

@@ -11,7 +11,7 @@ const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '
 const CELL_BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
 
 /// A project's figures by name. Hours are rounded to six decimals.
-fn figures(project: &ProjectUsage) -> [(&'static str, f64); 15] {
+pub fn figures(project: &ProjectUsage) -> [(&'static str, f64); 15] {
     let total = |total: Option<Total>| total.unwrap_or_default();
     let (servers, volumes, snapshots) = (total(project.servers), total(project.volumes), total(project.snapshots));
     let (backups, images, floating_ips) = (total(project.backups), total(project.images), total(project.floating_ips));

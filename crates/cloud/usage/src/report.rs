@@ -18,6 +18,8 @@ use crate::month::{Month, timestamp};
 
 /// The tolerated skew between the clocks of the log's writers. The log is read this far beyond the month.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
+/// The start of each gap that names a missing or damaged part of the log.
+pub const DAMAGE_GAP: &str = "the sums may be wrong";
 
 /// The audit log, as far as reports need it.
 #[tonic::async_trait]
@@ -104,7 +106,7 @@ pub(crate) async fn report(
     }
     damage.sort();
     damage.dedup();
-    gaps.extend(damage.iter().map(|part| format!("the sums may be wrong: {part}")));
+    gaps.extend(damage.iter().map(|part| format!("{DAMAGE_GAP}: {part}")));
 
     let projects = select(view, ledger.totals(from, until), project, month).await?;
     Ok(ReportUsageResponse { from_us: from.as_micros(), until_us: until.as_micros(), gaps, projects })

@@ -35,6 +35,7 @@ pub mod message;
 pub mod node;
 pub mod operation;
 pub mod pool;
+pub mod pool_content;
 pub mod qos;
 pub mod quiesce;
 pub mod reach;
@@ -106,6 +107,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(message::INDEX, UserMessage::TABLE, message::terms),
         content::index(),
         pool::index(),
+        pool_content::index(),
     ];
     all.extend(summary::indexes());
     all

@@ -75,17 +75,18 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility
     endless("/mainstay.coordinator.v1.NetworkStatusService/WatchConfirmations", &[Role::Api]),
     rule("/mainstay.audit.v1.LogService/Query", &[Role::Operator]),
+    rule("/mainstay.audit.v1.LogService/ListEntries", &[Role::Api]),
     rule("/mainstay.audit.v1.LogService/Verify", &[Role::Operator]),
     rule("/mainstay.audit.v1.LogService/VerifyReplica", &[Role::Coordinator]),
     rule("/mainstay.audit.v1.LogService/Replicate", &[Role::Coordinator]),
     rule("/mainstay.audit.v1.LogService/Fetch", &[Role::Coordinator, Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Plan", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Drain", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Fence", &[Role::Operator]),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Plan", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Drain", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Fence", OPERATOR_OR_CONSOLE),
     rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", OPERATOR_OR_CONSOLE),
     rule("/mainstay.upgrade.v1.UpgradeService/Finish", &[Role::Operator]),
-    rule("/mainstay.usage.v1.UsageService/ReportUsage", &[Role::Operator]),
+    rule("/mainstay.usage.v1.UsageService/ReportUsage", OPERATOR_OR_CONSOLE),
     rule("/mainstay.keys.v1.KeysService/ListKeys", &[Role::Operator]),
     rule("/mainstay.keys.v1.KeysService/ActivateSecretsKey", &[Role::Operator]),
     rule("/mainstay.keys.v1.KeysService/ReencryptSecrets", &[Role::Operator]),
@@ -151,9 +152,12 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.identity.v1.TokenKeysService/RemoveOwner", &[Role::Coordinator]),
     rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
-    rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", &[Role::Operator]),
-    rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", &[Role::Operator]),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.ConsoleService/CreateLogin", &[Role::Operator]),
+    rule("/mainstay.operator.v1.InventoryService/ShowNode", &[Role::Api]),
+    rule("/mainstay.operator.v1.InventoryService/ListPools", &[Role::Api]),
+    rule("/mainstay.operator.v1.InventoryService/ListStoredVolumes", &[Role::Api]),
     rule("/mainstay.operator.v1.OperatorService/GetStatus", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator, Role::Api, Role::Coordinator]),
     rule("/mainstay.operator.v1.OperatorService/ShowWork", OPERATOR_OR_CONSOLE),
@@ -224,6 +228,20 @@ mod tests {
         assert!(!may(Role::Api, "/mainstay.agent.v1.AgentService/Perform"));
         assert!(!may(Role::Control, "/mainstay.coordinator.v1.NodesService/Attend"));
         assert!(!may(Role::Control, "/mainstay.agent.v1.AgentService/Shell"));
+    }
+
+    #[test]
+    fn console_cannot_change_configuration_keys_or_format() {
+        assert!(may(Role::Api, "/mainstay.maintenance.v1.MaintenanceService/Fence"));
+        for method in [
+            "/mainstay.operator.v1.OperatorService/SetConfig",
+            "/mainstay.operator.v1.OperatorService/Backup",
+            "/mainstay.upgrade.v1.UpgradeService/Finish",
+            "/mainstay.join.v1.MembersService/RemoveMember",
+            "/mainstay.keys.v1.KeysService/RotateSigningKeys",
+        ] {
+            assert!(may(Role::Operator, method) && !may(Role::Api, method), "{method}");
+        }
     }
 
     #[test]

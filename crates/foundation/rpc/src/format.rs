@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use crate::authz;
-use crate::error::Error;
+use crate::error::{Error, Verdict};
 
 /// The header of a request with the newest format level that the caller supports.
 static FORMAT: HeaderName = HeaderName::from_static("mainstay-format");
@@ -20,6 +20,8 @@ static FORMAT: HeaderName = HeaderName::from_static("mainstay-format");
 const RELEASE: &str = "mainstay-release";
 /// Between the identity and the method in the text of a denial, in every release.
 const MAY_NOT_CALL: &str = " may not call ";
+/// Between the peer's release and the method in the reason of [`missing_method`].
+const WHICH_LACKS: &str = ", which lacks ";
 
 /// States this release's level in the headers of a call.
 pub(crate) fn write(headers: &mut HeaderMap) {
@@ -82,8 +84,15 @@ pub(crate) fn missing_method(answer: &HeaderMap) -> Option<Status> {
     let version =
         answer.get(RELEASE).and_then(|value| value.to_str().ok()).unwrap_or(proto::release::VERSION_WITHOUT_FORMAT);
     let reason =
-        format!("the peer runs release {version}, which lacks {method}: upgrade it to {}", proto::release::VERSION);
+        format!("the peer runs release {version}{WHICH_LACKS}{method}: upgrade it to {}", proto::release::VERSION);
     authz::may(role, method).then(|| Error::not_now(reason).into())
+}
+
+impl Error {
+    /// Whether the peer's release lacks the method, or does not yet allow it to this caller.
+    pub fn is_missing_method(&self) -> bool {
+        self.verdict == Verdict::NotNow && self.reason.contains(&format!("{WHICH_LACKS}/mainstay."))
+    }
 }
 
 #[cfg(test)]
@@ -99,7 +108,7 @@ mod tests {
     use world::BoxFuture;
 
     use super::*;
-    use crate::{Channel, Health, Limits, Server, Verdict, Wire};
+    use crate::{Channel, Health, Limits, Server, Wire};
 
     async fn check(wire: Arc<dyn Wire>) -> Result<(), Error> {
         let world = world_sim::world();
@@ -148,6 +157,7 @@ mod tests {
     fn missing_method_is_not_now_with_the_peers_version() {
         world_sim::run(async {
             let missing = check(Arc::new(OldServer("coordinator/c1"))).await.unwrap_err();
+            assert!(missing.is_missing_method() && !Error::not_now("it is starting").is_missing_method());
             assert!(missing.verdict == Verdict::NotNow && missing.reason.contains("release 0.1.0"), "{missing}");
             assert_eq!(check(Arc::new(OldServer("agent/n1"))).await.unwrap_err().verdict, Verdict::No);
         });

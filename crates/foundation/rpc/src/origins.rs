@@ -13,8 +13,13 @@ use telemetry::Cx;
 
 /// The methods by which a process has another one commit an operator's change. They carry the operator's origin. Their callers
 /// can write audit log entries themselves, so the header gives them no new power.
-const FORWARDED: [&str; 1] = ["/mainstay.identity.v1.TokenKeysService/Rotate"];
-/// `NAME ACTION REQUEST_ID ADDRESS`
+const FORWARDED: [&str; 4] = [
+    "/mainstay.identity.v1.TokenKeysService/Rotate",
+    "/mainstay.maintenance.v1.MaintenanceService/Drain",
+    "/mainstay.maintenance.v1.MaintenanceService/Undrain",
+    "/mainstay.maintenance.v1.MaintenanceService/Fence",
+];
+/// `NAME;REQUEST_ID;ADDRESS;CREDENTIAL;ACTION`
 const HEADER: &str = "mainstay-operator";
 const HEADER_BYTES_MAX: usize = 512;
 
@@ -25,8 +30,8 @@ pub(crate) fn forward<B>(request: &mut Request<B>) {
         && let Some(actor) = origin.actor.get().filter(|actor| actor.actor_type == ActorType::Operator)
     {
         let address = origin.client.map(|address| address.to_string()).unwrap_or_default();
-        if let Ok(value) = HeaderValue::try_from([&*actor.name, &origin.action, &origin.request_id, &address].join(" "))
-        {
+        let parts: [&str; 5] = [&actor.name, &origin.request_id, &address, &actor.credential, &origin.action];
+        if let Ok(value) = HeaderValue::try_from(parts.join(";")) {
             request.headers_mut().insert(HEADER, value);
         }
     }
@@ -37,13 +42,14 @@ fn forwarded<B>(request: &Request<B>) -> Option<Origin> {
     let method = request.uri().path();
     let value = FORWARDED.contains(&method).then(|| request.headers().get(HEADER)).flatten()?;
     let text = value.to_str().ok().filter(|text| text.len() <= HEADER_BYTES_MAX)?;
-    let mut parts = text.split(' ');
-    let (name, action, request_id) = (parts.next()?, parts.next()?, parts.next()?);
+    let mut parts = text.splitn(5, ';');
+    let (name, request_id, address) = (parts.next()?, parts.next()?, parts.next()?);
+    let (credential, action) = (parts.next()?, parts.next()?);
     Some(Origin {
         request_id: request_id.to_owned(),
         action: action.to_owned(),
-        client: parts.next().and_then(|address| address.parse().ok()),
-        actor: OnceLock::from(actor(Role::Operator, name)),
+        client: address.parse().ok(),
+        actor: OnceLock::from(Actor { credential: credential.to_owned(), ..actor(Role::Operator, name) }),
         ..Origin::default()
     })
 }
@@ -95,8 +101,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_listed_methods_carry_the_operator() {
-        let (operator, client) = (actor(Role::Operator, "ada"), "2001:db8::7".parse().ok());
-        let (request_id, action) = ("7f".to_owned(), "OperatorService/RotateTokenKeys".to_owned());
+        let operator = Actor { credential: "token 3q2-7w".to_owned(), ..actor(Role::Operator, "ada") };
+        let client = "2001:db8::7".parse().ok();
+        let (request_id, action) = ("7f".to_owned(), "POST /console/cell/drain".to_owned());
         let sent = Arc::new(Origin { request_id, action, client, actor: operator.clone().into(), ..Origin::default() });
         let mut request = Request::post(FORWARDED[0]).body(()).unwrap();
         origin::scope(Arc::clone(&sent), async { forward(&mut request) }).await;
@@ -105,7 +112,8 @@ mod tests {
         assert_eq!((&received.action, &received.request_id), (&sent.action, &sent.request_id));
         *request.uri_mut() = "/mainstay.store.v1.StoreService/Commit".parse().unwrap();
         assert!(forwarded(&request).is_none());
-        assert!(FORWARDED.iter().all(|method| crate::authz::may(Role::Coordinator, method)));
+        let writers = [Role::Api, Role::Coordinator];
+        assert!(FORWARDED.iter().all(|method| writers.iter().any(|role| crate::authz::may(*role, method))));
         assert!(!FORWARDED.iter().any(|method| crate::authz::may(Role::Agent, method)));
     }
 }

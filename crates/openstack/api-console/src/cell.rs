@@ -1,6 +1,14 @@
 //! Cell-internal information, fetched from a coordinator with the same RPCs as the operator CLI.
 //!
-//! Three queries are open to tenants, about resources that the APIs show them. Their responses name no node.
+//! Tenants may run three queries about resources that the APIs show them, and read their project's audit log and usage.
+//! Their responses name no node.
+
+mod audit_entries;
+pub(crate) mod bundle;
+mod download;
+mod nodes;
+mod scope;
+mod usage_report;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +18,16 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::StatusCode;
 use proto::operator::v1 as wire;
+use proto::operator::v1::inventory_service_client::InventoryServiceClient;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use proto::operator::v1::placements_service_client::PlacementsServiceClient;
 use proto::operator::v1::reach_service_client::ReachServiceClient;
 use proto::scheduler::v1::{Decision, SimulateResponse};
+use proto::upgrade::v1::upgrade_service_client::UpgradeServiceClient;
 use rpc::Channel;
 use serde_json::{Value, json};
 use telemetry::Cx;
+use world::Mono;
 
 use crate::error::ConsoleError;
 use crate::visitor::{Operator, Visitor};
@@ -36,7 +47,8 @@ macro_rules! passed_on {
     ($client:ident, $call:ident, $question:ty) => {
         async |State(console): Cell, _: Operator, Query(question): Query<$question>| -> JsonResult<_> {
             let mut client = $client::new(channel(&console)).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            Ok(Json(client.$call(question).await.map_err(rpc::Error::from)?.into_inner()))
+            let response = response_of(&console, client.$call(question)).await?;
+            Ok(Json(response.into_inner()))
         }
     };
 }
@@ -50,15 +62,44 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/trace", get(passed_on!(OperatorServiceClient, get_trace, wire::GetTraceRequest)))
         .route("/audit", post(passed_on!(OperatorServiceClient, audit, wire::AuditRequest)))
         .route("/why-not", get(passed_on!(PlacementsServiceClient, judge_placement, wire::JudgePlacementRequest)))
+        .route("/pools", get(passed_on!(InventoryServiceClient, list_pools, wire::ListPoolsRequest)))
+        .route("/volumes", get(passed_on!(InventoryServiceClient, list_stored_volumes, wire::ListStoredVolumesRequest)))
+        .route("/upgrade", get(passed_on!(UpgradeServiceClient, get_status, proto::upgrade::v1::GetStatusRequest)))
         .route("/retry", post(retry))
         .route("/why", get(explain_placement))
         .route("/what-if", get(simulate))
         .route("/reach", get(reach))
+        .merge(nodes::routes())
+        .merge(audit_entries::routes())
+        .merge(usage_report::routes())
+        .merge(bundle::routes())
 }
 
 fn channel(console: &Console) -> Channel {
-    let cx = Cx::root(&console.ring, None, console.world.now() + RPC_TIMEOUT);
-    console.peers.channel(&console.coordinator, &cx)
+    channel_until(console, console.world.now() + RPC_TIMEOUT)
+}
+
+fn channel_until(console: &Console, deadline: Mono) -> Channel {
+    console.peers.channel(&console.coordinator, &Cx::root(&console.ring, None, deadline))
+}
+
+/// Awaits a call on a [`channel`], whose own deadline does not cover a response that stalls after its head.
+async fn response_of<T, E: Into<rpc::Error>>(
+    console: &Console,
+    call: impl Future<Output = Result<T, E>> + Send,
+) -> Result<T, rpc::Error> {
+    response_until(console, console.world.now() + RPC_TIMEOUT, Box::pin(call)).await
+}
+
+async fn response_until<T, E: Into<rpc::Error>>(
+    console: &Console,
+    deadline: Mono,
+    call: impl Future<Output = Result<T, E>> + Send,
+) -> Result<T, rpc::Error> {
+    match console.world.timeout_at(deadline, Box::pin(call)).await {
+        Ok(result) => result.map_err(Into::into),
+        Err(_) => Err(rpc::Error::unknown("the coordinator did not respond in time")),
+    }
 }
 
 async fn retry(

@@ -11,6 +11,10 @@ use serde_json::json;
 pub(crate) struct ConsoleError(pub(crate) StatusCode, pub(crate) String);
 
 impl ConsoleError {
+    pub(crate) fn bad_request(text: impl Into<String>) -> ConsoleError {
+        ConsoleError(StatusCode::BAD_REQUEST, text.into())
+    }
+
     pub(crate) fn forbidden(text: &str) -> ConsoleError {
         ConsoleError(StatusCode::FORBIDDEN, text.to_owned())
     }
@@ -35,6 +39,11 @@ impl From<AuthError> for ConsoleError {
 
 impl From<rpc::Error> for ConsoleError {
     fn from(error: rpc::Error) -> ConsoleError {
+        if error.is_missing_method() {
+            let reason = error.reason;
+            let text = format!("A coordinator is not upgraded yet ({reason}). Until then, use the command line.");
+            return ConsoleError(StatusCode::NOT_IMPLEMENTED, text);
+        }
         match error.verdict {
             rpc::Verdict::No => ConsoleError(StatusCode::UNPROCESSABLE_ENTITY, error.reason),
             rpc::Verdict::NotNow | rpc::Verdict::Unknown => ConsoleError::unavailable(error.reason),

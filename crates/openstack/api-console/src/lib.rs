@@ -37,6 +37,8 @@ use telemetry::Ring;
 use tokio::sync::watch;
 use world::World;
 
+pub use cell::bundle::{BundleCollector, BundleDownload, BundleError, BundleOptions, BundleResult};
+
 /// The maximum size of a body that the console itself reads, rather than an API.
 const BODY_BYTES_MAX: usize = 16 << 10;
 
@@ -62,6 +64,8 @@ pub struct Console {
     pub coordinator: Target,
     /// The liveness directory.
     pub directory: Arc<Directory>,
+    /// Collects support bundles.
+    pub bundles: BundleCollector,
     /// Changes when this process stops. Streams then end, and reconnect to another process.
     pub stopping: watch::Receiver<()>,
     /// The buffer for trace spans.

@@ -3,10 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bus::Draft;
+use coordinator::record::BUSY;
 use serde::Serialize;
 use serde_json::{Value, json};
 use servers::{Action, DeletedServer, Server};
 use store::{Batch, Entry, Event, Reader, Record, Table};
+use volumes::VolumeRecord;
 
 use crate::audience::Audience;
 
@@ -40,8 +42,9 @@ impl Notification {
     }
 
     pub(crate) fn add_changes(&mut self, audience: &Audience, reader: &Reader<'_>, batch: &Batch) {
+        let has_key = audience.has_key_in(batch);
         for event in &batch.events {
-            self.add_change(audience, reader, event);
+            self.add_change(audience, reader, event, has_key);
         }
     }
 
@@ -51,17 +54,24 @@ impl Notification {
         self.missed += self.events.drain(..too_many).count() as u64;
     }
 
-    fn add_change(&mut self, audience: &Audience, reader: &Reader<'_>, event @ Event { key, entry }: &Event) {
+    fn add_change(&mut self, audience: &Audience, reader: &Reader<'_>, event: &Event, has_key: bool) {
+        let Event { key, entry } = event;
+        // The status of a volume, a snapshot or a backup is derived from its running operation.
+        if let Some(subject) = key.as_bytes().strip_prefix(BUSY.as_bytes())
+            && audience.sees_record(reader, VolumeRecord::TABLE, &String::from_utf8_lossy(subject))
+        {
+            self.changed.insert(VolumeRecord::ABOUT.name.to_owned());
+        }
         let Some(table) = records::table_of(key.as_bytes()) else { return };
         if [Server::TABLE, DeletedServer::TABLE, Action::TABLE].contains(&table.prefix) {
-            let entry = entry.as_ref().filter(|entry| may_be_visible(audience, entry));
+            let entry = entry.as_ref().filter(|entry| audience.may_see_record(entry));
             let project = entry.and_then(|entry| project_of_server(table, entry));
             if project.is_some_and(|project| audience.sees_project(&project)) {
                 let text = key.to_text();
                 let id = text[table.prefix.len()..].split('/').next().filter(|_| self.changed.len() < SERVERS_MAX);
                 self.changed.extend(["server".to_owned(), format!("server/{}", id.unwrap_or("*"))]);
             }
-        } else if audience.sees_change(reader, table, event) {
+        } else if audience.sees_change(reader, table, event, has_key) {
             self.changed.insert(table.name.to_owned());
         }
     }
@@ -77,15 +87,8 @@ pub(crate) fn may_have_events(audience: &Audience, batch: &Batch) -> bool {
         !written().any(|(key, _)| key.strip_prefix(Server::TABLE.as_bytes()) == id)
     };
     written().any(|(key, entry)| {
-        may_be_visible(audience, entry) || key.strip_prefix(Action::TABLE.as_bytes()).is_some_and(lacks_server)
+        audience.may_see_record(entry) || key.strip_prefix(Action::TABLE.as_bytes()).is_some_and(lacks_server)
     })
-}
-
-fn may_be_visible(audience: &Audience, entry: &Entry) -> bool {
-    let Audience::Tenant { project, .. } = audience else { return *audience == Audience::Operator };
-    let id = project.as_str().as_bytes();
-    let starts_with_id = |rest: &[u8]| rest.first() == id.first() && rest.starts_with(id);
-    entry.record().is_some_and(|value| (0..value.len()).any(|start| starts_with_id(&value[start..])))
 }
 
 fn project_of_server(table: &Table, entry: &Entry) -> Option<String> {

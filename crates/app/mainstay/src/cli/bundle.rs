@@ -1,28 +1,22 @@
 //! `mainstay bundle`: collects the diagnostics of the cell into one file.
 
-mod host;
-
 use std::fmt::Write;
 use std::io::BufWriter;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use audit_archive::moment::{self, RangeEnd};
-use bundle::{CollectError, Manifest, Outcome, Plan, ProcessEntry};
-use pki::{Identity, Role};
-use rpc::tls::{Credentials, TlsPeers};
-use rpc::{Channel, Peers, Target};
+use bundle::{CollectError, Manifest, Outcome, ProcessEntry};
+use pki::Role;
 use serde_json::json;
-use telemetry::{Cx, Ring};
+use telemetry::Ring;
 use tempfile::NamedTempFile;
-use world::World;
 use world::os::OsHost;
 
 use super::args::BundleArgs;
 use super::stdout;
 use crate::home::{self, Home};
-use crate::process::{RELEASE, membership};
+use crate::process::bundle_plan;
 
 /// The text output lists so many processes of each kind; the manifest has all.
 const LISTED_MAX: usize = 20;
@@ -37,26 +31,9 @@ pub fn run(args: &BundleArgs) -> anyhow::Result<()> {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let since = moment::parse(&args.since, world.wall(), RangeEnd::Since).context("--since")?;
         ensure!(since <= world.wall(), "--since {} is in the future. Times without an offset are UTC", args.since);
-        let local = host::processes(&world, &home);
-        let mut instances = membership::bootstrap(&home, &[]).unwrap_or_default();
-        // A process that cannot open the store is not noted anywhere else.
-        for Target { role, endpoint, .. } in local.iter().map(|process| &process.target) {
-            let is_new = !endpoint.is_empty() && instances.iter().all(|known| known.endpoint != *endpoint);
-            if is_new && [Role::Control, Role::Liveness].contains(role) {
-                instances.push(Target { endpoint: endpoint.clone(), ..Target::any(Role::Liveness) });
-            }
-        }
-        let plan = Plan {
-            cell: home.cell.name.clone(),
-            release: RELEASE.to_owned(),
-            since,
-            server: args.server.clone(),
-            timeout: args.timeout,
-            peers: SingleUsePeers::of(&world, &home).map_err(|error| format!("{error:#}")),
-            instances,
-            host: host::files(&world, &home, &local).await,
-            local,
-        };
+        let credentials = home.credentials(&world, Role::Operator, "admin");
+        let caller = credentials.map(|credentials| (home.identity(Role::Operator, "admin"), credentials));
+        let plan = Box::pin(bundle_plan::of(&world, &home, caller, since, args.server.clone(), args.timeout)).await;
         let ring = Ring::new(&world, "operator/admin");
         anyhow::Ok(Box::pin(bundle::collect(&ring, &plan, BufWriter::new(file.as_file()))).await)
     })?;
@@ -118,29 +95,4 @@ fn summary(path: &Path, bytes: u64, manifest: &Manifest) -> String {
         let _infallible = writeln!(text, "note: manifest.json lists omissions for {cut} of the processes");
     }
     text
-}
-
-/// Opens a connection for each call, so that thousands of nodes do not leave thousands of connections open.
-struct SingleUsePeers {
-    world: World,
-    identity: Identity,
-    credentials: Credentials,
-    /// Shows that the credentials are usable.
-    shared: Arc<TlsPeers>,
-}
-
-impl SingleUsePeers {
-    fn of(world: &World, home: &Home) -> anyhow::Result<Arc<dyn Peers>> {
-        let (identity, credentials) =
-            (home.identity(Role::Operator, "admin"), home.credentials(world, Role::Operator, "admin")?);
-        let shared = TlsPeers::new(world, identity.clone(), &credentials)?;
-        Ok(Arc::new(SingleUsePeers { world: world.clone(), identity, credentials, shared }))
-    }
-}
-
-impl Peers for SingleUsePeers {
-    fn channel(&self, target: &Target, cx: &Cx) -> Channel {
-        let fresh = TlsPeers::new(&self.world, self.identity.clone(), &self.credentials);
-        fresh.as_ref().unwrap_or(&self.shared).channel(target, cx)
-    }
 }

@@ -8,6 +8,7 @@ mod base;
 mod cell_metrics;
 mod certificate;
 mod client_files;
+mod console_bundles;
 mod key_services;
 mod public;
 mod publish;
@@ -334,7 +335,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if plan.has(Role::Coordinator) {
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
-        routes = routes.add_service(operator.top()).add_service(operator.load());
+        routes = routes.add_service(operator.top()).add_service(operator.load()).add_service(operator.inventory());
         routes = routes.add_service(operator::reservations::service(process.servers()));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));

@@ -29,8 +29,15 @@ pub(super) enum Pool {
 pub(super) const POOLS: usize = 4;
 
 const CRITICAL: [&str; 2] = ["/mainstay.liveness.", "/mainstay.health."];
-const OPERATOR: [&str; 5] =
-    ["/mainstay.operator.", "/mainstay.telemetry.", "/mainstay.join.", "/mainstay.keys.", "/mainstay.upgrade."];
+const OPERATOR: [&str; 7] = [
+    "/mainstay.operator.",
+    "/mainstay.telemetry.",
+    "/mainstay.join.",
+    "/mainstay.keys.",
+    "/mainstay.upgrade.",
+    "/mainstay.maintenance.",
+    "/mainstay.diagnostics.",
+];
 
 const COMMIT: &str = "/mainstay.store.v1.StoreService/Commit";
 

@@ -194,7 +194,7 @@ impl OwnerField {
     }
 
     /// The owner of the record with this id and value. A record of an earlier release may have none.
-    pub(crate) fn find<'a>(&self, id: &'a [u8], value: &'a [u8]) -> Option<&'a str> {
+    pub fn find<'a>(&self, id: &'a [u8], value: &'a [u8]) -> Option<&'a str> {
         let owner = match self.location {
             OwnerLocation::Field(path) => {
                 let message = value.get(1..)?;

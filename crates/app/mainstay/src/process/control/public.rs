@@ -18,7 +18,7 @@ use volumes::Volumes;
 use world::World;
 
 use super::base::Base;
-use super::{Process, admission, certificate, client_files, seed};
+use super::{Process, admission, certificate, client_files, console_bundles, seed};
 use crate::home::REGION;
 use crate::process::request_metrics::Observer;
 
@@ -147,6 +147,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         peers: Arc::clone(&membership.peers),
         coordinator: Target::any(Role::Coordinator),
         directory: Arc::clone(&membership.directory),
+        bundles: console_bundles::collector(base),
         stopping,
         audit: process.audit.clone(),
         ring: Arc::clone(ring),

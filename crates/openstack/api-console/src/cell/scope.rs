@@ -1,0 +1,57 @@
+//! The extent of the audit log and of usage that a visitor may read.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use http::StatusCode;
+use http::request::Parts;
+
+use crate::Console;
+use crate::audience::Audience;
+use crate::error::ConsoleError;
+use crate::visitor::Visitor;
+
+/// The whole cell for an operator, and the token's project for anyone else, also with the role `admin`.
+pub(super) enum Scope {
+    Cell,
+    /// The project with this id.
+    Project(String),
+}
+
+impl FromRequestParts<Arc<Console>> for Scope {
+    type Rejection = ConsoleError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Scope, ConsoleError> {
+        let visitor = Visitor::from_request_parts(parts, console).await?;
+        match Audience::of(&visitor) {
+            Audience::Operator => Ok(Scope::Cell),
+            Audience::Tenant { project, .. } => Ok(Scope::Project(project.to_string())),
+            Audience::Unprivileged => Err(ConsoleError::forbidden(
+                "This needs the role reader in a project, and a login without access rules.",
+            )),
+        }
+    }
+}
+
+impl Scope {
+    /// The tenant's project. Fails if a tenant has `requested` another one.
+    pub(super) fn tenant(&self, requested: &str) -> Result<Option<&str>, ConsoleError> {
+        match self {
+            Scope::Cell => Ok(None),
+            Scope::Project(own) if requested.is_empty() || requested == own.as_str() => Ok(Some(own.as_str())),
+            Scope::Project(_) => {
+                Err(ConsoleError::forbidden("Only operators may select a project. Remove that filter."))
+            }
+        }
+    }
+
+    /// The response to a failed call about `subject`. A tenant does not get its cause, which may name hosts and files.
+    pub(super) fn error(&self, subject: &str, error: rpc::Error) -> ConsoleError {
+        if matches!(self, Scope::Cell) {
+            return error.into();
+        }
+        tracing::info!(%error, subject, "a tenant's query in the console has failed");
+        let text = format!("{subject} is unavailable. Try again later, or contact an operator.");
+        ConsoleError(StatusCode::SERVICE_UNAVAILABLE, text)
+    }
+}

@@ -1,0 +1,35 @@
+// The audit log. For a tenant, the fields about processes and about actors outside its project are empty.
+
+export interface AuditEntry {
+  id: string;
+  /** RFC 3339, in UTC. */
+  time: string;
+  actor: {
+    type: "user" | "operator" | "process" | "anonymous";
+    id: string;
+    name: string;
+    domain: string;
+    project_id: string;
+    project_name: string;
+    credential: string;
+  };
+  client: string;
+  process: string;
+  request_id: string;
+  action: string;
+  resources: { type: string; id: string; name: string; project_id: string; detail: string }[];
+  outcome: "success" | "denied" | "failure" | "unknown";
+  reason: string;
+  count: number;
+  operation: string | null;
+}
+
+/** `cell("audit-log", { resource, user, project, since, until, marker, limit })` */
+export interface AuditPage {
+  entries: AuditEntry[];
+  next_marker: string;
+  warnings: string[];
+}
+
+/** Tenants are notified of the first, and operators of the second. */
+export const AUDIT_TOPICS = ["audit log entry", "audit log head"];
