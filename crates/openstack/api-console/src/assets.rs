@@ -12,23 +12,44 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 
 use crate::{Console, gate};
 
-/// The page paths. Each serves the same document, whose script renders the page.
-pub(crate) const PAGES: [&str; 14] = [
-    "/",
-    "/servers",
-    "/servers/{server}",
-    "/servers/{server}/{part}",
-    "/room",
-    "/operations",
-    "/operations/{operation}",
-    "/requests/{request}",
-    "/events",
-    "/networks",
-    "/networks/{network}",
-    "/volumes",
-    "/images",
-    "/project",
+/// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
+const SECTIONS: [&str; 29] = [
+    "audit",
+    "backups",
+    "capacity",
+    "events",
+    "flavors",
+    "floating-ips",
+    "images",
+    "load-balancers",
+    "networks",
+    "nodes",
+    "operations",
+    "pools",
+    "project",
+    "projects",
+    "requests",
+    "roles",
+    "room", // compatibility: the released URL of the capacity page.
+    "routers",
+    "search",
+    "security-groups",
+    "servers",
+    "snapshots",
+    "support",
+    "throttling",
+    "topology",
+    "upgrade",
+    "usage",
+    "users",
+    "volumes",
 ];
+
+/// The routes of all pages. Each serves the same document, whose script renders the page.
+pub(crate) fn page_routes() -> impl Iterator<Item = String> {
+    let routes_of = |section: &str| ["", "/{id}", "/{id}/{part}"].map(|rest| format!("/{section}{rest}"));
+    SECTIONS.into_iter().flat_map(routes_of).chain(["/".to_owned()])
+}
 
 /// The CSP: only our scripts run, no string becomes markup, nothing is loaded from other origins, and the page cannot
 /// be framed.
@@ -65,7 +86,7 @@ impl Asset {
     fn compressed(&self) -> &(String, Bytes) {
         self.compressed.get_or_init(|| {
             let digest = ring::digest::digest(&ring::digest::SHA256, self.content.as_bytes());
-            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
             let compressed = encoder.write_all(self.content.as_bytes()).and_then(|()| encoder.finish());
             (
                 format!("W/\"{}\"", hex::encode(&digest.as_ref()[..12])),

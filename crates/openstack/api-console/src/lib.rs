@@ -79,7 +79,7 @@ pub struct Console {
 /// The console's router, in front of the APIs.
 pub fn router(console: Console) -> Router {
     let (site, console) = (console.site.clone(), Arc::new(console));
-    let pages = assets::PAGES.iter().fold(Router::new(), |pages, path| pages.route(path, any(assets::page)));
+    let pages = assets::page_routes().fold(Router::new(), |pages, path| pages.route(&path, any(assets::page)));
     pages
         .route("/console", get(guest::open))
         .route("/console/{asset}", get(assets::asset))

@@ -8,23 +8,25 @@ use crate::{packages, paths, python, run};
 
 const WEB: &str = "crates/openstack/api-console/web";
 
-/// The suite. `MAINSTAY_PARTS` selects some of its parts.
+/// The suite. `MAINSTAY_PARTS` has arguments for `visit.py`, which select parts, pages and screens.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_browsers()?;
     let screenshots = paths::target().join("pages");
     if screenshots.exists() {
         std::fs::remove_dir_all(&screenshots)?;
     }
-    check_sources()?;
+    let selection = std::env::var("MAINSTAY_PARTS").unwrap_or_default();
+    if selection.is_empty() || !paths::root().join(WEB).join("node_modules").exists() {
+        check_sources()?;
+    }
     super::super::build()?;
     std::fs::create_dir_all(&screenshots)?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
     let (cell, scripts) = (Cell::start("fake", 5)?, paths::root().join("xtask/src/test/client"));
     let mut visit = run::command(browser.join("python"));
     visit.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1").env("OPENSTACK", client.join("openstack"));
-    visit.env("AXE", paths::root().join(WEB).join("node_modules/axe-core/axe.min.js"));
     visit.arg(scripts.join("pages/visit.py")).arg(cell::binary()).arg(cell.home()).arg(&screenshots);
-    visit.args(std::env::var("MAINSTAY_PARTS").unwrap_or_default().split_whitespace());
+    visit.args(selection.split_whitespace());
     println!("screenshots go to {}", screenshots.display());
     run::check(&mut visit).with_context(|| cell.log_end())
 }

@@ -1,59 +1,22 @@
-// The layout around every page, and the routing table.
+// The layout around every page: top bar, menu, and the page at the current URL.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { address, go } from "./lib/address";
-import { asApiError } from "./lib/http";
+import { withQuery } from "./lib/http";
 import { isLive } from "./lib/live";
 import { useFetch } from "./lib/load";
-import { isOperator, logIn, logOut, me, myProjects } from "./lib/session";
+import { MENU, mayOpen, pagePath, routes } from "./lib/sections";
+import { logIn, logOut, me, myProjects } from "./lib/session";
 import { useShared } from "./lib/shared";
-import { Capacity } from "./pages/capacity";
-import { Events } from "./pages/events";
-import { Images } from "./pages/images";
-import { NetworkPage } from "./pages/network";
-import { Networks } from "./pages/networks";
-import { NewServer } from "./pages/new-server";
-import { OperationPage, Operations } from "./pages/operations";
-import { Overview } from "./pages/overview";
-import { Project } from "./pages/project";
-import { RequestPage } from "./pages/request";
-import { ServerPage } from "./pages/server";
-import { Servers } from "./pages/servers";
-import { Volumes } from "./pages/volumes";
-import { JobDialog } from "./parts/jobs";
-import { Notices, notify } from "./parts/notices";
-import { Page } from "./parts/page";
+import { JobDialogs } from "./parts/dialog";
+import { notifyError } from "./parts/jobs";
+import { Notices } from "./parts/notices";
+import { Page, Redirect } from "./parts/page";
 import { State } from "./parts/values";
+import "./routes";
 
-interface Route {
-  /** The menu label, if the page is in the menu. */
-  name?: string;
-  isForOperators?: boolean;
-  page: (id: string | undefined, part: string | undefined) => ComponentChildren;
-}
-
-/** Keyed by the first path segment. `src/assets.rs` lists the same paths. */
-const ROUTES: Record<string, Route> = {
-  "": { name: "Overview", page: () => <Overview /> },
-  servers: {
-    name: "Servers",
-    page: (id, part) => (id === "new" ? <NewServer /> : id ? <ServerPage key={id} id={id} part={part} /> : <Servers />),
-  },
-  // compatibility: the released URL of the capacity page.
-  room: { name: "Capacity", isForOperators: true, page: () => <Capacity /> },
-  operations: {
-    name: "Operations",
-    isForOperators: true,
-    page: (id) => (id ? <OperationPage key={id} id={id} /> : <Operations />),
-  },
-  requests: { isForOperators: true, page: (id = "") => <RequestPage key={id} id={id} /> },
-  events: { name: "Events", page: () => <Events /> },
-  networks: { name: "Networks", page: (id) => (id ? <NetworkPage key={id} id={id} /> : <Networks />) },
-  volumes: { name: "Volumes", page: () => <Volumes /> },
-  images: { name: "Images", page: () => <Images /> },
-  project: { name: "Project", page: () => <Project /> },
-};
+const SEARCH_ID = "global-search";
 
 const MessagePage = ({ title, command, children }: { title: string; command: string; children: ComponentChildren }) => (
   <Page title={title} command={command}>
@@ -62,12 +25,13 @@ const MessagePage = ({ title, command, children }: { title: string; command: str
 );
 
 function pageAt(path: string): ComponentChildren {
-  const [, first = "", id, part] = path.split("/");
-  const route = Object.hasOwn(ROUTES, first) ? ROUTES[first] : undefined;
+  const [, section = "", id = "", part = ""] = path.split("/");
+  const [list, one] = routes.get(section) ?? [];
+  const View = routes.get(`${section}/${id}`)?.[0] ?? (id ? one : list);
   // Ids are interpolated into API paths and shell commands.
-  if (!route || !/^[\w-]*$/.test(id ?? "")) {
+  if (!(View || list) || !/^(\w[\w.-]*)?$/.test(id)) {
     return (
-      <MessagePage title="No such page" command="openstack server list">
+      <MessagePage title="Page not found" command="openstack server list">
         Check the address, or <a href="/">go to the overview</a>.
       </MessagePage>
     );
@@ -79,17 +43,16 @@ function pageAt(path: string): ComponentChildren {
       </MessagePage>
     );
   }
-  if (route.isForOperators && !isOperator()) {
+  if (!mayOpen(section)) {
     return (
-      <MessagePage title="For operators" command="mainstay console login">
-        This page needs operator access. Get a login URL on a control host with the command below.
+      <MessagePage title="Operator access required" command="mainstay console login">
+        Get a login URL on a control host with the command below.
       </MessagePage>
     );
   }
-  return route.page(id, part);
+  // A resource without a page of its own is shown in its list.
+  return View ? <View key={`${section}/${id}`} id={id} part={part} /> : <Redirect to={`/${section}?q=${id}`} />;
 }
-
-const failed = (error: unknown) => notify(asApiError(error).message, true);
 
 function Account() {
   const { user, project, operator, is_credential } = me();
@@ -98,11 +61,18 @@ function Account() {
   const live = useShared(isLive);
   return (
     <div class="account">
+      <span role="status">
+        {live === false ? (
+          <State state="reconnecting" tone="warn" />
+        ) : (
+          <State state="live" tone={live ? "good" : "idle"} />
+        )}
+      </span>
       {projects.length > 1 ? (
         <select
           aria-label="Project"
           value={project?.id}
-          onChange={(event) => logIn({ project: event.currentTarget.value }).then(() => go("/"), failed)}
+          onChange={(event) => logIn({ project: event.currentTarget.value }).then(() => go("/"), notifyError)}
         >
           {projects.map(({ id, name }) => (
             <option key={id} value={id}>
@@ -111,62 +81,127 @@ function Account() {
           ))}
         </select>
       ) : (
-        <strong>
+        <strong title="Project">
           <bdi>{project?.name}</bdi>
         </strong>
       )}
-      <small>
+      <span class="badge" title="User">
         <bdi>{operator ? "Operator" : user.name}</bdi>
-      </small>
-      <span role="status">
-        {live === false ? (
-          <State state="reconnecting" tone="warn" />
-        ) : (
-          <State state="live" tone={live ? "good" : "idle"} />
-        )}
       </span>
-      <button type="button" class="quiet" onClick={() => logOut().catch(failed)}>
+      <button type="button" class="quiet" onClick={() => logOut().catch(notifyError)}>
         Log out
       </button>
     </div>
   );
 }
 
+/** Shows the page `/search` while the user types. */
+function GlobalSearch({ url }: { url: URL }) {
+  const isOpen = url.pathname === "/search";
+  const toResults = (event: KeyboardEvent) => {
+    if (!isOpen || event.isComposing || !["Enter", "ArrowDown"].includes(event.key)) return;
+    event.preventDefault();
+    document.querySelector<HTMLElement>("main :is(td, li) a")?.focus();
+  };
+  return (
+    <search aria-label="All resources">
+      <input
+        id={SEARCH_ID}
+        type="search"
+        aria-label="Search by name, ID or address"
+        aria-keyshortcuts="Control+K Meta+K"
+        placeholder="Search by name, ID or address"
+        value={(isOpen && url.searchParams.get("q")) || ""}
+        maxLength={255}
+        autocomplete="off"
+        onInput={(event) => go(withQuery("/search", { q: event.currentTarget.value }), isOpen ? "replace" : "push")}
+        onKeyDown={toResults}
+      />
+      <kbd>{/Mac|iP/.test(navigator.platform) ? "⌘" : "Ctrl"} K</kbd>
+    </search>
+  );
+}
+
+addEventListener("keydown", (event) => {
+  const target = event.target as Element;
+  const isSlash = event.key === "/" && !target.closest("input:not([type=checkbox]), textarea, select");
+  if (!(isSlash || (/^k$/i.test(event.key) && (event.ctrlKey || event.metaKey))) || target.closest("dialog")) return;
+  const box = (isSlash && document.querySelector("main search input")) || document.getElementById(SEARCH_ID);
+  if (!(box instanceof HTMLInputElement)) return;
+  event.preventDefault();
+  box.focus();
+  box.select();
+});
+
+function Menu({ current, onChoice }: { current: string | undefined; onChoice: () => void }) {
+  const group = ([title, labels]: [string, Record<string, string>]) => {
+    const entries = Object.entries(labels).filter(([section]) => pagePath(section));
+    return (
+      entries.length > 0 && (
+        <div key={title}>
+          {title && <small aria-hidden="true">{title}</small>}
+          <ul aria-label={title || undefined}>
+            {entries.map(([section, label]) => (
+              <li key={section}>
+                <a href={`/${section}`} aria-current={section === current ? "page" : undefined} onClick={onChoice}>
+                  {label}
+                </a>
+              </li>
+            ))}
+          </ul>
+        </div>
+      )
+    );
+  };
+  return (
+    <div class="side">
+      <nav id="menu" aria-label="Pages">
+        {Object.entries(MENU).map(group)}
+      </nav>
+    </div>
+  );
+}
+
 export function Frame() {
-  const { pathname, searchParams } = useShared(address);
+  const url = useShared(address);
   const [main, isFirst] = [useRef<HTMLElement>(null), useRef(true)];
+  const [isMenuOpen, setMenuOpen] = useState(false);
   useEffect(() => {
     // As after a document load, a screen reader starts at the new page.
-    if (!isFirst.current) main.current?.focus({ preventScroll: true });
+    const isTyping = url.pathname === "/search" && document.activeElement?.id === SEARCH_ID;
+    if (!isFirst.current && !isTyping) main.current?.focus({ preventScroll: true });
     isFirst.current = false;
+    setMenuOpen(false);
+    for (const current of document.querySelectorAll(":is(.side, .tabs) [aria-current]"))
+      current.scrollIntoView({ block: "nearest", inline: "nearest" });
     scrollTo(0, 0);
-    document.querySelector(".side [aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
-  }, [pathname, searchParams.get("after")]);
-  const menu = Object.entries(ROUTES).filter(
-    ([, { name, isForOperators }]) => name && (isOperator() || !isForOperators),
-  );
+  }, [url.pathname, url.searchParams.get("after")]);
   return (
-    <div class="frame">
-      <header class="side">
+    <div class={isMenuOpen ? "frame open" : "frame"}>
+      <header class="top">
         <button type="button" class="skip" onClick={() => main.current?.focus()}>
           Skip to content
         </button>
         <a class="brand" href="/">
-          <img src="/console/icon.svg" alt="" /> Mainstay
+          <img src="/console/icon.svg" alt="" /> <span>Mainstay</span>
         </a>
-        <nav aria-label="Pages">
-          {menu.map(([first, { name }]) => (
-            <a key={first} href={`/${first}`} aria-current={pathname.split("/")[1] === first ? "page" : undefined}>
-              {name}
-            </a>
-          ))}
-        </nav>
+        {routes.has("search") && <GlobalSearch url={url} />}
+        <button
+          type="button"
+          class="menu-button"
+          aria-controls="menu"
+          aria-expanded={isMenuOpen}
+          onClick={() => setMenuOpen(!isMenuOpen)}
+        >
+          Menu
+        </button>
         <Account />
       </header>
+      <Menu current={url.pathname.split("/")[1]} onChoice={() => setMenuOpen(false)} />
       <main ref={main} tabIndex={-1}>
-        {pageAt(pathname)}
+        {pageAt(url.pathname)}
       </main>
-      <JobDialog />
+      <JobDialogs />
       <Notices />
     </div>
   );

@@ -11,6 +11,7 @@ import "./parts/failures";
 import "./style/base.css";
 import "./style/frame.css";
 import "./style/controls.css";
+import "./style/tables.css";
 import "./style/data.css";
 
 function App() {
@@ -32,11 +33,4 @@ async function start(): Promise<void> {
 
 void start();
 addEventListener("hashchange", start);
-addEventListener("keydown", (event) => {
-  const search = document.getElementById("search");
-  if (event.key === "/" && search && !(event.target as Element).closest("input, textarea, select, dialog")) {
-    event.preventDefault();
-    search.focus();
-  }
-});
 render(<App />, document.getElementById("app") as HTMLElement);

@@ -14,6 +14,7 @@ from chromium import until
 
 Json = Any
 PASSWORD = "Correct horse 1"
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB2n2Xq0m1o0cS0Gm8kq9mXz3n0t8m1Yb5c1pQ7e4r6T me@home\n"
 
 
 class Api:
@@ -31,6 +32,8 @@ class Api:
     def __call__(self, method: str, path: str, body: Json = None) -> Json:
         version = "volume 3.60" if path.startswith("/volume") else "compute 2.96"
         headers = {"X-Auth-Token": self.token, "Content-Type": "application/json", "OpenStack-API-Version": version}
+        if method == "PATCH" and path.startswith("/image"):
+            headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
         for is_last in (False, True):
             try:
                 self.connection.request(method, path, None if body is None else json.dumps(body), headers)
@@ -46,6 +49,11 @@ class Api:
         self.token = self.token or answer.getheader("X-Subject-Token", "")
         return json.loads(text) if text else None
 
+    def create(self, path: str, **attributes: Json) -> str:
+        """Posts to a collection such as `/network/v2.0/routers`, and returns the new id."""
+        one = path.rsplit("/", 1)[1].replace("-", "_")[:-1]
+        return str(self("POST", path, {one: attributes})[one]["id"])
+
     def server(self, name: str, **more: Json) -> str:
         wanted = {
             "name": name,
@@ -60,6 +68,10 @@ class Api:
 
     def shown(self, server: str) -> Json:
         return self("GET", f"/compute/v2.1/servers/{server}")["server"]
+
+    def has_status(self, path: str, status: str, attribute: str = "status") -> None:
+        """Waits for the resource at `path`."""
+        until(f"{path} to be {status}", lambda: next(iter(self("GET", path).values()))[attribute] == status, 60)
 
     def reaches(self, server: str, status: str) -> None:
         def is_so() -> bool:
@@ -109,6 +121,14 @@ class Cloud:
         user_id = self.admin("POST", "/identity/v3/users", {"user": {"name": user, "password": PASSWORD}})["user"]["id"]
         self.admin("PUT", self.grant(user_id, project_id, "member"))
         return Api(self, user, PASSWORD, project)
+
+    def external(self) -> str:
+        """The id of the external network `public`, which all parts share."""
+        if found := self.admin("GET", "/network/v2.0/networks?name=public")["networks"]:
+            return str(found[0]["id"])
+        network = self.admin.create("/network/v2.0/networks", name="public", **{"router:external": True})
+        self.admin.create("/network/v2.0/subnets", network_id=network, cidr="203.0.113.0/24", ip_version=4)
+        return network
 
     def agent(self) -> int:
         """The process of the agents."""

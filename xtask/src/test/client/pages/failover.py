@@ -53,7 +53,7 @@ def run(cloud: Cloud, me: Person) -> None:
             balancer = Balancer([port, cloud.port])
             me.url = balancer.url
             me.logs_in("kim")
-            me.presses("Servers")
+            me.goes("Servers")
             first = api.server("first")
             me.sees_row("first", "Active")
             me.is_idle()
@@ -68,11 +68,11 @@ def run(cloud: Cloud, me: Person) -> None:
             assert balancer.bytes == carried, "a hidden page received data"
             me.driver.switch_to.window(tab)
             me.sees_row("first", "Stopped")
-            me.presses("actions for", "Rename", row="first")
+            me.opens("Rename", row="first")
             me.fills({"New name": "renamed"})
         finally:
             second.kill()
-    me.presses("Rename")
+    me.submits()
     me.sees_row("renamed")
     api.server("second")
     me.sees_row("second", "Active")

@@ -1,13 +1,16 @@
 """A browser user that finds elements by their text."""
 
+import base64
+import json
 import time
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 from cloud import PASSWORD, Cloud
-from selenium.webdriver import Keys
+from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
@@ -21,22 +24,57 @@ WATCH = """
     addEventListener('unhandledrejection', (it) => faults.push(`${it.reason?.stack ?? it.reason}`));
     addEventListener('securitypolicyviolation', (it) => faults.push(`${it.violatedDirective} ${it.sample}`));
     window.alert = () => faults.push('a script of a user has run');"""
-# Finds an element by its text, within the open dialog, menu or given row.
-FIND = """
+# Runs other assets than those of the binary, whose requests are blocked.
+ASSETS = """
+    addEventListener('DOMContentLoaded', () => {
+      'use strict';
+      if (!document.getElementById('app')) return;
+      const sheet = new CSSStyleSheet();
+      sheet.replaceSync(%s);
+      document.adoptedStyleSheets = [sheet];
+      (() => { %s
+      })();
+    });"""
+TOP_DIALOG = "[...document.querySelectorAll('dialog[open]')].at(-1)"
+# Finds an element by its text, within the topmost dialog, the open menu or the given row.
+FIND = f"""
     const [words, kinds, row] = arguments;
-    const rows = [...document.querySelectorAll('tr')].filter((it) => it.textContent.includes(row));
-    const scope = document.querySelector('dialog[open], :popover-open') ?? (row ? rows[0] : document);
+    const rows = [...document.querySelectorAll('tbody tr')].filter((it) => it.textContent.includes(row));
+    const scope = {TOP_DIALOG} ?? document.querySelector(':popover-open') ?? (row ? rows[0] : document);
     const all = [...(scope?.querySelectorAll(kinds) ?? [])].filter((it) => it.checkVisibility());
     const said = (it) => it.textContent.replace('···', '').trim();
-    return all.find((it) => said(it) === words) ?? all.find((it) => said(it).startsWith(words));"""
+    const label = (it) => it.firstChild?.textContent.trim();
+    const tests = [(it) => said(it) === words, (it) => label(it) === words, (it) => said(it).startsWith(words)];
+    return tests.map((test) => all.find(test)).find(Boolean);"""
+TABLE = "[...document.querySelectorAll('table')].find((it) => !arguments[0] || it.ariaLabel === arguments[0])"
+COLUMN = f"""
+    const table = {TABLE};
+    const at = [...(table?.tHead.rows[0].cells ?? [])].findIndex((it) => it.textContent === arguments[1]);
+    return at < 0 ? [] : [...table.tBodies[0].rows].map((it) => it.cells[at].textContent);"""
+HEADING = f"return [...({TABLE}?.querySelectorAll('th button') ?? [])].find((it) => it.textContent === arguments[1])"
+SUBMIT = f"""
+    const form = {TOP_DIALOG}?.querySelector('form');
+    return form?.checkValidity() && form.querySelector('[type=submit]:enabled');"""
+SET_VALUE = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
+PICTURE_HEIGHT_MAX = 4000
+
+# The value of a field: a text or a choice, a checkbox, or all choices of a multiple choice.
+Values = Mapping[str, str | bool | list[str]]
 
 
 class Person:
-    def __init__(self, cloud: Cloud, pictures: Path) -> None:
+    def __init__(self, cloud: Cloud, pictures: Path, assets: Path | None = None) -> None:
         self.cloud, self.pictures, self.url = cloud, pictures, cloud.url
+        # Faults of appearance, which fail the part at its end.
+        self.findings: list[str] = []
         # Browsers do not trust the cell's CA.
         self.driver = chromium.start(pictures, ["ignore-certificate-errors"])
         self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
+        if assets:
+            source = ASSETS % (json.dumps((assets / "app.css").read_text()), (assets / "app.js").read_text())
+            self.driver.execute_cdp_cmd("Network.enable", {})
+            self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/console/app.js", "*/console/app.css"]})
+            self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
         self.screen(1440)
 
     def __enter__(self) -> Self:
@@ -49,8 +87,10 @@ class Person:
             if kind:
                 self.driver.save_screenshot(str(self.pictures / "failed.png"))
                 print(self.driver.current_url, self.text()[:1500], self.script("return window.faults"), sep="\n")
+                print(*self.findings, sep="\n")
             else:
                 self.has_no_faults()
+                assert not self.findings, "\n".join(self.findings)
         finally:
             self.driver.quit()
 
@@ -88,8 +128,15 @@ class Person:
     def logs_in_as_operator(self) -> str:
         address = str(self.cloud.operator("console", "login")["url"])
         self.driver.get(address)
-        self.sees("Last audit")
+        user = "return document.querySelector('.account .badge')?.textContent"
+        until("the operator's login", lambda: self.script(user) == "Operator", 30)
         return address
+
+    def becomes(self, user: str) -> None:
+        """Logs in, whether or not another user is logged in."""
+        self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+        self.open("/")
+        self.logs_in(user)
 
     def text(self) -> str:
         return str(self.script("return document.body.innerText"))
@@ -119,15 +166,46 @@ class Person:
         for label in labels:
             until(label, partial(press, label))
 
-    def fills(self, values: dict[str, str]) -> None:
+    def goes(self, label: str) -> None:
+        """Opens a page from the menu."""
+        self.finds(label, "#menu a").send_keys(Keys.ENTER)
+        current = "return document.querySelector('#menu [aria-current]')?.textContent"
+        until(f"the page {label}", lambda: self.script(current) == label)
+        until("the change stream", lambda: self.script("return !!document.querySelector('.account .state.good')"))
+        self.settles()
+
+    def field(self, label: str) -> WebElement:
+        return self.driver.find_element(By.ID, self.finds(label, "label[for]").get_attribute("for") or "")
+
+    def value(self, label: str) -> str:
+        """The text of a field, or of its chosen option."""
+        return str(self.script("return arguments[0].selectedOptions?.[0]?.text ?? arguments[0].value", self.field(label)))
+
+    def fills(self, values: Values) -> None:
         for label, value in values.items():
-            field = self.driver.find_element(By.ID, self.finds(label, "label").get_attribute("for") or "")
-            if field.tag_name == "select":
+            field = self.field(label)
+            if isinstance(value, bool):
+                if field.is_selected() != value:
+                    field.send_keys(Keys.SPACE)
+            elif isinstance(value, list):
+                self.ticks(field, value)
+            elif field.tag_name == "select":
                 self.chooses(field, value)
-                continue
-            if field.get_attribute("type") != "file":
+            elif field.get_attribute("type") in ("date", "time", "datetime-local"):
+                # The keys for a date depend on the locale.
+                self.script(SET_VALUE, field, value)
+            elif field.get_attribute("type") == "file":
+                field.send_keys(value)
+            else:
                 field.send_keys(Keys.CONTROL, "a")
-            field.send_keys(value)
+                field.send_keys(value or Keys.DELETE)
+
+    def ticks(self, field: WebElement, values: list[str]) -> None:
+        until(f"the choices {values}", lambda: all(it in field.get_property("textContent") for it in values))
+        for choice in field.find_elements(By.TAG_NAME, "label"):
+            box = choice.find_element(By.TAG_NAME, "input")
+            if box.is_selected() != (choice.get_property("textContent") in values):
+                box.send_keys(Keys.SPACE)
 
     def chooses(self, field: WebElement, value: str) -> None:
         def offered() -> WebElement | None:
@@ -135,18 +213,107 @@ class Person:
 
         until(f"the choice {value!r}", offered).click()
 
-    def does(self, label: str, values: dict[str, str] | None = None, row: str = "") -> None:
-        """Runs a job that opens a dialog."""
-        self.presses(label, row=row)
-        until("a dialog", lambda: self.script("return !!document.querySelector('dialog[open]')"))
-        self.fills(values or {})
-        self.presses(label.replace("New", "Create"))
-        until("the end of the dialog", lambda: self.script("return !document.querySelector('dialog[open]')"), 30)
+    def dialog(self) -> WebElement:
+        """The topmost one."""
+        found: WebElement = until("a dialog", lambda: self.script(f"return {TOP_DIALOG}"))
+        return found
 
-    def searches(self, text: str) -> None:
-        self.driver.find_element(By.TAG_NAME, "main").send_keys("/")
+    def picks(self, label: str, row: str = "") -> None:
+        """Presses a button of the page or the row, or the entry in the menu of the row or the heading."""
+        menu = ("actions for", "button", row) if row else ("More", ".heading button", "")
+
+        def press() -> bool:
+            button = self.script(FIND, label, ":is(main, dialog, .notices) :is(.button, button:not(th *))", row)
+            if target := button or self.script(FIND, *menu):
+                target.send_keys(Keys.ENTER)
+            elif self.script("return !!document.querySelector(':popover-open')"):
+                # The button may appear outside the menu, when the state changes.
+                self.driver.switch_to.active_element.send_keys(Keys.ESCAPE)
+            return bool(button)
+
+        until(f"the action {label!r}", press, 30)
+
+    def opens(self, label: str, row: str = "") -> None:
+        """Opens the dialog of a job."""
+        self.picks(label, row)
+        self.dialog()
+
+    def sends(self, values: Values | None = None) -> None:
+        """Fills in the topmost dialog and submits it, without waiting for the outcome."""
+        self.fills(values or {})
+        until("a complete form", lambda: self.script(SUBMIT)).send_keys(Keys.ENTER)
+
+    def submits(self, values: Values | None = None) -> None:
+        """The same, and waits for its success."""
+        title = self.dialog().get_attribute("aria-labelledby")
+        self.sends(values)
+        until("the end of the dialog", lambda: self.script("return !document.getElementById(arguments[0])", title), 30)
+
+    def does(self, label: str, values: Values | None = None, row: str = "") -> None:
+        """Runs a job that opens a dialog."""
+        self.opens(label, row)
+        self.submits(values)
+
+    def sees_error(self, *texts: str) -> str:
+        """Waits for an error with these words, and returns all of it."""
+        errors = "return [...document.querySelectorAll('.note.bad, .notices .bad')].map((it) => it.innerText)"
+
+        def matching() -> str | None:
+            return next((it for it in self.script(errors) if all(text in it for text in texts)), None)
+
+        return until(f"an error with {texts}", matching, 30)
+
+    def rejection(self, label: str) -> str:
+        """The reason why the form refuses the value of a field, if it does."""
+        return str(self.field(label).get_property("validationMessage"))
+
+    def reads_result(self) -> list[str]:
+        """The texts to copy in the dialog of a job's result, which this closes."""
+        self.finds("Done", "dialog button")
+        texts = [it.text for it in self.dialog().find_elements(By.CSS_SELECTOR, ".copyable code")]
+        self.presses("Done")
+        return texts
+
+    def column(self, heading: str, table: str = "") -> list[str]:
+        """The cells of a column in the table with this label, or in the first one."""
+        return list(self.script(COLUMN, table, heading))
+
+    def sees_column(self, heading: str, cells: list[str], table: str = "") -> None:
+        until(f"the column {heading} to be {cells}", lambda: self.column(heading, table) == cells, 30)
+
+    def sorts(self, heading: str, table: str = "") -> None:
+        until(f"the heading {heading}", lambda: self.script(HEADING, table, heading)).send_keys(Keys.ENTER)
+
+    def selects(self, *rows: str) -> None:
+        for row in rows:
+            self.finds("", ".check input", row).send_keys(Keys.SPACE)
+
+    def selects_up_to(self, row: str) -> None:
+        box = self.finds("", ".check input", row)
+        ActionChains(self.driver).key_down(Keys.SHIFT).click(box).key_up(Keys.SHIFT).perform()
+
+    def selects_all(self, table: str = "") -> None:
+        until("the rows", lambda: self.script(f"return {TABLE}?.querySelector('th input')", table)).send_keys(Keys.SPACE)
+
+    def presses_for_selection(self, label: str) -> None:
+        """Opens the dialog of a job for the selected rows."""
+        self.finds(label, ".selection button").send_keys(Keys.ENTER)
+        self.dialog()
+
+    def types(self, text: str) -> None:
+        """Replaces the text of the focused field."""
         self.driver.switch_to.active_element.send_keys(Keys.CONTROL, "a")
         self.driver.switch_to.active_element.send_keys(text or Keys.DELETE)
+
+    def searches(self, text: str) -> None:
+        """In the page's filter box."""
+        self.finds("", "main search input")
+        self.driver.find_element(By.TAG_NAME, "main").send_keys("/")
+        self.types(text)
+
+    def searches_everywhere(self, text: str) -> None:
+        self.driver.find_element(By.TAG_NAME, "main").send_keys(Keys.CONTROL, "k")
+        self.types(text)
 
     def types_into_the_server(self, text: str) -> None:
         """At the serial port in its page, which echoes it."""
@@ -174,4 +341,12 @@ class Person:
         until(f"the state {state}", lambda: self.script(source) == state, 30)
 
     def picture(self, name: str) -> None:
-        self.driver.save_screenshot(str(self.pictures / f"{name}.png"))
+        """Of the whole page, or of the window if it has a dialog or a selection bar, which are placed in the window."""
+        options: dict[str, Any] = {"optimizeForSpeed": True}
+        if not self.script("return !!document.querySelector('dialog[open], .selection')"):
+            size = "scrollTo(0, 0); return [innerWidth, document.documentElement.scrollHeight]"
+            width, height = self.script(size)
+            clip = {"x": 0, "y": 0, "width": width, "height": min(height, PICTURE_HEIGHT_MAX), "scale": 1}
+            options |= {"captureBeyondViewport": True, "clip": clip}
+        shot = self.driver.execute_cdp_cmd("Page.captureScreenshot", options)
+        (self.pictures / f"{name}.png").write_bytes(base64.b64decode(shot["data"]))

@@ -1,19 +1,25 @@
-"""Pages with many servers: how they look, and how long they take. `MAINSTAY_SERVERS` says how many [default: 10000]."""
+"""Pages with many resources: how they look, and how long they take.
+
+`MAINSTAY_SERVERS` sets the number of servers [default: 10000], and `MAINSTAY_ROUNDS` that of measurements [default: 9].
+"""
 
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from statistics import median
 
+import areas
 from cloud import PASSWORD, Api, Cloud
-from layout import tour
+from look import TWO_SCREENS, selected, tour
 from person import Person
+from sample import Sample
 
 from chromium import until
 
 SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
 AT_ONCE = 50
-ROUNDS = 9
+ROUNDS = int(os.environ.get("MAINSTAY_ROUNDS", "9"))
 # Records the paint time of the first frame that satisfies `wanted`.
 WATCH = """
     window.when = (wanted) => {
@@ -25,7 +31,7 @@ WATCH = """
       });
       watch.observe(document, {subtree: true, childList: true, characterData: true});
     };
-    when(() => document.querySelector('td, .facts, .tile, .meter, body > pre'));"""
+    when(() => document.querySelector('td, .facts, .tile, .meter, body > pre, .frame:has(h1):not(:has(.waiting))'));"""
 
 
 def fill(cloud: Cloud, api: Api) -> None:
@@ -44,6 +50,8 @@ def fill(cloud: Cloud, api: Api) -> None:
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(some, range(4)))
+    for fill_area in areas.defined("fill"):
+        fill_area(cloud, api, SERVERS)
     until("the end of all builds", lambda: not cloud.operator("operation", "list"), 300)
 
 
@@ -73,24 +81,26 @@ def loads(me: Person, path: str) -> list[float]:
     return times
 
 
-def measure(me: Person, api: Api, role: str, paths: tuple[str, ...]) -> None:
+def measure(me: Person, api: Api, role: str, paths: list[str], sample: Sample) -> None:
     bare = median(loads(me, "/compute"))
     for path in paths:
-        row(f"{role}: load of `{path}`", loads(me, path), bare)
+        row(f"{role}: load of `{path}`", loads(me, path.format_map(sample)), bare)
+    if "/servers" not in paths:
+        return
     me.open("/servers")
     times = []
     for number in range(ROUNDS):
         # One of the oldest: all names are looked at.
         name = f"worker-{number:06}"
         typed = """
-            const [field, name] = [document.getElementById('search'), arguments[0]];
-            when(() => document.querySelector('td')?.textContent === name);
+            const [field, name] = [document.querySelector('main search input'), arguments[0]];
+            when(() => document.querySelector('td.name')?.textContent === name);
             field.value = name;
             field.dispatchEvent(new Event('input'));
             return performance.now();"""
         began = me.script(typed, name)
         times.append(painted(me) - began)
-    row(f"{role}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?name=worker-000001&limit=51"))
+    row(f"{role}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?mainstay:search=worker-000001&limit=51"))
 
     me.searches("")
     times = []
@@ -109,8 +119,10 @@ def measure(me: Person, api: Api, role: str, paths: tuple[str, ...]) -> None:
 
 
 def run(cloud: Cloud, me: Person) -> None:
-    api = cloud.tenant("sam", "crowd")
-    fill(cloud, api)
+    sample = areas.populated(cloud, "scale", "sam", "crowd", ["web-1", "db-1"])
+    api = Api(cloud, "sam", PASSWORD, "crowd")
+    if not api("GET", "/compute/v2.1/servers?name=worker-&limit=1")["servers"]:
+        fill(cloud, api)
     me.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
     me.open("/")
     sent = me.script(
@@ -120,11 +132,8 @@ def run(cloud: Cloud, me: Person) -> None:
     print(
         f"| with {SERVERS:,} servers | median | a bare document, or the API's answer | ratio |\n| --- | --- | --- | --- |"
     )
-    me.logs_in("sam")
-    measure(me, api, "tenant", ("/servers", "/"))
-    tour(me, "many-tenant", ("/", "/servers", "/servers/new", "/networks", "/events", "/project"))
-    me.presses("Servers", "Next 50")
-    me.sees("First page")
-    me.logs_in_as_operator()
-    measure(me, api, "operator", ("/servers", "/", "/room"))
-    tour(me, "many-operator", ("/", "/servers", "/room"))
+    for role, log_in in (("tenant", partial(me.becomes, "sam")), ("operator", me.logs_in_as_operator)):
+        if paths := selected(f"many-{role}", areas.pages(operator=role == "operator")):
+            log_in()
+            measure(me, api, role, paths, sample)
+            tour(me, f"many-{role}", log_in, paths, sample, TWO_SCREENS)

@@ -1,32 +1,39 @@
 // Options of select fields: short, searchable lists.
 
 import type { CellNode } from "./cell";
-import { escapeRegExp, gib, size } from "./format";
-import { cell, compute, get, image, network, volume } from "./http";
+import { gib, matches, size } from "./format";
+import { cell, compute, get, image, network, type Parameters, volume } from "./http";
+import { type Kind, titleOf } from "./kinds";
+import { PAGE_ROWS, pageOf } from "./lists";
 import type { Flavor, Image, KeyPair, NamedResource, Network, Volume } from "./openstack";
 import { isOperator, me } from "./session";
 
-export const CHOICES_MAX = 50;
+export const CHOICES_MAX = PAGE_ROWS;
+
+/** The values of a form, by field name. */
+export type Values = Record<string, string | undefined>;
 
 /** Returns up to one more than are shown, to detect truncation. */
-export type Choices = (search: string) => Promise<NamedResource[]>;
+export type Choices = (search: string, values: Values) => Promise<NamedResource[]>;
 
 const limit = CHOICES_MAX + 1;
 const matching = (all: NamedResource[], search: string) =>
-  all.filter(({ name }) => name.toLowerCase().includes(search.toLowerCase())).slice(0, limit);
+  all.filter(({ name }) => matches(search, name)).slice(0, limit);
 const named = ({ id, name }: NamedResource) => ({ id, name: name || id });
 
-/** The compute API's filter for a search text: a name or an address. */
-export function serverSearch(typed: string): Record<string, string> {
-  const text = typed.trim();
-  if (/^\d+\.\d+\.[\d.]*$/.test(text)) return { ip: `^${escapeRegExp(text)}` };
-  return /^[\da-f]{4}:[\da-f]*:[\da-f:]*$/i.test(text) ? { ip6: `^${text}` } : { name: escapeRegExp(text) };
-}
+/** The resources of one kind that pass the API filters `query` and the test `where`. */
+export const of =
+  <T extends { id: string }>(
+    kind: Kind,
+    query: Parameters | ((values: Values) => Parameters) = {},
+    { where, label = titleOf }: { where?: (row: T) => unknown; label?: (row: T) => string } = {},
+  ): Choices =>
+  async (q, values) => {
+    const { rows } = await pageOf<T>(kind, { q, where, query: typeof query === "function" ? query(values) : query });
+    return rows.map((row) => ({ id: row.id, name: label(row) }));
+  };
 
-export const servers: Choices = async (search) => {
-  const path = compute("servers", { limit, all_tenants: isOperator(), ...serverSearch(search) });
-  return (await get<{ servers: NamedResource[] }>(path)).servers;
-};
+export const servers = of("server");
 
 export const flavors: Choices = async (search) => {
   const { flavors } = await get<{ flavors: Flavor[] }>(compute("flavors/detail", { sort_key: "memory_mb" }));
@@ -81,8 +88,3 @@ export const nodes: Choices = async (search) => {
   const all = (await get<{ nodes: CellNode[] }>(cell("nodes"))).nodes.map(({ name }) => ({ id: name, name }));
   return matching(all, search);
 };
-
-export const among =
-  (names: Record<string, string>): Choices =>
-  async () =>
-    Object.entries(names).map(([id, name]) => ({ id, name }));

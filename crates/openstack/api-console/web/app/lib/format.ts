@@ -6,6 +6,12 @@ export const number = (value: number) => NUMBERS.format(value);
 export const count = (value: number, one: string, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
 export const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const isId = (text: string) => /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text);
+/** The source of a pattern for a UUID, with dashes or, as in the identity API, without. */
+export const ANY_ID = "[0-9a-f]{8}(?:(?:-[0-9a-f]{4}){3}-|[0-9a-f]{12})[0-9a-f]{12}";
+export const slug = (text: string) => text.toLowerCase().replace(/\W+/g, "-");
+/** Whether one of `texts` contains `search`, in any letter case. */
+export const matches = (search: string | undefined, ...texts: (string | null | undefined)[]) =>
+  texts.some((text) => (text ?? "").toLowerCase().includes((search ?? "").trim().toLowerCase()));
 
 export function bytes(value: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -42,13 +48,30 @@ export function quoted(text: string): string {
 /** ` --name value`, if there is a value. */
 export const option = (name: string, value: string | undefined) => (value ? ` --${name} ${quoted(value)}` : "");
 
+/** An `openstack` command. An option that is `true` is a flag, and an empty one is omitted. */
+export function cli(words: string, options: Record<string, unknown> = {}, ...names: (string | undefined)[]): string {
+  const flags = Object.entries(options).flatMap(([name, all]) =>
+    [all].flat().map((value) => {
+      if (value === true) return ` --${name}`;
+      return value ? ` --${name}${`${value}`.startsWith("-") ? "=" : " "}${quoted(`${value}`)}` : "";
+    }),
+  );
+  const rest = names.map((name) => ` ${quoted(name || "NAME")}`).join("");
+  return `openstack ${words}${flags.join("")}${names.some((name) => name?.startsWith("-")) ? " --" : ""}${rest}`;
+}
+
 /** Escapes text for a regular expression. */
 export const escapeRegExp = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 export const size = (flavor: { vcpus: number; ram: number; disk: number }) =>
   `${count(flavor.vcpus, "vCPU")}, ${mib(flavor.ram)}${flavor.disk ? `, ${gib(flavor.disk)} disk` : ""}`;
 
-const RESOURCES: Record<string, string> = { "little VCPU": "few vCPUs", MEMORY_MB: "memory", DISK_GB: "disk" };
+const PHRASES: Record<string, string> = {
+  "little VCPU": "few vCPUs",
+  MEMORY_MB: "memory",
+  DISK_GB: "disk",
+  "disabled: drained": "drained",
+};
 /** A scheduler reason, with resource classes spelled out. */
 export const formatReason = (reason: string) =>
-  reason.replace(/little VCPU|MEMORY_MB|DISK_GB/g, (name) => RESOURCES[name] ?? name).replace(/\.$/, "");
+  reason.replace(new RegExp(Object.keys(PHRASES).join("|"), "g"), (name) => PHRASES[name] ?? name).replace(/\.$/, "");

@@ -11,15 +11,20 @@ const TIMEOUT_MS = 70_000;
 /** Counts 401 responses, which mean that the session has expired. */
 export const unauthorized = new Shared(0);
 
-/** The ids of this tab's recent requests that may still be running. */
-export const accepted = new Shared(new Set<string | null>());
+/** This tab's recent requests that may still be running, by request id. */
+export const accepted = new Shared(new Map<string | null, { path: string; at: number }>());
 const ACCEPTED_MAX = 500;
 
-function remember(request: string | null): void {
-  accepted.value = new Set([...accepted.value, request].slice(-ACCEPTED_MAX));
+function remember(request: string | null, path: string): void {
+  accepted.value = new Map([...accepted.value].slice(-ACCEPTED_MAX)).set(request, { path, at: Date.now() });
 }
 
 export class ApiError extends Error {
+  /** The id of the affected resource, if it is known. */
+  resource: string | undefined;
+  /** The project of that resource. */
+  project: string | undefined;
+
   constructor(
     /** 0 if there was no response. */
     readonly status: number,
@@ -35,23 +40,16 @@ export class ApiError extends Error {
     return this.status === 0 || this.status >= 500;
   }
 
+  /** The next step, for the few errors whose status implies one. Other messages speak for themselves. */
   get advice(): string {
     if (this.status === 0) return "Check your connection.";
-    if (/quota|limit exceeded|exceeds/i.test(this.message))
-      return "Delete unused resources, or ask an administrator for more.";
     if (/[.] [A-Z`]/.test(this.message)) return "";
     if (this.status >= 500)
       return `Try again. If the error persists, contact an operator${this.request && ` about ${this.request}`}.`;
-    return ADVICE[this.status] ?? "";
+    const lacksRole = this.status === 403 && /policy|not authorized/i.test(this.message);
+    return lacksRole ? "Ask an administrator for the required role." : "";
   }
 }
-
-const ADVICE: Record<number, string> = {
-  400: "Correct the input and try again.",
-  403: "Ask an administrator for the required role.",
-  404: "It may have been deleted, or belong to another project.",
-  409: "Wait for the running operation, or resolve the conflict.",
-};
 
 export function asApiError(error: unknown): ApiError {
   return error instanceof ApiError ? error : new ApiError(0, "The cell is not responding.");
@@ -61,7 +59,7 @@ export function asApiError(error: unknown): ApiError {
 function errorMessage(text: string): string | undefined {
   try {
     const body = JSON.parse(text);
-    return body.message ?? Object.values<{ message?: string }>(body)[0]?.message;
+    return body.message ?? body.faultstring ?? Object.values<{ message?: string }>(body)[0]?.message;
   } catch {
     const plain = text.replace(/<(title|h1)>.*?<\/\1>|<[^>]*>/gs, " ").replace(/\s+/g, " ");
     const entities: Record<string, string> = { lt: "<", gt: ">", amp: "&", quot: '"', "#39": "'", "#x27": "'" };
@@ -78,10 +76,11 @@ export const pause = (ms: number) => new Promise((done) => setTimeout(done, ms))
 
 export async function send<T>(method: string, path: string, body?: unknown): Promise<T> {
   const isFile = body instanceof Blob;
+  const isImagePatch = method === "PATCH" && path.includes("/api/image/");
   const headers = {
     ...CSRF_HEADER,
     Accept: "application/json",
-    "Content-Type": isFile ? "application/octet-stream" : "application/json",
+    "Content-Type": `application/${isFile ? "octet-stream" : isImagePatch ? "openstack-images-v2.1-json-patch" : "json"}`,
     "OpenStack-API-Version": path.includes("/api/volume/") ? "volume 3.60" : "compute 2.96",
     ...(method === "POST" && { "Idempotency-Key": crypto.randomUUID() }),
   };
@@ -99,18 +98,20 @@ export async function send<T>(method: string, path: string, body?: unknown): Pro
     if (method === "DELETE" && attempt > 0 && response.status === 404) return undefined as T;
     if (response.status === 401 && path !== "/console/session") unauthorized.value++;
     if (!response.ok) throw await errorOf(response);
-    if (method !== "GET") remember(response.headers.get("x-openstack-request-id"));
+    if (method !== "GET") remember(response.headers.get("x-openstack-request-id"), path);
     const text = await response.text();
     return (text ? JSON.parse(text) : undefined) as T;
   }
 }
 
-type Parameters = Record<string, string | number | boolean | null | undefined>;
+export type Parameters = Record<string, string | string[] | number | boolean | null | undefined>;
 
-/** `path` with the non-empty parameters. */
+/** `path` with the non-empty parameters. An array repeats its parameter. */
 export function withQuery(path: string, parameters: Parameters = {}): string {
   const given = Object.entries(parameters).filter(([, value]) => value);
-  const query = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
+  const query = new URLSearchParams(
+    given.flatMap(([name, value]) => [value].flat().map((it) => [name, `${it}`])),
+  ).toString();
   return query ? `${path}?${query}` : path;
 }
 
@@ -120,8 +121,15 @@ export const identity = below("/console/api/identity/v3");
 export const image = below("/console/api/image/v2");
 export const network = below("/console/api/network/v2.0");
 export const volume = below("/console/api/volume/v3");
+export const balancer = below("/console/api/load-balancer/v2/lbaas");
 export const cell = below("/console/cell");
 
 export const get = <T>(path: string) => send<T>("GET", path);
 export const post = <T>(path: string, body?: unknown) => send<T>("POST", path, body);
+export const put = <T>(path: string, body?: unknown) => send<T>("PUT", path, body);
 export const remove = (path: string) => send<void>("DELETE", path);
+
+/** For `catch`: turns a 404 into `undefined`. */
+export function ignoreNotFound(error: unknown): undefined {
+  if (asApiError(error).status !== 404) throw error;
+}

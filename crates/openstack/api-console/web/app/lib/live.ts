@@ -31,6 +31,11 @@ export const isLive = new Shared<boolean | undefined>(undefined);
 /** Events since this tab was opened, newest first. */
 export const eventLog = new Shared({ events: [] as (CellEvent & { number: number })[], hasGaps: false });
 
+/** Refetches all data on the page. */
+export function reloadAll(): void {
+  changes.value = [EVERYTHING];
+}
+
 let count = 0;
 let following: AbortController | undefined;
 

@@ -17,6 +17,8 @@ export interface Server extends NamedResource {
   created: string;
   key_name: string | null;
   locked: boolean;
+  /** Empty if no host was found. */
+  hostId: string;
   image: { id: string } | "";
   flavor: Omit<Flavor, keyof NamedResource> & { original_name: string };
   fault?: { message: string; details?: string };

@@ -27,7 +27,7 @@ export const logoutReason = new Shared("");
 /** For components that render only during a session. */
 export const me = () => session.value as Session;
 export const isOperator = () => Boolean(session.value?.operator);
-export const mayChange = () => Boolean(session.value?.roles.includes("member"));
+export const mayChange = () => isOperator() || Boolean(session.value?.roles.includes("member"));
 
 export async function refresh(): Promise<void> {
   try {

@@ -7,17 +7,17 @@ import { count, number, option, quoted } from "../lib/format";
 import { cell } from "../lib/http";
 import { useGet } from "../lib/load";
 import { type Field, Fields } from "../parts/fields";
+import { LocalList } from "../parts/list";
 import { amountsOf, NODE_COLUMNS, useNodes } from "../parts/nodes";
 import { Page, Section, When } from "../parts/page";
 import { Meters } from "../parts/quota";
-import { ClientPaged, matches, Search } from "../parts/table";
 import { NodeVerdict, Refusals } from "./server/why";
 
-const GROUP_POLICIES = { "anti-affinity": "Each on its own node", affinity: "All on one node" };
+const GROUP_POLICIES = { "anti-affinity": "Anti-affinity", affinity: "Affinity" };
 const WHAT_IF: Field[] = [
   { name: "count", label: "Count", kind: "number", initial: "50" },
   { name: "flavor", label: "Flavor", choices: choices.flavors, topics: ["flavor"] },
-  { name: "group", label: "Affinity", choices: choices.among(GROUP_POLICIES), optional: "Anywhere" },
+  { name: "group", label: "Group policy", choices: GROUP_POLICIES, optional: "None" },
 ];
 const WHY_NOT: Field[] = [
   { name: "server", label: "Server", choices: choices.servers, optional: "Choose a server" },
@@ -26,7 +26,7 @@ const WHY_NOT: Field[] = [
 
 export function Capacity() {
   const [query, change] = useQuery();
-  const { flavor, group, server, node, q } = query;
+  const { flavor, group, server, node } = query;
   const wanted = Math.max(Math.floor(Number(query.count ?? 50)) || 1, 1);
   const fit = useGet<Fit>(
     flavor ? cell("what-if", { flavor, count: wanted, group_policy: group }) : undefined,
@@ -66,29 +66,26 @@ export function Capacity() {
         </div>
         {server && node && <NodeVerdict server={server} node={node} />}
       </Section>
-      <Section title="Nodes" actions={<Search label="Node or zone" />}>
-        <When loaded={nodes}>
-          {({ nodes: all }) => (
-            <>
-              <Meters amounts={amountsOf(all)} />
-              <ClientPaged
-                label="Nodes"
-                rows={all.filter((it) => matches(q, it.name, it.zone))}
-                id={(it) => it.name}
-                empty="No node matches this search."
-                columns={[
-                  ...NODE_COLUMNS,
-                  {
-                    name: "Would receive",
-                    kind: "number",
-                    cell: ({ name }) => (placed[name] ? <strong class="accent">+{number(placed[name])}</strong> : "–"),
-                  },
-                ]}
-              />
-            </>
-          )}
-        </When>
-      </Section>
+      <LocalList
+        title="Nodes"
+        scope=""
+        loaded={nodes}
+        rows={nodes.value?.nodes}
+        search="Filter by name or zone"
+        texts={(it) => [it.name, it.zone]}
+        empty="No node has joined yet."
+        columns={[
+          ...NODE_COLUMNS,
+          {
+            name: "New servers",
+            kind: "number",
+            sort: ({ name }) => placed[name] ?? 0,
+            cell: ({ name }) => (placed[name] ? <strong class="accent">+{number(placed[name])}</strong> : "–"),
+          },
+        ]}
+      >
+        {nodes.value && <Meters amounts={amountsOf(nodes.value.nodes)} />}
+      </LocalList>
     </Page>
   );
 }

@@ -1,38 +1,18 @@
 // The operator's overview of the cell.
 
-import type { ComponentChildren } from "preact";
 import { NODE_TOPICS, OPERATION_TOPICS, type Status } from "../lib/cell";
 import { capital, count, number } from "../lib/format";
 import { cell, post } from "../lib/http";
 import { useGet, usePolling } from "../lib/load";
 import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
 import { JobButton } from "../parts/jobs";
+import { Message } from "../parts/message";
 import { amountsOf, byUrgency, NODE_COLUMNS, useNodes } from "../parts/nodes";
-import { Empty, Message, Page, Section, When } from "../parts/page";
+import { Empty, Page, Section, Tile, When } from "../parts/page";
 import { Meters } from "../parts/quota";
 import { Table } from "../parts/table";
 import { Ago } from "../parts/values";
-import { OPERATION_COLUMNS, useOperations } from "./operations";
-
-function Tile({
-  name,
-  to,
-  figure,
-  children,
-}: {
-  name: string;
-  to: string;
-  figure: ComponentChildren;
-  children: ComponentChildren;
-}) {
-  return (
-    <a class="card tile" href={to}>
-      <span>{name}</span>
-      <strong>{figure}</strong>
-      <small>{children}</small>
-    </a>
-  );
-}
+import { OPERATION_COLUMNS, operationJobs, useOperations } from "./operations";
 
 export function CellOverview() {
   const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS]);
@@ -55,16 +35,16 @@ export function CellOverview() {
       ({ about, text, next }): Alert => [
         about + text,
         "bad",
-        <Message key={about} text={`Audit: ${about}: ${text}. ${capital(next)}`} />,
+        <Message key={about} text={`Consistency check: ${about}: ${text}. ${capital(next)}`} />,
       ],
     ),
     ...alertsOf(failed.value?.servers, "warn", failure),
   ];
   const auditJob = {
-    label: "Audit now",
+    label: "Check consistency",
     command: () => "mainstay audit",
     run: () => post(cell("audit")).then(status.reload),
-    done: "The audit is done.",
+    done: "The consistency check is done.",
   };
   return (
     <Page title="Overview" command="mainstay status" actions={<JobButton job={auditJob} />}>
@@ -73,7 +53,7 @@ export function CellOverview() {
           <Tile name="Servers" to="/servers" figure={number(status.value.servers)}>
             in all projects
           </Tile>
-          <Tile name="Nodes up" to="/room" figure={number(status.value.nodes_up)}>
+          <Tile name="Nodes up" to="/capacity" figure={number(status.value.nodes_up)}>
             of {number(status.value.nodes)}
           </Tile>
           <Tile
@@ -81,24 +61,23 @@ export function CellOverview() {
             to="/operations"
             figure={number(operations.value?.works.length ?? status.value.works)}
           >
-            {failing ? `${number(failing)} failing` : "in flight"}
+            {failing ? `${number(failing)} failing` : "running"}
           </Tile>
-          <div class="card tile">
-            <span>Last audit</span>
-            <strong>
-              {audit ? (audit.found ? count(audit.found, "finding") : audit.silent ? "Partial" : "Clean") : "None"}
-            </strong>
-            <small>
-              {audit ? (
-                <>
-                  <Ago at={audit.at_us} />
-                  {audit.silent > 0 && `, ${count(audit.silent, "node")} not responding`}
-                </>
-              ) : (
-                "since the coordinator started"
-              )}
-            </small>
-          </div>
+          <Tile
+            name="Consistency check"
+            figure={
+              audit ? (audit.found ? count(audit.found, "finding") : audit.silent ? "Partial" : "Clean") : "Not run"
+            }
+          >
+            {audit ? (
+              <>
+                <Ago at={audit.at_us} />
+                {audit.silent > 0 && `, ${count(audit.silent, "node")} not responding`}
+              </>
+            ) : (
+              "since the coordinator started"
+            )}
+          </Tile>
         </div>
       )}
       <Alerts concerns={concerns} from={[status, failed]} />
@@ -110,12 +89,15 @@ export function CellOverview() {
               rows={works.slice(0, FEW)}
               id={(it) => it.id}
               columns={OPERATION_COLUMNS}
+              jobs={operationJobs}
+              name={(it) => it.kind}
+              noun="operation"
               empty="No operations are running."
             />
           )}
         </When>
       </Section>
-      <Section title="Nodes" actions={<a href="/room">All nodes</a>}>
+      <Section title="Nodes" actions={<a href="/capacity">All nodes</a>}>
         <When loaded={nodes}>
           {({ nodes: all }) =>
             all.length ? (

@@ -1,15 +1,16 @@
 // Live events.
 
 import { useQuery } from "../lib/address";
-import { micros } from "../lib/format";
+import { matches, micros } from "../lib/format";
 import { compute, get, withQuery } from "../lib/http";
 import { type CellEvent, eventLog } from "../lib/live";
 import { useFetch } from "../lib/load";
 import type { Action, NamedResource } from "../lib/openstack";
 import { isOperator } from "../lib/session";
 import { useShared } from "../lib/shared";
+import { LocalList } from "../parts/list";
 import { Page, Section, When } from "../parts/page";
-import { ClientPaged, matches, Search, Table } from "../parts/table";
+import { Table } from "../parts/table";
 import { Ago, State } from "../parts/values";
 import { actionWord, Result } from "./server/history";
 
@@ -47,46 +48,56 @@ async function earlier() {
 export function Events() {
   const [[{ q }], { events, hasGaps }] = [useQuery(), useShared(eventLog)];
   const before = useFetch("earlier", [], earlier);
-  const shown = events.filter(({ type, subject, data }) =>
-    matches(q, type, type.replace("compute.instance.", "server."), subject, data.name, data.request_id, data.host),
-  );
   return (
     <Page title="Events" command={isOperator() ? "mainstay events watch" : "openstack server event list SERVER"}>
-      <Section title="Since this tab was opened" actions={<Search label="Type, name or id" />}>
-        <ClientPaged
-          label="Events"
-          rows={shown}
-          id={(it) => `${it.number}`}
-          empty={q ? "No event matches this search." : "No events yet. New ones appear here immediately."}
-          columns={[
-            { name: "Event", cell: (event) => <EventType event={event} /> },
-            {
-              name: "Resource",
-              kind: "name",
-              cell: (it) =>
-                isOfServer(it) ? (
-                  <a href={`/servers/${it.subject}`}>
-                    <bdi>{it.data.name ?? it.subject}</bdi>
-                  </a>
-                ) : (
-                  <bdi title={it.subject}>{it.data.name || <code>{it.subject.slice(0, 8)}</code>}</bdi>
-                ),
-            },
-            { name: "State", kind: "wide", cell: ({ data }) => data.state && <State state={data.state} /> },
-            isOperator() && { name: "Node", kind: "wider", cell: ({ data }) => data.host },
-            {
-              name: "Time",
-              kind: "number wide",
-              cell: (it) => <time>{new Date(it.at_us / 1000).toLocaleTimeString("en-GB")}</time>,
-            },
-          ]}
-        />
+      <LocalList
+        title="Live events"
+        scope=""
+        label="Events"
+        rows={events}
+        id={(it) => `${it.number}`}
+        sort="-number"
+        search="Filter by type, name or ID"
+        texts={({ type, subject, data }) => [
+          type,
+          type.replace("compute.instance.", "server."),
+          subject,
+          data.name,
+          data.request_id,
+          data.host,
+        ]}
+        empty="No events since this tab was opened. New ones appear immediately."
+        columns={[
+          { name: "Event", sort: "type", cell: (event) => <EventType event={event} /> },
+          {
+            name: "Resource",
+            sort: (it) => it.data.name,
+            kind: "name",
+            cell: (it) =>
+              isOfServer(it) ? (
+                <a href={`/servers/${it.subject}`}>
+                  <bdi>{it.data.name ?? it.subject}</bdi>
+                </a>
+              ) : (
+                <bdi title={it.subject}>{it.data.name || <code>{it.subject.slice(0, 8)}</code>}</bdi>
+              ),
+          },
+          { name: "Status", kind: "wide", cell: ({ data }) => data.state && <State state={data.state} /> },
+          isOperator() && { name: "Node", kind: "wider", cell: ({ data }) => data.host },
+          {
+            name: "Time",
+            sort: "number",
+            kind: "number wide",
+            cell: (it) => <time>{new Date(it.at_us / 1000).toLocaleTimeString("en-GB")}</time>,
+          },
+        ]}
+      >
         {hasGaps && (
           <p>
             <small>Some events may be missing: this tab was hidden or disconnected, or they arrived too fast.</small>
           </p>
         )}
-      </Section>
+      </LocalList>
       <Section title="Recent requests of the newest servers">
         <When loaded={before}>
           {(rows) => (
@@ -111,7 +122,7 @@ export function Events() {
                   ),
                 },
                 { name: "Result", kind: "wide", cell: (it) => <Result of={it} /> },
-                { name: "When", kind: "number", cell: (it) => <Ago at={it.at} /> },
+                { name: "Time", kind: "number", cell: (it) => <Ago at={it.at} /> },
               ]}
             />
           )}

@@ -6,7 +6,8 @@ import { logIn, logoutReason } from "../lib/session";
 import { useShared } from "../lib/shared";
 import { type Field, Fields, initially, type Values } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
-import { Message, Problem } from "../parts/page";
+import { Message } from "../parts/message";
+import { Problem } from "../parts/page";
 
 const BY_PASSWORD: Field[] = [
   { name: "user", label: "User", autocomplete: "username" },
@@ -15,7 +16,7 @@ const BY_PASSWORD: Field[] = [
 ];
 const PASSCODE: Field = { name: "passcode", label: "Passcode", autocomplete: "one-time-code" };
 const BY_CREDENTIAL: Field[] = [
-  { name: "id", label: "Credential id" },
+  { name: "id", label: "Credential ID" },
   { name: "secret", label: "Secret", kind: "password" },
 ];
 
@@ -54,7 +55,7 @@ export function Login() {
         throw new ApiError(401, "Your password has expired. Set a new one: `openstack user password set`");
       throw new ApiError(
         401,
-        `Login failed. Check the ${isCredential ? "id and the secret" : "name, the password and the domain"}.`,
+        `Login failed. Check the ${isCredential ? "ID and the secret" : "name, the password and the domain"}.`,
       );
     }),
   );

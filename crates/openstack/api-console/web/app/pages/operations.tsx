@@ -1,13 +1,13 @@
 // Operations in flight, and one with its journal.
 
-import { useQuery } from "../lib/address";
 import { type JournalLine, OPERATION_TOPICS, type Operation } from "../lib/cell";
 import { capital, count, isId, span } from "../lib/format";
 import { cell, post } from "../lib/http";
 import { useGet, usePolling } from "../lib/load";
 import { type Job, JobButton } from "../parts/jobs";
+import { LocalList } from "../parts/list";
 import { Facts, Page, Section, When } from "../parts/page";
-import { ClientPaged, type Column, matches, Search, Table } from "../parts/table";
+import { type Column, Table } from "../parts/table";
 import { Ago, Name, State } from "../parts/values";
 
 const attempts = (operations: Operation[] = []) => operations.map((it) => `${it.id} ${it.step} ${it.failures}`).join();
@@ -36,12 +36,15 @@ const retry = ({ id, kind }: Operation): Job => ({
   done: "The operation is being retried.",
 });
 
+export const operationJobs = (it: Operation) => [it.failures > 0 && retry(it)];
+
 export const OPERATION_COLUMNS: Column<Operation>[] = [
-  { name: "Operation", cell: (it) => <a href={`/operations/${it.id}`}>{kindWord(it.kind)}</a> },
+  { name: "Operation", sort: "kind", cell: (it) => <a href={`/operations/${it.id}`}>{kindWord(it.kind)}</a> },
   { name: "Resource", kind: "wide", cell: (it) => <Subject of={it} /> },
   {
     name: "Step",
     kind: "text wide",
+    sort: stepOf,
     cell: (it) => (
       <>
         {stepOf(it)}{" "}
@@ -51,34 +54,27 @@ export const OPERATION_COLUMNS: Column<Operation>[] = [
       </>
     ),
   },
-  { name: "State", cell: (it) => <Progress of={it} /> },
-  { name: "Age", kind: "number", cell: (it) => <Ago at={it.accepted_us} bare /> },
-  { name: "Actions", kind: "tools wide", cell: (it) => it.failures > 0 && <JobButton job={retry(it)} look="quiet" /> },
+  { name: "Status", sort: "failures", cell: (it) => <Progress of={it} /> },
+  { name: "Started", kind: "number wide", sort: "accepted_us", cell: (it) => <Ago at={it.accepted_us} /> },
 ];
 
 export function Operations() {
-  const [[{ q }], loaded] = [useQuery(), useOperations()];
-  const empty = q ? "No operation matches this search." : "No operations are running. Most finish within a second.";
+  const loaded = useOperations();
   return (
     <Page title="Operations" command="mainstay operation list">
-      <div class="card">
-        <search>
-          <Search label="Kind, step, error or id" />
-        </search>
-        <When loaded={loaded}>
-          {({ works }) => (
-            <ClientPaged
-              label="Operations"
-              id={(it) => it.id}
-              columns={OPERATION_COLUMNS}
-              empty={empty}
-              rows={works.filter((it) =>
-                matches(q, kindWord(it.kind), it.step, it.error, it.id, it.subject, it.request_id),
-              )}
-            />
-          )}
-        </When>
-      </div>
+      <LocalList
+        label="Operations"
+        noun="operation"
+        loaded={loaded}
+        rows={loaded.value?.works}
+        columns={OPERATION_COLUMNS}
+        sort="accepted_us"
+        search="Filter by type, step, error or ID"
+        texts={(it) => [kindWord(it.kind), it.step, it.error, it.id, it.subject, it.request_id]}
+        name={(it) => kindWord(it.kind)}
+        jobs={operationJobs}
+        empty="No operations are running. Most finish within a second."
+      />
     </Page>
   );
 }
@@ -115,21 +111,18 @@ export function OperationPage({ id }: { id: string }) {
             )}
             <Section title="Details">
               <Facts
-                facts={[
-                  ["Resource", <Subject key="of" of={it} />],
-                  ["Step", stepOf(it)],
-                  ["Abort reason", it.abort],
-                  ["Accepted", <Ago key="at" at={it.accepted_us} />],
-                  ["Coordinator", it.owner + (it.taken_from && `, taken over from ${it.taken_from}`)],
-                  [
-                    "Request",
-                    it.request_id && (
-                      <a key="request" href={`/requests/${it.request_id}`}>
-                        <code>{it.request_id}</code>
-                      </a>
-                    ),
-                  ],
-                ]}
+                facts={{
+                  Resource: <Subject of={it} />,
+                  Step: stepOf(it),
+                  "Abort reason": it.abort,
+                  Started: <Ago at={it.accepted_us} />,
+                  Coordinator: it.owner + (it.taken_from && `, taken over from ${it.taken_from}`),
+                  Request: it.request_id && (
+                    <a href={`/requests/${it.request_id}`}>
+                      <code>{it.request_id}</code>
+                    </a>
+                  ),
+                }}
               />
             </Section>
             <Section title="Journal">
@@ -152,7 +145,7 @@ export function OperationPage({ id }: { id: string }) {
                       </>
                     ),
                   },
-                  { name: "After", kind: "number", cell: (line) => span(Math.max(line.at_us - it.accepted_us, 0)) },
+                  { name: "Elapsed", kind: "number", cell: (line) => span(Math.max(line.at_us - it.accepted_us, 0)) },
                 ]}
               />
             </Section>

@@ -4,14 +4,16 @@ import { number } from "../lib/format";
 import { compute } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Server } from "../lib/openstack";
-import { isOperator, mayChange } from "../lib/session";
+import { isOperator } from "../lib/session";
 import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
+import { JobButton } from "../parts/jobs";
 import { Page, Section, When } from "../parts/page";
 import { Meters, useQuota } from "../parts/quota";
 import { Table } from "../parts/table";
 import { share } from "../parts/values";
 import { CellOverview } from "./cell-overview";
-import { serverColumns } from "./servers";
+import { jobsOf } from "./server/jobs";
+import { NEW_SERVER, serverColumns } from "./servers";
 
 export const Overview = () => (isOperator() ? <CellOverview /> : <ProjectOverview />);
 
@@ -36,16 +38,10 @@ function ProjectOverview() {
     <Page
       title="Overview"
       command="openstack server list --status ERROR; openstack quota show --usage"
-      actions={
-        mayChange() && (
-          <a class="button primary" href="/servers/new">
-            New server
-          </a>
-        )
-      }
+      actions={<JobButton job={NEW_SERVER} look="primary" />}
     >
       <Alerts concerns={concerns} from={[failed, resized, quota]} />
-      <Section title="In use" actions={<a href="/project">All quotas</a>}>
+      <Section title="Quota usage" actions={<a href="/project">All quotas</a>}>
         <When loaded={quota}>{(it) => <Meters amounts={[it.instances, it.cores, it.ram, it.gigabytes]} />}</When>
       </Section>
       <Section title="Newest servers" actions={<a href="/servers">All servers</a>}>
@@ -56,6 +52,8 @@ function ProjectOverview() {
               rows={servers}
               id={(it) => it.id}
               columns={serverColumns()}
+              jobs={jobsOf}
+              noun="server"
               empty="This project has no servers yet."
             />
           )}

@@ -1,14 +1,15 @@
 // The project: quota, members and client configuration.
 
+import { download } from "../lib/download";
 import { quoted } from "../lib/format";
 import { compute, identity, post, remove } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { KeyPair, NamedResource } from "../lib/openstack";
 import { me } from "../lib/session";
 import { type Job, JobButton } from "../parts/jobs";
+import { LocalList } from "../parts/list";
 import { Page, Section, When } from "../parts/page";
 import { Meters, useQuota } from "../parts/quota";
-import { ClientPaged, Table } from "../parts/table";
 
 const AUTHORITY = "mainstay.crt";
 
@@ -20,13 +21,12 @@ function saveClouds(auth: Record<string, string>, kind: string): void {
       .map(([name, value]) => `${indent}${name}: ${JSON.stringify(value)}\n`)
       .join("");
   const text = `clouds:\n  mainstay:\n${lines({ auth_type: kind, region_name: region, interface: "public", cacert: AUTHORITY }, "    ")}    auth:\n${lines({ auth_url: `${public_url}/identity/v3`, ...auth }, "      ")}`;
-  const href = URL.createObjectURL(new Blob([text], { type: "application/yaml" }));
-  Object.assign(document.createElement("a"), { href, download: "clouds.yaml" }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 10_000);
+  download("clouds.yaml", text, "application/yaml");
 }
 
 const withPassword: Job = {
   label: "clouds.yaml",
+  anyRole: true,
   command: () => "openstack configuration show",
   run: async () =>
     saveClouds(
@@ -38,6 +38,7 @@ const withPassword: Job = {
 
 const withCredential: Job = {
   label: "clouds.yaml with a secret",
+  anyRole: true,
   fields: [
     {
       name: "name",
@@ -62,6 +63,7 @@ const withCredential: Job = {
 
 const addKey: Job = {
   label: "Add key",
+  anyRole: true,
   fields: [
     { name: "name", label: "Name" },
     { name: "key", label: "Public key", kind: "lines", hint: "The content of a file like ~/.ssh/id_ed25519.pub." },
@@ -74,7 +76,8 @@ const addKey: Job = {
 
 const removeKey = ({ name }: KeyPair): Job => ({
   label: "Remove",
-  subject: name,
+  anyRole: true,
+  removes: true,
   warning: "Existing servers keep this key. New servers cannot use it.",
   command: () => `openstack keypair delete -- ${quoted(name)}`,
   run: () => remove(compute(`os-keypairs/${encodeURIComponent(name)}`)),
@@ -97,31 +100,19 @@ function Members() {
   for (const { user: member, role } of loaded.value?.role_assignments ?? []) {
     members.set(member.id, { ...member, roles: (members.get(member.id)?.roles ?? new Set<string>()).add(role.name) });
   }
-  const table = () => (
-    <ClientPaged
-      label="Members"
-      rows={[...members.values()]}
-      id={(it) => it.id}
-      empty="It has no members."
+  return (
+    <LocalList
+      title="Members"
+      loaded={isHidden ? undefined : loaded}
+      rows={isHidden || loaded.value ? [...members.values()] : undefined}
+      empty="This project has no members."
       columns={[
-        { name: "User", kind: "name", cell: (it) => <bdi>{it.name}</bdi> },
+        { name: "User", kind: "name", sort: "name", cell: (it) => <bdi>{it.name}</bdi> },
         { name: "Roles", kind: "text", cell: (it) => <bdi>{[...it.roles].sort().join(", ")}</bdi> },
       ]}
-    />
-  );
-  return (
-    <Section title="Members">
-      {isHidden ? (
-        <>
-          {table()}
-          <p>
-            <small>Your roles do not let you see the others. An administrator can.</small>
-          </p>
-        </>
-      ) : (
-        <When loaded={loaded}>{table}</When>
-      )}
-    </Section>
+    >
+      {isHidden && <small>Only administrators can list the other members.</small>}
+    </LocalList>
   );
 }
 
@@ -139,33 +130,31 @@ export function Project() {
       </Section>
       <div class="halves">
         <Members />
-        <Section title="Your SSH keys" actions={<JobButton job={addKey} />}>
-          <When loaded={keys}>
-            {({ keypairs }) => (
-              <Table
-                label="SSH keys"
-                rows={keypairs.map((it) => it.keypair)}
-                id={(it) => it.name}
-                empty="Add one to log in to new servers."
-                columns={[
-                  {
-                    name: "Name",
-                    kind: "name",
-                    cell: (it) => (
-                      <>
-                        <bdi>{it.name}</bdi>
-                        <small class="line">
-                          <code>{it.fingerprint}</code>
-                        </small>
-                      </>
-                    ),
-                  },
-                  { name: "Actions", kind: "tools", cell: (it) => <JobButton job={removeKey(it)} look="quiet" /> },
-                ]}
-              />
-            )}
-          </When>
-        </Section>
+        <LocalList
+          title="SSH keys"
+          noun="key"
+          loaded={keys}
+          rows={keys.value?.keypairs.map((it) => it.keypair)}
+          id={(it) => it.name}
+          create={addKey}
+          jobs={(it) => [removeKey(it)]}
+          empty="Add a key to log in to new servers."
+          columns={[
+            {
+              name: "Name",
+              kind: "name",
+              sort: "name",
+              cell: (it) => (
+                <>
+                  <bdi>{it.name}</bdi>
+                  <small class="line">
+                    <code>{it.fingerprint}</code>
+                  </small>
+                </>
+              ),
+            },
+          ]}
+        />
       </div>
       <Section title="Client configuration">
         <p>

@@ -3,100 +3,64 @@
 import { useQuery } from "../lib/address";
 import { formatReason, size } from "../lib/format";
 import { compute, get, volume, withQuery } from "../lib/http";
-import { useFetch, useGet } from "../lib/load";
+import { useFetch } from "../lib/load";
 import { addressesOf, type Server, type Volume } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { JobButton, JobMenu } from "../parts/jobs";
-import { Facts, Page, Problem, Section, Tabs, When } from "../parts/page";
-import { Table } from "../parts/table";
+import { Detail, useResource } from "../parts/detail";
+import { failure } from "../parts/fixes";
+import { Explanation } from "../parts/jobs";
+import { LocalList } from "../parts/list";
+import { Facts, Section } from "../parts/page";
 import { Ago, isHostUnreachable, Name, ServerState } from "../parts/values";
 import { Console, Log } from "./server/guest";
 import { History } from "./server/history";
 import { jobsOf } from "./server/jobs";
 import { Placement } from "./server/why";
-import { volumeColumns } from "./volumes";
+import { volumeColumns, volumeJobs } from "./volumes";
 
-const PARTS: Record<string, string> = { "": "Overview", history: "History", log: "Log", console: "Console" };
-
-export function ServerPage({ id, part = "" }: { id: string; part?: string | undefined }) {
-  const loaded = useGet<{ server: Server }>(compute(`servers/${id}`), [`server/${id}`, "floating IP", "liveness"]);
+export function ServerPage({ id, part }: { id: string; part: string }) {
+  const loaded = useResource<Server>("server", id, [`server/${id}`, "floating IP", "liveness"]);
   const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
-  const server = loaded.value?.server;
-  const commands: Record<string, string> = {
-    history: `openstack server event list ${id}`,
-    log: `openstack console log show ${id}`,
-    console: `openstack console url show --${consoleType === "screen" ? "novnc" : "serial"} ${id}`,
-  };
-  const command = commands[part] ?? `openstack server show ${id}${isOperator() ? `; mainstay why ${id}` : ""}`;
-  if (!server) {
-    const isGone = loaded.error?.status === 404;
-    return (
-      <Page title={isGone ? "No such server" : "Server"} within={["Servers", "/servers"]} command={command}>
-        {isGone ? (
-          <p class="note">
-            It was deleted, or belongs to another project. <a href="/servers">List all servers.</a>
-          </p>
-        ) : (
-          <When loaded={loaded}>{() => null}</When>
-        )}
-      </Page>
-    );
-  }
-  const jobs = mayChange() ? jobsOf(server) : [];
-  const first = jobs.slice(0, 2).filter((job) => !job.fields && !job.warning);
-  const tabs = Object.entries(PARTS).filter(([path]) => mayChange() || !["log", "console"].includes(path));
+  const consoleCommand = `openstack console url show --${consoleType === "screen" ? "novnc" : "serial"} ${id}`;
   return (
-    <Page
-      title={server.name}
-      within={["Servers", "/servers"]}
-      command={command}
-      beside={
-        <span role="status">
-          <ServerState server={server} />
-        </span>
-      }
-      actions={
-        <>
-          {first.map((job) => (
-            <JobButton key={job.label} job={job} />
-          ))}
-          <JobMenu key="more" jobs={jobs.slice(first.length)} subject={server.name} />
-        </>
-      }
+    <Detail
+      kind="server"
+      id={id}
+      part={part}
+      loaded={loaded}
+      command={`openstack server show ${id}${isOperator() ? `; mainstay why ${id}` : ""}`}
+      status={(server) => <ServerState server={server} />}
+      jobs={jobsOf}
+      tabs={(server) => [
+        ["", "Overview", <Overview server={server} />],
+        ["history", "History", <History id={id} />, `openstack server event list ${id}`],
+        mayChange() && ["log", "Log", <Log id={id} />, `openstack console log show ${id}`],
+        mayChange() && ["console", "Console", <Console server={server} />, consoleCommand],
+      ]}
     >
-      <Problem error={loaded.error} />
-      {server.fault && (
+      {(server) => <Problems server={server} />}
+    </Detail>
+  );
+}
+
+function Problems({ server }: { server: Server }) {
+  const { id, fault, status, tenant_id: project } = server;
+  const steps = { label: "Show the failed step", to: `/servers/${id}/history`, anyRole: true };
+  const text = fault && `${formatReason(fault.message)}.${fault.details ? ` Details: ${fault.details}` : ""}`;
+  return (
+    <>
+      {text && (
         <p class="note bad">
-          <bdi>{formatReason(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>.
-          {server.fault.details && (
-            <>
-              <br />
-              Details: <bdi>{server.fault.details}</bdi>
-            </>
-          )}
+          <Explanation error={Object.assign(failure(text, steps), { resource: id, project })} />
         </p>
       )}
       {isHostUnreachable(server) && (
         <p class="note bad">
-          The server's host is unreachable. The server may still run; its last known status is {server.status}. Contact
-          your operator if this lasts.
+          The server's host is unreachable. The server may still run; its last known status is {status}. Contact your
+          operator if this lasts.
         </p>
       )}
-      <Tabs
-        label="About this server"
-        current={PARTS[part] ?? ""}
-        tabs={tabs.map(([path, name]) => [name, `/servers/${id}${path && `/${path}`}`])}
-      />
-      {part === "history" ? (
-        <History id={id} />
-      ) : part === "log" ? (
-        <Log id={id} />
-      ) : part === "console" ? (
-        <Console server={server} />
-      ) : (
-        <Overview server={server} />
-      )}
-    </Page>
+    </>
   );
 }
 
@@ -128,47 +92,35 @@ function Overview({ server }: { server: Server }) {
           actions={addresses.length > 0 && <a href={withQuery("/networks", { to: id })}>Check reachability</a>}
         >
           <Facts
-            facts={[
-              ["Addresses", addresses.length ? addresses : "None"],
-              [
-                "Flavor",
+            facts={{
+              Addresses: addresses.length ? addresses : "None",
+              Flavor: (
                 <>
                   <bdi>{flavor.original_name}</bdi> <small>{size(flavor)}</small>
-                </>,
-              ],
-              ["Image", image ? <Name key="image" kind="image" id={image.id} /> : "It boots from a volume"],
-              ["Key", server.key_name],
-              ["Security groups", server.security_groups?.map((group) => group.name).join(", ")],
-              [
-                "Node",
-                isOperator() && node && (
-                  <a key="node" href={withQuery("/servers", { node })}>
-                    {node}
-                  </a>
-                ),
-              ],
-              ["Project", isOperator() && <Name key="project" kind="project" id={server.tenant_id} />],
-              ["Locked", server.locked && "Yes"],
-              ["Created", <Ago key="created" at={server.created} />],
-              ["Id", <code key="id">{id}</code>],
-            ]}
+                </>
+              ),
+              Image: image ? <Name kind="image" id={image.id} /> : "Boots from a volume",
+              "SSH key": server.key_name,
+              "Security groups": server.security_groups?.map((group) => group.name).join(", "),
+              Node: isOperator() && node && <Name kind="node" id={node} />,
+              Project: isOperator() && <Name kind="project" id={server.tenant_id} />,
+              Locked: server.locked && "Yes",
+              Created: <Ago at={server.created} />,
+              ID: <code>{id}</code>,
+            }}
           />
         </Section>
         <Placement server={server} />
       </div>
-      <Section title="Volumes">
-        <When loaded={volumes}>
-          {(rows) => (
-            <Table
-              label="Its volumes"
-              rows={rows}
-              id={(it) => it.id}
-              columns={volumeColumns(id)}
-              empty="It has no volumes."
-            />
-          )}
-        </When>
-      </Section>
+      <LocalList
+        title="Volumes"
+        noun="volume"
+        loaded={volumes}
+        rows={volumes.value}
+        columns={volumeColumns(id)}
+        jobs={volumeJobs}
+        empty="No volumes are attached."
+      />
     </>
   );
 }

@@ -1,110 +1,64 @@
 // The list of servers.
 
 import { useQuery } from "../lib/address";
-import { serverSearch } from "../lib/choices";
-import { isId, option } from "../lib/format";
-import { asApiError, compute, get } from "../lib/http";
-import { useFetch } from "../lib/load";
+import { cli, escapeRegExp } from "../lib/format";
 import { addressesOf, type Server } from "../lib/openstack";
-import { isOperator, mayChange } from "../lib/session";
-import { JobMenu } from "../parts/jobs";
-import { Page, When } from "../parts/page";
-import { type Column, Paged, pageAfter, Search } from "../parts/table";
-import { Ago, Name, ServerState, stateWord } from "../parts/values";
+import { isOperator } from "../lib/session";
+import { nameColumn, projectColumn, relatedColumn } from "../parts/columns";
+import { ListPage } from "../parts/list";
+import type { Columns } from "../parts/table";
+import { Ago, ServerState, stateWord } from "../parts/values";
 import { jobsOf } from "./server/jobs";
 
 const STATES = ["ACTIVE", "BUILD", "SHUTOFF", "PAUSED", "SUSPENDED", "SHELVED_OFFLOADED", "VERIFY_RESIZE", "ERROR"];
 
-export const serverColumns = (): (Column<Server> | false)[] => [
-  {
-    name: "Name",
-    kind: "name",
-    cell: ({ id, name }) => (
-      <a href={`/servers/${id}`}>
-        <bdi>{name}</bdi>
-      </a>
-    ),
-  },
-  { name: "State", cell: (server) => <ServerState server={server} /> },
-  { name: "Address", kind: "wide", cell: (server) => <code>{addressesOf(server)[0]?.address ?? "–"}</code> },
-  { name: "Flavor", kind: "wider", cell: (server) => <bdi>{server.flavor.original_name}</bdi> },
-  isOperator() && { name: "Node", kind: "wide", cell: (server) => server["OS-EXT-SRV-ATTR:host"] },
-  isOperator() && { name: "Project", kind: "wider", cell: (server) => <Name kind="project" id={server.tenant_id} /> },
-  { name: "Age", kind: "number wide", cell: (server) => <Ago at={server.created} bare /> },
-  mayChange() && {
-    name: "Actions",
-    kind: "tools",
-    cell: (server) => <JobMenu jobs={jobsOf(server)} subject={server.name} look="quiet" />,
-  },
+export const NEW_SERVER = { label: "New server", to: "/servers/new" };
+
+/** The first fixed address, and the first floating one. */
+function addresses(server: Server) {
+  const all = addressesOf(server);
+  const shown = [false, true].flatMap((isFloating) => all.find((it) => it.isFloating === isFloating)?.address ?? []);
+  return shown.length
+    ? shown.map((address) => (
+        <code key={address} class="line">
+          {address}
+        </code>
+      ))
+    : "–";
+}
+
+export const serverColumns = (): Columns<Server> => [
+  nameColumn("server", { sort: "display_name" }),
+  { name: "Status", sort: "vm_state", cell: (server) => <ServerState server={server} /> },
+  { name: "Addresses", kind: "wide", cell: addresses },
+  { name: "Flavor", kind: "wider", sort: "instance_type_id", cell: (it) => <bdi>{it.flavor.original_name}</bdi> },
+  isOperator() && { ...relatedColumn<Server>("Node", "node", (it) => it["OS-EXT-SRV-ATTR:host"]), sort: "host" },
+  projectColumn(),
+  { name: "Created", kind: "number wide", sort: "created_at", cell: (server) => <Ago at={server.created} /> },
 ];
 
-async function withId(id: string): Promise<{ servers: Server[] }> {
-  try {
-    return { servers: [(await get<{ server: Server }>(compute(`servers/${id.toLowerCase()}`))).server] };
-  } catch (error) {
-    if (asApiError(error).status === 404) return { servers: [] };
-    throw error;
-  }
+/** The client's option for a filter text: a name or an address. */
+function textOption(text: string): Record<string, string> {
+  if (/^\d+\.\d+\.[\d.]*$/.test(text)) return { ip: `^${escapeRegExp(text)}` };
+  return /^[\da-f]{4}:[\da-f]*:[\da-f:]*$/i.test(text) ? { ip6: `^${text}` } : { name: escapeRegExp(text) };
 }
 
 export function Servers() {
-  const [{ q = "", status = "", node, after }, change] = useQuery();
-  const search = serverSearch(q);
-  const path = compute("servers/detail", {
-    ...pageAfter(after),
-    ...search,
-    status,
-    host: node,
-    all_tenants: isOperator(),
-  });
-  const loaded = useFetch(path, ["server", "floating IP"], () =>
-    isId(q.trim()) ? withId(q.trim()) : get<{ servers: Server[] }>(path),
-  );
-  const filters = Object.entries({ ...search, status, host: node }).map(([name, value]) => option(name, value));
-  const empty = q || status || node ? "No server matches this search." : "There are no servers yet.";
+  const [{ q = "", status, node, project }] = useQuery();
+  const options = { "all-projects": isOperator(), ...textOption(q.trim()), status, host: node, project };
   return (
-    <Page
-      title="Servers"
-      command={`openstack server list${isOperator() ? " --all-projects" : ""}${filters.join("")}`}
-      actions={
-        mayChange() && (
-          <a class="button primary" href="/servers/new">
-            New server
-          </a>
-        )
-      }
-    >
-      <div class="card">
-        <search>
-          <Search label="Name, address or id" />
-          <select aria-label="State" value={status} onChange={(event) => change({ status: event.currentTarget.value })}>
-            <option value="">Any state</option>
-            {STATES.map((state) => (
-              <option key={state} value={state}>
-                {stateWord(state)}
-              </option>
-            ))}
-          </select>
-          {node && (
-            <button type="button" onClick={() => change({ node: "" })}>
-              On <bdi>{node}</bdi> <span aria-hidden="true">×</span>
-              <span class="unseen">(remove this filter)</span>
-            </button>
-          )}
-        </search>
-        <When loaded={loaded}>
-          {({ servers }) => (
-            <Paged
-              label="Servers"
-              rows={servers}
-              id={(it) => it.id}
-              queryKey={loaded.key}
-              columns={serverColumns()}
-              empty={empty}
-            />
-          )}
-        </When>
-      </div>
-    </Page>
+    <ListPage
+      kind="server"
+      command={cli("server list", options)}
+      search="Filter by name, address or ID"
+      filters={[
+        { name: "status", label: "Status", options: Object.fromEntries(STATES.map((it) => [it, stateWord(it)])) },
+        { name: "node", label: "Node", attribute: "host" },
+      ]}
+      columns={serverColumns()}
+      jobs={jobsOf}
+      create={NEW_SERVER}
+      empty="There are no servers yet."
+    />
   );
 }

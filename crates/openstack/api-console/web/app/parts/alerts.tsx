@@ -6,7 +6,8 @@ import { compute } from "../lib/http";
 import { type LoadState, useGet } from "../lib/load";
 import type { Server } from "../lib/openstack";
 import { isOperator } from "../lib/session";
-import { Problem, Section } from "./page";
+import { Message } from "./message";
+import { Loading, Problem, Section } from "./page";
 import type { Tone } from "./values";
 
 /** The number of rows in each list of an overview. */
@@ -27,7 +28,9 @@ export function alertsOf(servers: Server[] = [], tone: Tone, say: (server: Serve
         <a href={`/servers/${server.id}`}>
           <bdi>{server.name}</bdi>
         </a>{" "}
-        <bdi>{say(server)}</bdi>
+        <bdi>
+          <Message text={say(server)} />
+        </bdi>
       </>
     ) : (
       <a href={`/servers?status=${server.status}`}>More servers in this state</a>
@@ -57,7 +60,7 @@ export function Alerts({ concerns, from }: { concerns: Alert[]; from: LoadState<
             <li class="good">No alerts.</li>
           </ul>
         ) : (
-          <p class="empty waiting">Loading…</p>
+          <Loading />
         ))}
     </Section>
   );

@@ -1,44 +1,176 @@
-// User actions. Those with fields or a warning open a dialog first.
+// User actions: their description, execution, buttons and errors. `dialog.tsx` has their dialogs.
 
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { type ComponentChildren, isValidElement, type VNode } from "preact";
+import { useId, useRef, useState } from "preact/hooks";
+import { go } from "../lib/address";
+import { capital } from "../lib/format";
 import { type ApiError, asApiError } from "../lib/http";
-import { Shared, useShared } from "../lib/shared";
-import { type Field, Fields, initially, type Values } from "./fields";
+import { type AnyResource, ownerOf, titleOf } from "../lib/kinds";
+import { reloadAll } from "../lib/live";
+import { isOperator, mayChange } from "../lib/session";
+import { Shared } from "../lib/shared";
+import type { Field, Values } from "./fields";
+import { fixesOf, QUOTA_EXCEEDED, withFixes } from "./fixes";
+import { Message } from "./message";
 import { notify } from "./notices";
-import { Command, Problem } from "./page";
 
-export interface Job {
+interface Control {
   /** The button's label. */
   label: string;
-  /** The name of the affected resource. */
+  /** It is offered to readers too. */
+  anyRole?: boolean;
+}
+
+/** A job with fields, a warning or a note opens a dialog first. */
+export interface Job extends Control {
+  /** The name of the affected resource. Tables and detail pages set this, `resource` and `project`. */
   subject?: string;
-  fields?: Field[];
-  /** The consequence of a destructive action. */
-  warning?: string;
+  resource?: string | undefined;
+  project?: string | undefined;
+  fields?: (Field | false)[];
+  /** Initial values that must be loaded. */
+  defaults?: () => Promise<Values>;
+  /** The consequence of a disruptive action. */
+  warning?: string | undefined;
+  /** Other content of the dialog, below the fields. */
+  note?: ComponentChildren | ((values: Values) => ComponentChildren);
+  /** The user must type the subject. */
+  confirm?: boolean;
+  /** It deletes its resource, so that the resource's page returns to the list. */
+  removes?: boolean | undefined;
+  /** Whether it applies to a selection of rows [default: if it has no fields]. */
+  bulk?: boolean;
+  /** The label of the dialog's button [default: the label, with "Create" for "New"]. */
+  submit?: string;
   command: (values: Values) => string;
+  /** If it resolves to an element, such as a secret, a dialog shows that once. */
   run: (values: Values, file?: File) => Promise<unknown>;
   /** The notification after the cell has accepted it. */
   done: string;
+  /** The page to open afterwards, from the result of `run`. */
+  next?: (result: never) => string | undefined;
+  fixes?: (error: ApiError, values: Values) => Offers;
 }
 
-const open = new Shared<Job | undefined>(undefined);
+export interface Link extends Control {
+  to: string;
+}
 
-function begin(job: Job): void {
-  if (job.fields || job.warning) {
-    open.value = job;
-    return;
+export type Offer = Job | Link;
+export type Offers = (Offer | false | null | undefined | "")[];
+
+export const isJob = (offer: Offer): offer is Job => "run" in offer;
+
+/** The offers that the user's roles allow. */
+export const offered = (offers: Offers) =>
+  offers.filter((it): it is Offer => Boolean(it && (it.anyRole || mayChange())));
+
+/** The same, as actions on `row`. */
+export const offeredFor = (row: unknown, offers: Offers, subject = titleOf(row)): Offer[] => {
+  const target = { subject, resource: (row as AnyResource).id, project: ownerOf(row) };
+  return offered(offers).map((it) => ({ ...target, ...it }));
+};
+
+export interface OpenDialog {
+  job: Job;
+  result?: VNode;
+  onDone?: (() => void) | undefined;
+}
+
+/** A fix opens above the dialog of the failed job. */
+export const dialogs = new Shared<OpenDialog[]>([]);
+
+/** Runs a job, and attaches its fixes to an error. */
+export async function attempt(job: Job, values: Values, file?: File): Promise<unknown> {
+  try {
+    return await job.run(values, file);
+  } catch (thrown) {
+    const error = asApiError(thrown);
+    error.resource ??= job.resource;
+    error.project ??= job.project;
+    throw withFixes(error, job.fixes?.(error, values) ?? []);
   }
-  const failed = ({ message, advice }: ApiError) => notify(`${message} ${advice}`, true);
-  job.run({}).then(
-    () => notify(job.done),
-    (error) => failed(asApiError(error)),
+}
+
+/** Runs a job, and reports its success. */
+export async function perform({ job, onDone }: OpenDialog, values: Values, file?: File): Promise<void> {
+  const page = location.pathname;
+  const result = await attempt(job, values, file).finally(reloadAll);
+  notify(job.done);
+  if (isValidElement(result)) dialogs.value = [...dialogs.value, { job, result }];
+  // A fix returns to the job that needed it.
+  if (onDone) return onDone();
+  const next = page === location.pathname && job.next?.(result as never);
+  if (next) go(next);
+}
+
+const hasDialog = (job: Job) => job.fields || job.warning || job.note || job.confirm;
+
+export function begin(job: Job, onDone?: () => void): void {
+  if (hasDialog(job)) dialogs.value = [...dialogs.value, { job, onDone }];
+  else perform({ job, onDone }, {}).catch((error) => notifyError(error, () => begin(job, onDone)));
+}
+
+export function notifyError(error: unknown, retry?: () => void): void {
+  const content = (dismiss: () => void) => (
+    <Explanation
+      error={asApiError(error)}
+      onFixed={() => {
+        dismiss();
+        retry?.();
+      }}
+    />
+  );
+  notify(content, true);
+}
+
+/** An error's message with names instead of ids, the next step, and the buttons of its fixes. */
+export function Explanation({ error, onFixed }: { error: ApiError; onFixed?: (() => void) | undefined }) {
+  const [{ message }, fixes] = [error, offered(fixesOf(error))];
+  const needsQuota = QUOTA_EXCEEDED.test(message) && !/\. [A-Z]/.test(message) && !isOperator();
+  return (
+    <>
+      <bdi>
+        <Message text={capital(message)} />
+      </bdi>
+      {/[.?!`]$/.test(message) ? " " : ". "}
+      {needsQuota ? "Delete unused resources, or ask an administrator for more." : error.advice}
+      {fixes.length > 0 && (
+        <span class="actions start fixes">
+          {fixes.map((fix) => (
+            <JobButton key={fix.label} job={fix} onDone={onFixed} />
+          ))}
+        </span>
+      )}
+    </>
   );
 }
 
-export function JobButton({ job, look = "" }: { job: Job; look?: "" | "primary" | "quiet" }) {
-  const title = job.fields || job.warning ? undefined : job.command({});
+interface JobButtonProps {
+  job: Offers[number];
+  look?: "" | "primary" | "quiet";
+  onDone?: (() => void) | undefined;
+}
+
+/** Renders nothing if the user's roles do not allow the job. */
+export function JobButton({ job: offer, look = "", onDone }: JobButtonProps) {
+  const [job] = offered([offer]);
+  if (!job) return null;
+  if (!isJob(job)) {
+    return (
+      <a class={`button ${look}`} href={job.to}>
+        {job.label}
+      </a>
+    );
+  }
+  const title = hasDialog(job) ? undefined : job.command({});
   return (
-    <button type="button" class={look} title={title} onClick={() => begin(job)}>
+    <button
+      type="button"
+      class={job.removes ? `${look} danger` : look}
+      title={title}
+      onClick={() => begin(job, onDone)}
+    >
       {job.label}
       {job.subject && <span class="unseen"> {job.subject}</span>}
     </button>
@@ -46,11 +178,11 @@ export function JobButton({ job, look = "" }: { job: Job; look?: "" | "primary" 
 }
 
 /** A dropdown menu of jobs. */
-export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subject: string; look?: "quiet" }) {
+export function JobMenu({ jobs, subject, look }: { jobs: Offers; subject: string; look?: "quiet" }) {
   const [id, list] = [useId(), useRef<HTMLDivElement>(null)];
   // A list has fifty of these, and few are ever opened.
   const [wasOpened, setOpened] = useState(false);
-  const offered = jobs.filter((job) => job !== false);
+  const all = offered(jobs);
   const position = ({ currentTarget: button }: { currentTarget: HTMLElement }) => {
     const { right, top, bottom } = button.getBoundingClientRect();
     setOpened(true);
@@ -62,25 +194,30 @@ export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subjec
       maxHeight: `${(isAbove ? top : innerHeight - bottom) - 12}px`,
     });
   };
-  const choose = (job: Job) => {
-    list.current?.hidePopover();
-    begin(job);
-  };
-  if (!offered.length) return null;
+  if (!all.length) return null;
   return (
     <>
       <button type="button" class={`more ${look ?? ""}`} popovertarget={id} onClick={position}>
         {look ? <span aria-hidden="true">···</span> : "More"}
         <span class="unseen"> actions for {subject}</span>
       </button>
-      <div id={id} ref={list} popover="auto" class="menu">
-        {wasOpened &&
-          offered.map((job) => (
-            <button key={job.label} type="button" class={job.warning ? "danger" : ""} onClick={() => choose(job)}>
-              {job.label}
-            </button>
-          ))}
+      <div id={id} ref={list} popover="auto" class="menu" onClickCapture={() => list.current?.hidePopover()}>
+        {wasOpened && all.map((job) => <JobButton key={job.label} job={job} />)}
       </div>
+    </>
+  );
+}
+
+/** Up to three jobs as buttons. Of more, the first two, and a menu with the rest. */
+export function JobBar({ jobs, subject }: { jobs: Offers; subject: string }) {
+  const all = offered(jobs);
+  const shown = all.length > 3 ? 2 : 3;
+  return (
+    <>
+      {all.slice(0, shown).map((job) => (
+        <JobButton key={job.label} job={job} />
+      ))}
+      <JobMenu key="more" jobs={all.slice(shown)} subject={subject} />
     </>
   );
 }
@@ -98,61 +235,4 @@ export function useSubmit(run: () => Promise<unknown>) {
     );
   };
   return { ...state, submit };
-}
-
-function JobForm({ job }: { job: Job }) {
-  const [dialog, file] = [useRef<HTMLDialogElement>(null), useRef<File | undefined>(undefined)];
-  const [values, setValues] = useState(() => initially(job.fields ?? []));
-  useLayoutEffect(() => dialog.current?.showModal(), []);
-  const close = () => dialog.current?.close();
-  const { submit, isBusy, error } = useSubmit(() =>
-    job
-      .run(values, file.current)
-      .then(close)
-      .then(() => notify(job.done)),
-  );
-  const change = (changed: Values, chosen?: File) => {
-    file.current = chosen ?? file.current;
-    setValues((before) => ({ ...before, ...changed }));
-  };
-  const closed = () => {
-    if (open.value === job) open.value = undefined;
-  };
-  return (
-    <dialog ref={dialog} aria-labelledby="job" onClose={closed}>
-      <form onSubmit={submit}>
-        <h2 id="job">
-          {job.label}
-          {job.subject && (
-            <small>
-              <bdi>{job.subject}</bdi>
-            </small>
-          )}
-        </h2>
-        {job.warning && <p>{job.warning}</p>}
-        <Fields fields={job.fields ?? []} values={values} onChange={change} />
-        <Problem error={error} />
-        <div class="actions">
-          <button type="button" onClick={close}>
-            Cancel
-          </button>
-          <button type="submit" class={job.warning ? "primary danger" : "primary"} aria-disabled={isBusy}>
-            {isBusy ? "Working…" : job.label.replace(/^New/, "Create")}
-          </button>
-        </div>
-        <Command text={job.command(values)} />
-      </form>
-    </dialog>
-  );
-}
-
-export function JobDialog() {
-  const job = useShared(open);
-  useLayoutEffect(
-    () => () => {
-      open.value = undefined;
-    },
-    [],
-  );
-  return job ? <JobForm key={job} job={job} /> : null;
 }

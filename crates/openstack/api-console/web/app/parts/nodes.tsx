@@ -42,13 +42,19 @@ function NodeState({ node }: { node: CellNode }) {
 }
 
 export const NODE_COLUMNS: Column<CellNode>[] = [
-  { name: "Node", kind: "name", cell: ({ name }) => <a href={withQuery("/servers", { node: name })}>{name}</a> },
-  { name: "State", cell: (node) => <NodeState node={node} /> },
-  { name: "Servers", kind: "number", cell: (node) => number(node.servers) },
+  {
+    name: "Node",
+    kind: "name",
+    sort: "name",
+    cell: ({ name }) => <a href={withQuery("/servers", { node: name })}>{name}</a>,
+  },
+  { name: "Status", sort: (node) => +node.up * 2 + +!node.disabled, cell: (node) => <NodeState node={node} /> },
+  { name: "Servers", kind: "number", sort: "servers", cell: (node) => number(node.servers) },
   ...CLASSES.map(
     ([, name], at): Column<CellNode> => ({
       name,
       kind: at === 2 ? "wider" : "wide",
+      sort: (node) => share(amountsOf([node])[at] as Amount),
       cell: (node) => <Meter amount={amountsOf([node])[at] as Amount} />,
     }),
   ),

@@ -1,34 +1,50 @@
 // Notifications about the user's actions.
 
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect } from "preact/hooks";
 import { Shared, useShared } from "../lib/shared";
 
 const SHOWN_MS = 5000;
-const notice = new Shared<{ text: string; isBad: boolean } | undefined>(undefined);
+const ERRORS_MAX = 3;
 
-/** Errors stay until they are dismissed. */
-export function notify(text: string, isBad = false): void {
-  if (!text) return;
-  const result = { text, isBad };
-  notice.value = result;
-  if (!isBad) setTimeout(() => notice.value === result && dismiss(), SHOWN_MS);
+interface Notice {
+  /** A function receives the callback that dismisses the notice. */
+  content: string | ((dismiss: () => void) => ComponentChildren);
+  isBad: boolean;
+}
+const notices = new Shared<Notice[]>([]);
+
+function dismiss(notice: Notice): void {
+  notices.value = notices.value.filter((it) => it !== notice);
 }
 
-function dismiss(): void {
-  notice.value = undefined;
+/** A success replaces the previous one. Errors stay until they are dismissed. */
+export function notify(content: Notice["content"], isBad = false): void {
+  if (!content) return;
+  const notice = { content, isBad };
+  notices.value = [...notices.value.filter((it) => it.isBad).slice(isBad ? 1 - ERRORS_MAX : 0), notice];
+  if (!isBad) setTimeout(() => dismiss(notice), SHOWN_MS);
 }
 
 export function Notices() {
-  const result = useShared(notice);
+  useLayoutEffect(
+    () => () => {
+      notices.value = [];
+    },
+    [],
+  );
   return (
     <div class="notices" role="status">
-      {result && (
-        <p class={result.isBad ? "bad" : ""}>
-          <bdi>{result.text}</bdi>
-          <button type="button" class="quiet" onClick={dismiss}>
-            Dismiss
-          </button>
-        </p>
-      )}
+      {useShared(notices).map((it) => (
+        <div key={it} class={it.isBad ? "bad" : "good"}>
+          <div>{typeof it.content === "string" ? <bdi>{it.content}</bdi> : it.content(() => dismiss(it))}</div>
+          {it.isBad && (
+            <button type="button" class="quiet" onClick={() => dismiss(it)}>
+              Dismiss
+            </button>
+          )}
+        </div>
+      ))}
     </div>
   );
 }

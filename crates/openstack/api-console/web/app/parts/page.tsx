@@ -1,9 +1,11 @@
 // Page building blocks: heading, sections and the equivalent command.
 
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect } from "preact/hooks";
+import { go } from "../lib/address";
 import type { ApiError } from "../lib/http";
 import type { LoadState } from "../lib/load";
+import { Explanation } from "./jobs";
 import { notify } from "./notices";
 
 interface PageProps {
@@ -40,35 +42,72 @@ export function Page({ title, within, beside, actions, command, children }: Page
   );
 }
 
-export function Command({ text }: { text: string }) {
+/** Text to copy, such as a command or a secret. `name` completes the button's label. */
+export function Copyable({ text, label, name = label }: { text: string; label?: string; name?: string | undefined }) {
   const copy = () =>
     navigator.clipboard.writeText(text).then(
       () => notify("Copied."),
       () => notify("Select the text to copy it."),
     );
   return (
-    <div class="command">
-      <span>In a shell</span>
+    <div class="copyable">
+      {label && <span>{label}</span>}
       <code>{text}</code>
-      <button type="button" class="quiet" onClick={copy} aria-label="Copy the command">
-        Copy
+      <button type="button" class="quiet" onClick={copy}>
+        Copy<span class="unseen"> {name}</span>
       </button>
     </div>
   );
 }
 
-export function Section(props: { title: string; actions?: ComponentChildren; children?: ComponentChildren }) {
+export const Command = ({ text }: { text: string }) => (
+  <div class="command">
+    <Copyable text={text} label="CLI" name="the command" />
+  </div>
+);
+
+export function Section(props: {
+  title?: string | undefined;
+  actions?: ComponentChildren;
+  children?: ComponentChildren;
+}) {
   return (
     <section class="card">
-      <header>
-        <h2>
-          <bdi>{props.title}</bdi>
-        </h2>
-        <div class="actions">{props.actions}</div>
-      </header>
+      {(props.title || props.actions) && (
+        <header>
+          {props.title && (
+            <h2>
+              <bdi>{props.title}</bdi>
+            </h2>
+          )}
+          <div class="actions">{props.actions}</div>
+        </header>
+      )}
       {props.children}
     </section>
   );
+}
+
+/** A statistic. Tiles go into `<div class="tiles">`. */
+export function Tile(props: {
+  name: string;
+  to?: string | undefined;
+  figure: ComponentChildren;
+  children?: ComponentChildren;
+}) {
+  const Tag = (props.to ? "a" : "div") as "a";
+  return (
+    <Tag class="card tile" href={props.to}>
+      <span>{props.name}</span>
+      <strong>{props.figure}</strong>
+      <small>{props.children}</small>
+    </Tag>
+  );
+}
+
+export function Redirect({ to }: { to: string }) {
+  useLayoutEffect(() => go(to, "replace"), [to]);
+  return null;
 }
 
 export function Tabs({ label, tabs, current }: { label: string; tabs: string[][]; current: string }) {
@@ -83,11 +122,12 @@ export function Tabs({ label, tabs, current }: { label: string; tabs: string[][]
   );
 }
 
-export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
+/** Labelled values. Empty ones are omitted. */
+export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
   return (
     <dl class="facts">
-      {facts
-        .filter(([, value]) => value)
+      {Object.entries(facts)
+        .filter(([, value]) => value || value === 0)
         .map(([name, value]) => (
           <div key={name}>
             <dt>{name}</dt>
@@ -98,32 +138,25 @@ export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   );
 }
 
-/** A message from the cell, with commands in backticks. */
-export function Message({ text }: { text: string }) {
-  return <>{text.split("`").map((part, at) => (at % 2 ? <code key={part}>{part}</code> : part))}</>;
-}
-
-export function Problem({ error }: { error: ApiError | undefined }) {
+/** A failed request. `onFixed` runs after one of its fixes has succeeded. */
+export function Problem({ error, onFixed }: { error: ApiError | undefined; onFixed?: () => void }) {
   if (!error) return null;
-  const end = /[.?!]$/.test(error.message) ? "" : ".";
   return (
     <p class="note bad" role="alert">
-      <bdi>
-        <Message text={error.message} />
-      </bdi>
-      {end} {error.advice}
+      <Explanation error={error} onFixed={onFixed} />
     </p>
   );
 }
 
 export const Empty = ({ children }: { children: ComponentChildren }) => <p class="empty">{children}</p>;
+export const Loading = () => <p class="empty waiting">Loading…</p>;
 
 /** Renders loaded data, or the loading or error state. */
 export function When<T>({ loaded, children }: { loaded: LoadState<T>; children: (value: T) => ComponentChildren }) {
   return (
     <>
       <Problem error={loaded.error} />
-      {loaded.value !== undefined ? children(loaded.value) : !loaded.error && <p class="empty waiting">Loading…</p>}
+      {loaded.value !== undefined ? children(loaded.value) : !loaded.error && <Loading />}
     </>
   );
 }

@@ -1,19 +1,20 @@
 // Single values: states, times, amounts, and names resolved from ids.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { age, capital, micros, number } from "../lib/format";
-import { compute, get, identity, image, network } from "../lib/http";
-import { useFetch } from "../lib/load";
-import type { NamedResource, Server } from "../lib/openstack";
+import { type Kind, linkTo } from "../lib/kinds";
+import { cachedName, nameChanges, requestName } from "../lib/names";
+import type { Server } from "../lib/openstack";
 import { Shared } from "../lib/shared";
 
 export type Tone = "good" | "busy" | "idle" | "warn" | "bad";
 
 const TONES: [Tone, RegExp][] = [
-  ["good", /^(active|available|in-use|alive|up)$/i],
-  ["bad", /error|killed|dead|unreachable/i],
-  ["warn", /^(verify_resize|rescue|suspected|deactivated)$/i],
-  ["idle", /^(shutoff|paused|suspended|shelved.*|down|left|deleted|queued)$/i],
+  ["good", /^(active|available|in-use|alive|up|online|enabled)$/i],
+  ["bad", /error|killed|dead|unreachable|failed/i],
+  ["warn", /^(verify_resize|rescue|suspected|deactivated|degraded|draining)$/i],
+  ["idle", /^(shutoff|paused|suspended|shelved.*|down|left|deleted|queued|offline|disabled|no_monitor)$/i],
 ];
 const WORDS: Record<string, string> = {
   BUILD: "Building",
@@ -89,37 +90,42 @@ export function Meter({ amount, isNamed }: { amount: Amount; isNamed?: boolean }
   );
 }
 
-const PATHS = {
-  server: (id: string) => compute(`servers/${id}`),
-  project: (id: string) => identity(`projects/${id}`),
-  image: (id: string) => image(`images/${id}`),
-  network: (id: string) => network(`networks/${id}`),
-};
-const CACHE_MS = 30_000;
-const names = new Map<string, Promise<string | undefined>>();
+/** The progress of a task, from 0 to 1. */
+export const Progress = ({ label, share }: { label: string; share: number }) => (
+  <div class="bar thick" role="progressbar" aria-label={label} aria-valuenow={Math.round(share * 100)}>
+    <i style={{ width: `${Math.min(share, 1) * 100}%` }} />
+  </div>
+);
 
-function nameOf(kind: keyof typeof PATHS, id: string): Promise<string | undefined> {
-  const path = PATHS[kind](id);
-  const known = names.get(path);
-  if (known) return known;
-  const requested = get<NamedResource & Record<string, NamedResource>>(path).then(
-    (it) => (kind === "image" ? it : it[kind])?.name,
-    () => undefined,
-  );
-  names.set(path, requested);
-  setTimeout(() => names.delete(path), CACHE_MS);
-  return requested;
+export const Badge = ({ tone, children }: { tone?: Tone; children: ComponentChildren }) => (
+  <span class={`badge ${tone ?? ""}`}>{children}</span>
+);
+
+interface NameProps {
+  kind: Kind;
+  id: string | null | undefined;
+  /** Without a link. */
+  plain?: boolean;
+  /** An unknown id is not shortened. */
+  full?: boolean;
 }
 
-/** A resource's name, or its id prefix if it is unnamed or not visible. */
-export function Name({ kind, id }: { kind: keyof typeof PATHS; id: string }) {
-  const { value, isStale } = useFetch(id, [], () => nameOf(kind, id));
-  if (isStale || !value) return <code title={id}>{id.slice(0, 8)}</code>;
-  return kind === "server" || kind === "network" ? (
-    <a href={`/${kind}s/${id}`}>
-      <bdi>{value}</bdi>
+/** A resource's name, linked to its page, or its id prefix if it is not visible. */
+export function Name({ kind, id, plain, full }: NameProps) {
+  const [, draw] = useState("");
+  useLayoutEffect(() => {
+    if (!id) return;
+    requestName(kind, id);
+    return nameChanges.listen(() => draw(`${id} ${cachedName(kind, id)}`));
+  }, [kind, id]);
+  if (!id) return <>–</>;
+  const [name, href] = [cachedName(kind, id), !plain && linkTo(kind, id)];
+  if (!name) return <code title={id}>{full ? id : id.slice(0, 8)}</code>;
+  return href ? (
+    <a href={href}>
+      <bdi>{name}</bdi>
     </a>
   ) : (
-    <bdi>{value}</bdi>
+    <bdi>{name}</bdi>
   );
 }

@@ -1,7 +1,6 @@
 // Security groups and their rules.
 
 import { here, useQuery } from "../../lib/address";
-import * as choices from "../../lib/choices";
 import { option, quoted } from "../../lib/format";
 import { network, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
@@ -33,7 +32,7 @@ function addRule(group: SecurityGroup): Job {
     label: "Add rule",
     subject: group.name,
     fields: [
-      { name: "protocol", label: "Protocol", choices: choices.among({ tcp: "TCP", udp: "UDP", icmp: "Ping (ICMP)" }) },
+      { name: "protocol", label: "Protocol", choices: { tcp: "TCP", udp: "UDP", icmp: "Ping (ICMP)" } },
       {
         name: "ports",
         label: "Port",

@@ -13,7 +13,7 @@ import { Section, When } from "../../parts/page";
 const FIELDS: Field[] = [
   { name: "from", label: "From", choices: choices.servers, optional: "Choose a server" },
   { name: "to", label: "To", choices: choices.servers, optional: "Choose a server" },
-  { name: "kind", label: "Protocol", choices: choices.among({ tcp: "TCP", udp: "UDP" }), optional: "Ping" },
+  { name: "kind", label: "Protocol", choices: { tcp: "TCP", udp: "UDP" }, optional: "Ping" },
 ];
 const PORT: Field = { name: "port", label: "Port", kind: "number", initial: "22", max: 65_535 };
 const TOPICS = ["server", "security group", "router", "network", "subnet", "port"];

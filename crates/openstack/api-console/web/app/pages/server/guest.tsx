@@ -35,7 +35,7 @@ export function Log({ id }: { id: string }) {
               {output.replace(CONTROL_SEQUENCES, "")}
             </pre>
           ) : (
-            <Empty>Nothing yet.</Empty>
+            <Empty>The log is empty.</Empty>
           )
         }
       </When>
@@ -66,14 +66,14 @@ export function Console({ server }: { server: Server }) {
     };
   }, [server.id, isScreen, attempt, runs]);
   const otherConsole = here({ seat: isScreen ? "" : "screen" }); // compatibility
-  const title = isScreen ? "Screen" : "Serial port";
+  const title = isScreen ? "VNC console" : "Serial console";
   const actions = (
     <>
       <a class="button" href={otherConsole}>
-        {isScreen ? "Serial port" : "Screen"}
+        {isScreen ? "Serial console" : "VNC console"}
       </a>
       <button type="button" onClick={() => setAttempt(attempt + 1)}>
-        Connect again
+        Reconnect
       </button>
     </>
   );

@@ -2,14 +2,17 @@
 
 import { here, useQuery } from "../../lib/address";
 import { capital, formatReason, micros, span } from "../../lib/format";
-import { compute } from "../../lib/http";
+import { compute, get } from "../../lib/http";
+import { pageAfter } from "../../lib/lists";
 import { useGet } from "../../lib/load";
 import type { Action } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
+import { List } from "../../parts/list";
 import { Empty, Section, When } from "../../parts/page";
-import { Paged, pageAfter } from "../../parts/table";
 import { Ago, State } from "../../parts/values";
 import { Waterfall } from "../../parts/waterfall";
+
+type ActionList = { instanceActions: Action[] };
 
 export const actionWord = (action: string) =>
   capital(action.replace(/[A-Z]/g, " $&").replace(/[_-]/g, " ").toLowerCase());
@@ -34,7 +37,7 @@ function Steps({ id, request }: { id: string; request: string }) {
   }));
   return (
     <Section
-      title={action ? `${actionWord(action.action)}, step by step` : "Steps"}
+      title={action ? `Steps: ${actionWord(action.action)}` : "Steps"}
       actions={isOperator() && <a href={`/requests/${request}`}>Full trace</a>}
     >
       <When loaded={loaded}>
@@ -50,44 +53,36 @@ function Steps({ id, request }: { id: string; request: string }) {
 }
 
 export function History({ id }: { id: string }) {
-  const [{ request, after }] = useQuery();
-  const loaded = useGet<{ instanceActions: Action[] }>(compute(`servers/${id}/os-instance-actions`, pageAfter(after)), [
-    `server/${id}`,
-  ]);
-  const shown = request ?? loaded.value?.instanceActions[0]?.request_id;
+  const [{ request }] = useQuery();
+  const [path, topics] = [`servers/${id}/os-instance-actions`, [`server/${id}`]];
+  const newest = useGet<ActionList>(request ? undefined : compute(path, { limit: 1 }), topics);
+  const shown = request ?? newest.value?.instanceActions[0]?.request_id;
   return (
     <>
       {shown && <Steps id={id} request={shown} />}
-      <Section title="Requests">
-        <When loaded={loaded}>
-          {({ instanceActions }) => (
-            <Paged
-              label="Requests"
-              rows={instanceActions}
-              id={(it) => it.request_id}
-              queryKey={loaded.key}
-              empty="No requests are recorded."
-              columns={[
-                {
-                  name: "Request",
-                  kind: "name",
-                  cell: (it) => (
-                    <a href={here({ request: it.request_id })} aria-current={it.request_id === shown}>
-                      {actionWord(it.action)}
-                    </a>
-                  ),
-                },
-                {
-                  name: "Result",
-                  cell: (it) => <Result of={it} />,
-                },
-                { name: "Duration", kind: "number wide", cell: (it) => (took(it) ? span(took(it)) : "") },
-                { name: "When", kind: "number", cell: (it) => <Ago at={it.start_time} /> },
-              ]}
-            />
-          )}
-        </When>
-      </Section>
+      <List<Action>
+        title="Requests"
+        scope=""
+        search={false}
+        load={async ({ after }) => ({ rows: (await get<ActionList>(compute(path, pageAfter(after)))).instanceActions })}
+        topics={topics}
+        id={(it) => it.request_id}
+        empty="No requests are recorded."
+        columns={[
+          {
+            name: "Request",
+            kind: "name",
+            cell: (it) => (
+              <a href={here({ request: it.request_id })} aria-current={it.request_id === shown}>
+                {actionWord(it.action)}
+              </a>
+            ),
+          },
+          { name: "Result", cell: (it) => <Result of={it} /> },
+          { name: "Duration", kind: "number wide", cell: (it) => (took(it) ? span(took(it)) : "") },
+          { name: "Started", kind: "number", cell: (it) => <Ago at={it.start_time} /> },
+        ]}
+      />
     </>
   );
 }

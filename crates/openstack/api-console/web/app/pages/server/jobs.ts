@@ -24,6 +24,17 @@ const PLAIN: [string, string[], object, string, string][] = [
   ["Shelve", ["ACTIVE", "SHUTOFF"], { shelve: null }, "shelve", "is being shelved"],
 ];
 
+/** The actions that interrupt a guest ask first. */
+const WARNINGS: Record<string, string> = {
+  "Revert resize": "The server restarts with its old size.",
+  Stop: "The server shuts down, and stays off until you start it.",
+  Reboot: "The server shuts down and starts again.",
+  "Hard reboot": "The server is reset without a shutdown. Unsaved data is lost.",
+  Pause: "The server stops responding until you unpause it.",
+  Suspend: "The server stops responding until you resume it.",
+  Shelve: "The server shuts down and leaves its host. It retains its disks and addresses.",
+};
+
 async function addFloatingIp(server: Server, from: string | undefined): Promise<unknown> {
   const { ports } = await get<{ ports: Port[] }>(network("ports", { device_id: server.id }));
   if (!ports[0]) throw new ApiError(409, "This server is on no network. Add it to one: `openstack server add network`");
@@ -39,10 +50,13 @@ export function jobsOf(server: Server): Job[] {
   const act = (request: object) => post(`${path}/action`, request);
   const isIn = (...states: string[]) => isIdle && states.includes(status);
   const isSteady = isIn("ACTIVE", "SHUTOFF");
-  const plain = PLAIN.filter(([, states]) => isIn(...states)).map(
+  // A server that found no host cannot be started or rebooted.
+  const canRun = status !== "ERROR" || server.hostId !== "";
+  const plain = PLAIN.filter(([, states]) => canRun && isIn(...states)).map(
     ([label, , request, words, done]): Job => ({
       label,
       subject,
+      warning: WARNINGS[label],
       command: () => `openstack server ${words} ${id}`,
       run: () => act(request),
       done: `${subject} ${done}.`,
@@ -92,8 +106,9 @@ export function jobsOf(server: Server): Job[] {
     isOperator() &&
       isIn("ACTIVE", "PAUSED") && {
         label: "Live migrate",
+        bulk: true,
         subject,
-        fields: [{ name: "host", label: "To", choices: choices.nodes, optional: "The best node" }],
+        fields: [{ name: "host", label: "Destination node", choices: choices.nodes, optional: "Automatic" }],
         command: ({ host }) => `openstack server migrate --live-migration${option("host", host)} ${id}`,
         run: ({ host }) => act({ "os-migrateLive": { host: host || null, block_migration: "auto" } }),
         done: `${subject} is migrating.`,
@@ -108,6 +123,7 @@ export function jobsOf(server: Server): Job[] {
     },
     {
       label: "Delete",
+      removes: true,
       subject,
       warning: "The server and its local disk will be permanently deleted.",
       command: () => `openstack server delete ${id}`,

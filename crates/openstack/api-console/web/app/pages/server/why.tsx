@@ -85,7 +85,7 @@ function Decision({ why }: { why: Why }) {
       </p>
       {last.candidates.length > 0 && (
         <Table
-          label="The best nodes"
+          label="Candidate nodes"
           rows={last.candidates}
           id={(it) => it.host}
           empty=""
@@ -127,30 +127,22 @@ export function Placement({ server }: { server: Server }) {
               <p>The scheduler chose among the hosts that had capacity and met the server's requirements.</p>
             )}
             <Facts
-              facts={[
-                ["Policy", why.decisions.at(-1)?.policy],
-                ["Zone", zone],
-                [
-                  "Resources",
+              facts={{
+                "Scheduler policy": isOperator() && why.decisions.at(-1)?.policy,
+                "Availability zone": zone,
+                Resources:
                   !isOperator() && `${count(server.flavor.vcpus, "vCPU")} and ${server.flavor.ram} MiB of a host`,
-                ],
-                ["Required traits", why.required_traits.join(", ")],
-                ["Forbidden traits", why.forbidden_traits.join(", ")],
-                [
-                  "Scheduler hints",
-                  why.hints.length
-                    ? why.hints.map((hint) => (
-                        <div key={hint}>
-                          <bdi>{hint}</bdi>
-                        </div>
-                      ))
-                    : !isOperator() && "No group and no particular host",
-                ],
-                [
-                  "Decided",
-                  !isOperator() && why.decisions[0] && <Ago key="at" at={why.decisions.at(-1)?.at_us ?? 0} />,
-                ],
-              ]}
+                "Required traits": why.required_traits.join(", "),
+                "Forbidden traits": why.forbidden_traits.join(", "),
+                "Scheduler hints": why.hints.length
+                  ? why.hints.map((hint) => (
+                      <div key={hint}>
+                        <bdi>{hint}</bdi>
+                      </div>
+                    ))
+                  : !isOperator() && "None",
+                Scheduled: !isOperator() && why.decisions[0] && <Ago at={why.decisions.at(-1)?.at_us ?? 0} />,
+              }}
             />
           </>
         )}

@@ -1,0 +1,14 @@
+// The routing table. Each area lists its own pages, and `lib/sections.ts` has the menu.
+
+import { routes } from "../lib/sections";
+import { Overview } from "../pages/overview";
+import { CELL } from "./cell";
+import { COMPUTE } from "./compute";
+import { NETWORK } from "./network";
+import { PROJECT } from "./project";
+import { STORAGE } from "./storage";
+
+routes.set("", [Overview]);
+for (const area of [COMPUTE, STORAGE, NETWORK, PROJECT, CELL]) {
+  for (const [key, pages] of Object.entries(area)) routes.set(key, pages);
+}
