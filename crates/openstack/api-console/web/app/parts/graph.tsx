@@ -6,7 +6,8 @@ import { bytes, count, number } from "../lib/format";
 import { cell, get } from "../lib/http";
 import { type LoadState, useFetch, useGet } from "../lib/load";
 import { Chart, type Timeline } from "./chart";
-import { Empty, Message, Problem, Section } from "./page";
+import { Message } from "./message";
+import { Empty, Problem, Section } from "./page";
 
 /** `cpu` is in percent of all CPUs, `memory` and `storage` are used bytes, and the others are bytes per second. */
 type Series = "cpu" | "memory" | "storage" | "read" | "write" | "receive" | "transmit";
