@@ -48,7 +48,8 @@ export async function listResources<T>(kind: Kind, parameters: Parameters): Prom
 export async function pageOf<T>(kind: Kind, view: ListView<T>): Promise<RowPage<T>> {
   const { sort = KINDS[kind].sort, where } = view;
   const order = sort && { sort_key: sort.replace(/^-/, ""), sort_dir: sort.startsWith("-") ? "desc" : "asc" };
-  const parameters = { ...view.query, "mainstay:search": view.q?.trim(), ...order };
+  const filter = ["role", "group", "domain"].includes(kind) ? "name__icontains" : "mainstay:search";
+  const parameters = { ...view.query, [filter]: view.q?.trim(), ...order };
   if (!where) return { rows: await listResources(kind, { ...parameters, ...pageAfter(view.after) }) };
   const rows: T[] = [];
   let marker = view.after;
