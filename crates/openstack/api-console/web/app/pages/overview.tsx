@@ -4,7 +4,7 @@ import { number } from "../lib/format";
 import { compute } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Server } from "../lib/openstack";
-import { isOperator } from "../lib/session";
+import { isOperator, mayChange } from "../lib/session";
 import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
 import { JobButton } from "../parts/jobs";
 import { Page, Section, When } from "../parts/page";
@@ -17,9 +17,24 @@ import { NEW_SERVER, serverColumns } from "./servers";
 
 export const Overview = () => (isOperator() ? <CellOverview /> : <ProjectOverview />);
 
+const GettingStarted = () => (
+  <Section title="Get started">
+    <p>
+      This project has no servers yet. One form creates the first, with the network, router, SSH rule and floating IP
+      that you need to log in.
+    </p>
+    <div class="actions start">
+      <JobButton job={{ ...NEW_SERVER, label: "Create your first server" }} look="primary" />
+      <JobButton job={{ label: "Browse images", to: "/images" }} />
+      <JobButton job={{ label: "Set up the CLI", to: "/project/credentials" }} />
+    </div>
+  </Section>
+);
+
 function ProjectOverview() {
   const [failed, resized, quota] = [useServersIn("ERROR"), useServersIn("VERIFY_RESIZE"), useQuota()];
   const newest = useGet<{ servers: Server[] }>(compute("servers/detail", { limit: FEW }), ["server", "floating IP"]);
+  const isNew = mayChange() && newest.value?.servers.length === 0;
   const tight = Object.values(quota.value ?? {}).filter((amount) => share(amount) >= 0.9);
   const concerns = [
     ...alertsOf(failed.value?.servers, "bad", failure),
@@ -28,37 +43,37 @@ function ProjectOverview() {
       ({ name, used, limit, shown = number }): Alert => [
         name,
         "warn",
-        <>
-          {name}: {shown(used)} of {shown(limit)} are in use. Delete some, or ask an administrator for more.
-        </>,
+        `${name}: ${shown(used)} of ${shown(limit)} are in use. Delete some, or ask an administrator for more.`,
       ],
     ),
   ];
   return (
     <Page
       title="Overview"
-      command="openstack server list --status ERROR; openstack quota show --usage"
-      actions={<JobButton job={NEW_SERVER} look="primary" />}
+      command="openstack server list; openstack quota show --usage"
+      actions={<JobButton job={NEW_SERVER} look={isNew ? "" : "primary"} />}
     >
-      <Alerts concerns={concerns} from={[failed, resized, quota]} />
-      <Section title="Quota usage" actions={<a href="/project">All quotas</a>}>
+      {isNew && <GettingStarted />}
+      {(!isNew || concerns.length > 0) && <Alerts concerns={concerns} from={[failed, resized, quota]} />}
+      <Section title="Quota" actions={<a href="/project">All quotas</a>}>
         <When loaded={quota}>{(it) => <Meters amounts={[it.instances, it.cores, it.ram, it.gigabytes]} />}</When>
       </Section>
-      <Section title="Newest servers" actions={<a href="/servers">All servers</a>}>
-        <When loaded={newest}>
-          {({ servers }) => (
-            <Table
-              label="Newest servers"
-              rows={servers}
-              id={(it) => it.id}
-              columns={serverColumns()}
-              jobs={jobsOf}
-              noun="server"
-              empty="This project has no servers yet."
-            />
-          )}
-        </When>
-      </Section>
+      {!isNew && (
+        <Section title="Newest servers" actions={<a href="/servers">All servers</a>}>
+          <When loaded={newest}>
+            {({ servers }) => (
+              <Table
+                label="Newest servers"
+                noun="server"
+                rows={servers}
+                columns={serverColumns()}
+                jobs={jobsOf}
+                empty="This project has no servers yet."
+              />
+            )}
+          </When>
+        </Section>
+      )}
     </Page>
   );
 }

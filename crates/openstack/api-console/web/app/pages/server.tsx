@@ -1,41 +1,60 @@
 // One server.
 
 import { useQuery } from "../lib/address";
-import { formatReason, size } from "../lib/format";
-import { compute, get, volume, withQuery } from "../lib/http";
-import { useFetch } from "../lib/load";
-import { addressesOf, type Server, type Volume } from "../lib/openstack";
+import { cli, formatReason, size } from "../lib/format";
+import { withQuery } from "../lib/http";
+import { addressesOf, type Server } from "../lib/openstack";
+import type { RouteProps } from "../lib/sections";
 import { isOperator, mayChange } from "../lib/session";
 import { Detail, useResource } from "../parts/detail";
-import { failure } from "../parts/fixes";
-import { Explanation } from "../parts/jobs";
-import { LocalList } from "../parts/list";
+import { ServerGraphs } from "../parts/graph";
+import { JobButton } from "../parts/jobs";
+import { Message } from "../parts/message";
 import { Facts, Section } from "../parts/page";
 import { Ago, isHostUnreachable, Name, ServerState } from "../parts/values";
+import { Connect } from "./server/connect";
 import { Console, Log } from "./server/guest";
 import { History } from "./server/history";
-import { jobsOf } from "./server/jobs";
+import { isUnbuilt, jobsOf } from "./server/jobs";
+import { Networking } from "./server/networking";
+import { Volumes } from "./server/volumes";
 import { Placement } from "./server/why";
-import { volumeColumns, volumeJobs } from "./volumes";
 
-export function ServerPage({ id, part }: { id: string; part: string }) {
-  const loaded = useResource<Server>("server", id, [`server/${id}`, "floating IP", "liveness"]);
+export function ServerPage({ id, part }: RouteProps) {
+  const loaded = useResource<Server>("server", id, [
+    `server/${id}`,
+    "floating IP",
+    "liveness",
+    "attachment of a volume",
+  ]);
   const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
-  const consoleCommand = `openstack console url show --${consoleType === "screen" ? "novnc" : "serial"} ${id}`;
+  const command = (words: string) => cli(words, {}, id);
   return (
-    <Detail
+    <Detail<Server>
       kind="server"
       id={id}
       part={part}
       loaded={loaded}
-      command={`openstack server show ${id}${isOperator() ? `; mainstay why ${id}` : ""}`}
       status={(server) => <ServerState server={server} />}
       jobs={jobsOf}
       tabs={(server) => [
-        ["", "Overview", <Overview server={server} />],
-        ["history", "History", <History id={id} />, `openstack server event list ${id}`],
-        mayChange() && ["log", "Log", <Log id={id} />, `openstack console log show ${id}`],
-        mayChange() && ["console", "Console", <Console server={server} />, consoleCommand],
+        ["", "Overview", <Overview key={id} server={server} />],
+        ["networking", "Networking", <Networking key={id} server={server} />, command("port list --server")],
+        ["volumes", "Volumes", <Volumes key={id} server={server} />, command("server volume list")],
+        mayChange() && [
+          "console",
+          "Console",
+          <Console key={id} server={server} />,
+          command(`console url show --${consoleType === "screen" ? "novnc" : "serial"}`),
+        ],
+        mayChange() && ["log", "Log", <Log key={id} id={id} />, command("console log show")],
+        ["history", "History", <History key={id} id={id} />, command("server event list")],
+        [
+          "placement",
+          "Placement",
+          <Placement key={id} server={server} />,
+          isOperator() ? `mainstay why ${server.id}` : command("server show"),
+        ],
       ]}
     >
       {(server) => <Problems server={server} />}
@@ -44,40 +63,50 @@ export function ServerPage({ id, part }: { id: string; part: string }) {
 }
 
 function Problems({ server }: { server: Server }) {
-  const { id, fault, status, tenant_id: project } = server;
-  const steps = { label: "Show the failed step", to: `/servers/${id}/history`, anyRole: true };
-  const text = fault && `${formatReason(fault.message)}.${fault.details ? ` Details: ${fault.details}` : ""}`;
+  const { id, name, image, fault } = server;
+  const again = withQuery("/servers/new", { name, image: image ? image.id : "" });
   return (
     <>
-      {text && (
-        <p class="note bad">
-          <Explanation error={Object.assign(failure(text, steps), { resource: id, project })} />
-        </p>
+      {(fault || server.status === "ERROR") && (
+        <div class="note bad stack">
+          <p>
+            <bdi>
+              <Message text={formatReason(fault?.message ?? "The server has failed")} />
+            </bdi>
+            .{" "}
+            {isUnbuilt(server)
+              ? "It is on no host, so it cannot be started. Delete it, and create a new one."
+              : "A hard reboot starts it again from its disk, and a rebuild replaces the disk."}
+          </p>
+          {fault?.details && (
+            <p>
+              Details: <bdi>{fault.details}</bdi>
+            </p>
+          )}
+          <div class="actions start">
+            <JobButton job={isUnbuilt(server) && { label: "Create again", to: again }} />
+            <a href={`/servers/${id}/history`}>Show the failed step</a>
+          </div>
+        </div>
       )}
       {isHostUnreachable(server) && (
         <p class="note bad">
-          The server's host is unreachable. The server may still run; its last known status is {status}. Contact your
-          operator if this lasts.
+          The server's host is unreachable. The server may still run; its last known status is {server.status}.{" "}
+          {isOperator() ? (
+            <Name kind="node" id={server["OS-EXT-SRV-ATTR:host"]} />
+          ) : (
+            "Contact your operator if this lasts."
+          )}
         </p>
       )}
     </>
   );
 }
 
-async function volumesOf(id: string): Promise<Volume[]> {
-  const { volumeAttachments } = await get<{ volumeAttachments: { volumeId: string }[] }>(
-    compute(`servers/${id}/os-volume_attachments`),
-  );
-  return Promise.all(
-    volumeAttachments.map(async (it) => (await get<{ volume: Volume }>(volume(`volumes/${it.volumeId}`))).volume),
-  );
-}
-
 function Overview({ server }: { server: Server }) {
   const { id, flavor, image, "OS-EXT-SRV-ATTR:host": node } = server;
-  const volumes = useFetch(id, [`server/${id}`, "volume", "attachment of a volume"], () => volumesOf(id));
   const addresses = addressesOf(server).map((it) => (
-    <div key={it.address}>
+    <div key={it.network + it.address}>
       <code>{it.address}</code>{" "}
       <small>
         <bdi>{it.isFloating ? "floating" : it.network}</bdi>
@@ -86,11 +115,17 @@ function Overview({ server }: { server: Server }) {
   ));
   return (
     <>
-      <div class="halves">
-        <Section
-          title="Details"
-          actions={addresses.length > 0 && <a href={withQuery("/networks", { to: id })}>Check reachability</a>}
-        >
+      {!isUnbuilt(server) && (
+        <>
+          <Connect server={server} />
+          <ServerGraphs id={id} />
+        </>
+      )}
+      <Section
+        title="Details"
+        actions={addresses.length > 0 && <a href={withQuery("/networks", { to: id })}>Check reachability</a>}
+      >
+        <div class="halves">
           <Facts
             facts={{
               Addresses: addresses.length ? addresses : "None",
@@ -101,7 +136,11 @@ function Overview({ server }: { server: Server }) {
               ),
               Image: image ? <Name kind="image" id={image.id} /> : "Boots from a volume",
               "SSH key": server.key_name,
-              "Security groups": server.security_groups?.map((group) => group.name).join(", "),
+              "Security groups": [...new Set(server.security_groups?.map((group) => group.name))].join(", "),
+            }}
+          />
+          <Facts
+            facts={{
               Node: isOperator() && node && <Name kind="node" id={node} />,
               Project: isOperator() && <Name kind="project" id={server.tenant_id} />,
               Locked: server.locked && "Yes",
@@ -109,18 +148,8 @@ function Overview({ server }: { server: Server }) {
               ID: <code>{id}</code>,
             }}
           />
-        </Section>
-        <Placement server={server} />
-      </div>
-      <LocalList
-        title="Volumes"
-        noun="volume"
-        loaded={volumes}
-        rows={volumes.value}
-        columns={volumeColumns(id)}
-        jobs={volumeJobs}
-        empty="No volumes are attached."
-      />
+        </div>
+      </Section>
     </>
   );
 }

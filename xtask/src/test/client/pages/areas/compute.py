@@ -1,6 +1,7 @@
 """Servers, for tenants and operators."""
 
 from cloud import KEY, Api, Cloud
+from look import TWO_SCREENS, look
 from person import Person
 from sample import Sample
 
@@ -8,6 +9,9 @@ PAGES = (
     "/servers",
     "/servers/new",
     "/servers/{server}",
+    "/servers/{server}/networking",
+    "/servers/{server}/volumes",
+    "/servers/{server}/placement",
     "/servers/{server}/history",
     "/servers/{server}/log",
     "/servers/{server}/console",
@@ -27,7 +31,7 @@ def creates(me: Person, name: str, **more: str) -> str:
     me.goes("Servers")
     me.presses("New server")
     me.fills({"Name": name, "Image": "tiny", "Flavor": "m1.tiny", "Network": "private"} | more)
-    me.sees("The cell has capacity", "quota allows it", f"-- {name}")
+    me.sees("The cell has capacity", "quota allows it", f"--network {me.cloud.network}")
     me.presses("Create server")
     me.is_in_state("Active")
     return me.driver.current_url.rsplit("/", 1)[1]
@@ -38,7 +42,11 @@ def manages_a_server(me: Person, api: Api, name: str) -> str:
     api("POST", "/compute/v2.1/os-keypairs", {"keypair": {"name": f"{name}-key", "public_key": KEY}})
     server = creates(me, name, **{"SSH key": f"{name}-key", "User data": "#cloud-config\n# größer"})
     assert api.shown(server)["key_name"] == f"{name}-key"
-    me.sees("Placement", api.shown(server)["addresses"]["private"][0]["addr"])
+    me.sees("ssh tiny@" + api.shown(server)["addresses"]["private"][0]["addr"], "Load")
+    for label in ("Stop", "Hard reboot", "Suspend", "Shelve", "Delete"):
+        me.opens(label)
+        me.presses("Cancel")
+    assert len(api("GET", f"/compute/v2.1/servers/{server}/os-instance-actions")["instanceActions"]) == 1
     me.does("Stop")
     me.is_in_state("Stopped")
     me.picks("Start")
@@ -75,8 +83,8 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.goes("Servers")
     me.sees("There are no servers yet")
     web = manages_a_server(me, api, "web")
-    me.open(f"/servers/{web}")
-    me.sees("Placement")
+    me.open(f"/servers/{web}/placement")
+    me.sees("Zone")
     assert "node-" not in me.text()
 
     cloud.admin.create("/compute/v2.1/flavors", name="m1.huge", id="huge", vcpus=1, ram=128, disk=2_000_000)
@@ -88,6 +96,10 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.presses("Dismiss")
     me.goes("Overview")
     me.sees("large has failed")
+    me.presses("large")
+    assert "eboot" not in me.sees_error("It is on no host", "Create again")
+    me.sees_no("Hard reboot")
+    look(me, "server-unbuilt", TWO_SCREENS)
     deletes(me, "large")
 
     me.open("/servers/new?name=many&count=20")
@@ -101,10 +113,11 @@ def tenant(cloud: Cloud, me: Person) -> None:
 def operator(cloud: Cloud, me: Person) -> None:
     me.logs_in_as_operator()
     server = manages_a_server(me, cloud.admin, "tool")
-    me.open(f"/servers/{server}")
+    me.open(f"/servers/{server}/placement")
     second = "node-2" if cloud.admin.shown(server)["OS-EXT-SRV-ATTR:host"] == "node-1" else "node-1"
     me.fills({"Check node": second})
     me.sees(f"{second} could host it now")
+    me.open(f"/servers/{server}")
     me.does("Live migrate", {"Destination node": second})
     me.sees(f"Node\n{second}")
     me.presses("History", "Create", "Full trace")

@@ -1,135 +1,192 @@
 // The actions available for a server in its current state.
 
 import * as choices from "../../lib/choices";
-import { option, quoted } from "../../lib/format";
-import { ApiError, compute, get, network, post, remove, send } from "../../lib/http";
-import type { Port, Server } from "../../lib/openstack";
+import { type Address, find, interfacesOf } from "../../lib/connectivity";
+import { cli } from "../../lib/format";
+import { post, remove } from "../../lib/http";
+import { apiPath } from "../../lib/kinds";
+import { addressesOf, type Flavor, type Server } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import type { Job } from "../../parts/jobs";
+import { flavorsThat, imageFacts, imageGib, recommendedRam, smallestFlavor } from "../../lib/sizing";
+import type { Job, Offers } from "../../parts/jobs";
+import { deletion, renaming } from "../../parts/standard-jobs";
+import { act, addFloatingIp, isIn } from "./network-jobs";
 
-/** Label, allowed states, request body, CLI subcommand and confirmation text. */
-const PLAIN: [string, string[], object, string, string][] = [
-  ["Confirm resize", ["VERIFY_RESIZE"], { confirmResize: null }, "resize confirm", "keeps its new size"],
-  ["Revert resize", ["VERIFY_RESIZE"], { revertResize: null }, "resize revert", "is reverting to its old size"],
-  ["Start", ["SHUTOFF"], { "os-start": null }, "start", "is starting"],
-  ["Stop", ["ACTIVE"], { "os-stop": null }, "stop", "is stopping"],
-  ["Unpause", ["PAUSED"], { unpause: null }, "unpause", "is resuming"],
-  ["Resume", ["SUSPENDED"], { resume: null }, "resume", "is resuming"],
-  ["Unshelve", ["SHELVED_OFFLOADED"], { unshelve: null }, "unshelve", "is being unshelved"],
-  ["Unrescue", ["RESCUE"], { unrescue: null }, "unrescue", "is booting from its own disk"],
-  ["Reboot", ["ACTIVE"], { reboot: { type: "SOFT" } }, "reboot", "is rebooting"],
-  ["Hard reboot", ["ACTIVE", "PAUSED", "ERROR"], { reboot: { type: "HARD" } }, "reboot --hard", "is rebooting"],
-  ["Pause", ["ACTIVE"], { pause: null }, "pause", "is pausing"],
-  ["Suspend", ["ACTIVE"], { suspend: null }, "suspend", "is being suspended"],
-  ["Shelve", ["ACTIVE", "SHUTOFF"], { shelve: null }, "shelve", "is being shelved"],
+/** Label, allowed states, request body, result and warning. */
+const PLAIN: [string, string, object, string, string?][] = [
+  ["Confirm resize", "VERIFY_RESIZE", { confirmResize: null }, "keeps its new size"],
+  [
+    "Revert resize",
+    "VERIFY_RESIZE",
+    { revertResize: null },
+    "is reverting to its old size",
+    "The server restarts with its old size.",
+  ],
+  ["Start", "SHUTOFF", { "os-start": null }, "is starting"],
+  ["Stop", "ACTIVE", { "os-stop": null }, "is stopping", "The server shuts down. It retains its disks and addresses."],
+  ["Unpause", "PAUSED", { unpause: null }, "is resuming"],
+  ["Resume", "SUSPENDED", { resume: null }, "is resuming"],
+  ["Unshelve", "SHELVED_OFFLOADED", { unshelve: null }, "is being unshelved"],
+  ["Unrescue", "RESCUE", { unrescue: null }, "is booting from its own disk"],
+  ["Reboot", "ACTIVE", { reboot: { type: "SOFT" } }, "is rebooting", "The server shuts down and starts again."],
+  [
+    "Hard reboot",
+    "ACTIVE PAUSED ERROR",
+    { reboot: { type: "HARD" } },
+    "is rebooting",
+    "The server restarts without shutting down. Unsaved data is lost.",
+  ],
+  ["Pause", "ACTIVE", { pause: null }, "is pausing", "The server does not respond until it is unpaused."],
+  [
+    "Suspend",
+    "ACTIVE",
+    { suspend: null },
+    "is being suspended",
+    "The server's memory is saved, and it stops until it is resumed.",
+  ],
+  [
+    "Shelve",
+    "ACTIVE SHUTOFF",
+    { shelve: null },
+    "is being shelved",
+    "The server shuts down and leaves its host. Unshelving needs free capacity.",
+  ],
 ];
 
-/** The actions that interrupt a guest ask first. */
-const WARNINGS: Record<string, string> = {
-  "Revert resize": "The server restarts with its old size.",
-  Stop: "The server shuts down, and stays off until you start it.",
-  Reboot: "The server shuts down and starts again.",
-  "Hard reboot": "The server is reset without a shutdown. Unsaved data is lost.",
-  Pause: "The server stops responding until you unpause it.",
-  Suspend: "The server stops responding until you resume it.",
-  Shelve: "The server shuts down and leaves its host. It retains its disks and addresses.",
-};
+/** A server whose creation failed has no host, and can only be deleted. */
+export const isUnbuilt = (server: Server) => server.status === "ERROR" && !server.hostId;
 
-async function addFloatingIp(server: Server, from: string | undefined): Promise<unknown> {
-  const { ports } = await get<{ ports: Port[] }>(network("ports", { device_id: server.id }));
-  if (!ports[0]) throw new ApiError(409, "This server is on no network. Add it to one: `openstack server add network`");
-  return post(network("floatingips"), {
-    floatingip: { floating_network_id: from, port_id: ports[0].id, project_id: server.tenant_id },
-  });
+/** The test of the compute API for a new flavor, and the memory that the image needs. */
+async function resizeRules({ image, flavor: old }: Server) {
+  const facts = await imageFacts(image ? image.id : undefined);
+  const disk = (it: { disk: number }) => it.disk || imageGib(facts);
+  const accepts = (it: Flavor) =>
+    it.name !== old.original_name && it.ram >= (facts.min_ram ?? 0) && (!image || disk(it) >= disk(old));
+  return { accepts, ram: Math.max(old.ram, recommendedRam(facts)) };
+}
+
+const resize = (server: Server): Job => ({
+  label: "Resize",
+  fields: [
+    {
+      name: "flavor",
+      label: "New flavor",
+      choices: async (search, values) => flavorsThat((await resizeRules(server)).accepts)(search, values),
+      hint: "The server restarts. Then you confirm the new size, or revert it. Disks cannot shrink.",
+    },
+  ],
+  defaults: async () => {
+    const { accepts, ram } = await resizeRules(server);
+    const larger = await smallestFlavor((it) => accepts(it) && it.ram >= ram && it.vcpus >= server.flavor.vcpus);
+    return { flavor: larger?.id ?? "" };
+  },
+  command: ({ flavor }) => cli("server resize", { flavor }, server.id),
+  run: ({ flavor }) => act(server, { resize: { flavorRef: flavor } }),
+  done: `${server.name} is being resized.`,
+});
+
+export const rebuild = (server: Server): Job | false =>
+  isIn(server, "ACTIVE", "SHUTOFF", "ERROR") &&
+  !isUnbuilt(server) && {
+    label: "Rebuild",
+    warning: "All data on the server's boot disk is replaced by the image. Addresses and other volumes stay.",
+    confirm: true,
+    fields: [
+      { name: "image", label: "Image", choices: choices.images, initial: server.image ? server.image.id : "" },
+      { name: "key", label: "SSH key", choices: choices.keys, optional: "Unchanged", preselect: !server.key_name },
+    ],
+    command: ({ image, key }) =>
+      cli("server rebuild", { image, "key-name": key, "reimage-boot-volume": !server.image }, server.id),
+    run: ({ image, key }) => act(server, { rebuild: { imageRef: image, key_name: key || undefined } }),
+    done: `${server.name} is being rebuilt.`,
+  };
+
+export const attachVolume = (server: Server): Job | false =>
+  isIn(server, "ACTIVE", "SHUTOFF", "PAUSED") && {
+    label: "Attach volume",
+    fields: [{ name: "volume", label: "Volume", choices: choices.freeVolumesOf(server.tenant_id) }],
+    command: ({ volume }) => cli("server add volume", {}, server.id, volume),
+    run: ({ volume }) =>
+      post(`${apiPath("server", server.id)}/os-volume_attachments`, { volumeAttachment: { volumeId: volume } }),
+    done: "The volume is being attached.",
+  };
+
+export function deleteServer(server: Server): Job {
+  const job = deletion("server", server, "The server and its local disk are permanently deleted.");
+  const floating = addressesOf(server)
+    .filter((it) => it.isFloating)
+    .map((it) => it.address);
+  if (!floating.length) return job;
+  return {
+    ...job,
+    bulk: true,
+    fields: [{ name: "release", label: "Also release floating IPs", kind: "checkbox" }],
+    command: ({ release }) => job.command({}) + (release ? `\n${cli("floating ip delete", {}, ...floating)}` : ""),
+    run: async ({ release }) => {
+      const port_id = release ? (await interfacesOf(server.id)).map((it) => it.id) : [];
+      const addresses = port_id.length ? await find<Address>("floating IP", { port_id }) : [];
+      // First, so that a refused deletion costs no address.
+      await job.run({});
+      for (const { id } of addresses) await remove(apiPath("floating IP", id));
+    },
+  };
 }
 
 /** The most likely action comes first. */
-export function jobsOf(server: Server): Job[] {
-  const { id, name: subject, status } = server;
-  const [path, isIdle] = [compute(`servers/${id}`), !server["OS-EXT-STS:task_state"]];
-  const act = (request: object) => post(`${path}/action`, request);
-  const isIn = (...states: string[]) => isIdle && states.includes(status);
-  const isSteady = isIn("ACTIVE", "SHUTOFF");
-  // A server that found no host cannot be started or rebooted.
-  const canRun = status !== "ERROR" || server.hostId !== "";
-  const plain = PLAIN.filter(([, states]) => canRun && isIn(...states)).map(
-    ([label, , request, words, done]): Job => ({
-      label,
-      subject,
-      warning: WARNINGS[label],
-      command: () => `openstack server ${words} ${id}`,
-      run: () => act(request),
-      done: `${subject} ${done}.`,
-    }),
-  );
-  const withDialog: (Job | false)[] = [
-    isSteady && {
-      label: "Resize",
-      subject,
-      fields: [
-        {
-          name: "flavor",
-          label: "New flavor",
-          choices: choices.flavors,
-          hint: "The server restarts. Then you confirm the new size, or revert it.",
+export function jobsOf(server: Server): Offers {
+  const { id, name, locked } = server;
+  const plain = (label: string, request: object, result: string, warning?: string): Job => ({
+    label,
+    warning,
+    command: () =>
+      cli(
+        `server ${label
+          .toLowerCase()
+          .replace(/(\w+) resize/, "resize $1")
+          .replace("hard reboot", "reboot --hard")}`,
+        {},
+        id,
+      ),
+    run: () => act(server, request),
+    done: `${name} ${result}.`,
+  });
+  const lock = {
+    ...(locked ? plain("Unlock", { unlock: null }, "is unlocked") : plain("Lock", { lock: null }, "is locked")),
+    bulk: false,
+  };
+  if (locked && !isOperator()) return [lock];
+  if (isUnbuilt(server)) return [locked && lock, deleteServer(server)];
+  const isSteady = isIn(server, "ACTIVE", "SHUTOFF");
+  return [
+    ...PLAIN.map(
+      ([label, states, ...rest]) =>
+        isIn(server, ...states.split(" ")) && {
+          ...plain(label, ...rest),
+          bulk: !/pause|Suspend|Resume|rescue/i.test(label),
         },
-      ],
-      command: ({ flavor }) => `openstack server resize${option("flavor", flavor)} ${id}`,
-      run: ({ flavor }) => act({ resize: { flavorRef: flavor } }),
-      done: `${subject} is being resized.`,
-    },
-    isSteady && {
-      label: "Attach volume",
-      subject,
-      fields: [{ name: "volume", label: "Volume", choices: choices.freeVolumesOf(server.tenant_id) }],
-      command: ({ volume }) => `openstack server add volume ${id} ${volume}`,
-      run: ({ volume }) => post(`${path}/os-volume_attachments`, { volumeAttachment: { volumeId: volume } }),
-      done: "The volume is being attached.",
-    },
-    isSteady && {
-      label: "Add floating IP",
-      subject,
-      fields: [{ name: "from", label: "External network", choices: choices.externalNetworks }],
-      command: ({ from }) =>
-        `openstack floating ip create --port "$(openstack port list --server ${id} -f value -c ID | head -1)" ${from}`,
-      run: ({ from }) => addFloatingIp(server, from),
-      done: `${subject} has a floating IP.`,
-    },
+    ),
+    isSteady && resize(server),
+    attachVolume(server),
+    addFloatingIp(server),
     isSteady && {
       label: "Create image",
-      subject,
-      fields: [{ name: "name", label: "Image name", initial: subject }],
-      command: ({ name }) => `openstack server image create${option("name", name)} ${id}`,
-      run: ({ name = "" }) => act({ createImage: { name: name.trim() } }),
+      fields: [{ name: "name", label: "Image name", initial: name }],
+      command: ({ name }) => cli("server image create", { name }, id),
+      run: ({ name }) => act(server, { createImage: { name } }),
       done: "The image is being created.",
     },
     isOperator() &&
-      isIn("ACTIVE", "PAUSED") && {
+      isIn(server, "ACTIVE", "PAUSED") && {
         label: "Live migrate",
         bulk: true,
-        subject,
-        fields: [{ name: "host", label: "Destination node", choices: choices.nodes, optional: "Automatic" }],
-        command: ({ host }) => `openstack server migrate --live-migration${option("host", host)} ${id}`,
-        run: ({ host }) => act({ "os-migrateLive": { host: host || null, block_migration: "auto" } }),
-        done: `${subject} is migrating.`,
+        fields: [{ name: "host", label: "Destination node", choices: choices.nodes, optional: "The best node" }],
+        command: ({ host }) => cli("server migrate --live-migration", { host }, id),
+        run: ({ host }) => act(server, { "os-migrateLive": { host: host || null, block_migration: "auto" } }),
+        done: `${name} is migrating.`,
       },
-    {
-      label: "Rename",
-      subject,
-      fields: [{ name: "name", label: "New name", initial: subject }],
-      command: ({ name = "" }) => `openstack server set --name=${quoted(name)} ${id}`,
-      run: ({ name = "" }) => send("PUT", path, { server: { name: name.trim() } }),
-      done: "The server is renamed.",
-    },
-    {
-      label: "Delete",
-      removes: true,
-      subject,
-      warning: "The server and its local disk will be permanently deleted.",
-      command: () => `openstack server delete ${id}`,
-      run: () => remove(path),
-      done: `${subject} is being deleted.`,
-    },
+    renaming("server", server),
+    lock,
+    rebuild(server),
+    deleteServer(server),
   ];
-  return [...plain, ...withDialog.filter((job) => job !== false)];
 }
