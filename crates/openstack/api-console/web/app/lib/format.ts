@@ -33,6 +33,10 @@ export function age(micros: number): string {
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} days`;
 }
 
+/** A time in the browser's zone, from microseconds since 1970. */
+export const dateTime = (micros: number) =>
+  new Date(micros / 1000).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" });
+
 /** Parses an API timestamp, which is always UTC, into microseconds since 1970. */
 export function micros(time: string): number {
   const fraction = time.match(/\.(\d+)/)?.[1] ?? "0";

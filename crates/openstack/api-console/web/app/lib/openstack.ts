@@ -28,6 +28,7 @@ export interface Server extends NamedResource {
   "OS-EXT-STS:task_state": string | null;
   "OS-EXT-AZ:availability_zone": string;
   "OS-EXT-SRV-ATTR:host"?: string | null;
+  metadata: Record<string, string>;
 }
 
 export interface Action {
@@ -46,6 +47,14 @@ export interface Volume extends NamedResource {
   created_at: string;
   attachments: { server_id: string; device: string | null }[];
   "os-vol-tenant-attr:tenant_id": string;
+  description: string | null;
+  volume_type: string;
+  bootable: "true" | "false";
+  encrypted: boolean;
+  snapshot_id: string | null;
+  metadata: Record<string, string>;
+  volume_image_metadata?: { image_id?: string };
+  "os-vol-host-attr:host"?: string | null;
 }
 
 export interface Image extends NamedResource {
@@ -55,6 +64,13 @@ export interface Image extends NamedResource {
   visibility: string;
   owner: string;
   created_at: string;
+  virtual_size: number | null;
+  min_disk: number;
+  min_ram: number;
+  protected: boolean;
+  image_type?: string;
+  backup_type?: string;
+  instance_uuid?: string;
 }
 
 export interface Network extends NamedResource {

@@ -21,6 +21,7 @@ export const MENU: Record<string, Record<string, string>> = {
     nodes: "Nodes",
     capacity: "Capacity",
     operations: "Operations",
+    usage: "Usage",
     upgrade: "Upgrade",
     throttling: "Throttling",
     support: "Support",
@@ -28,7 +29,7 @@ export const MENU: Record<string, Record<string, string>> = {
   Identity: { projects: "Projects", users: "Users", roles: "Roles" },
 };
 
-const FOR_OPERATORS = Object.keys({ ...MENU.Cell, ...MENU.Identity }).concat("flavors", "pools", "requests", "usage");
+const FOR_OPERATORS = Object.keys({ ...MENU.Cell, ...MENU.Identity }).concat("flavors", "pools", "requests");
 
 /** The second and third path segments. Both may be empty. */
 export interface RouteProps {

@@ -1,15 +1,21 @@
-// The image list.
+// Images: the list, an image's page, and uploads.
 
-import { bytes, capital, cli } from "../lib/format";
+import { bytes, capital, cli, gib, mib } from "../lib/format";
 import { image, remove, send } from "../lib/http";
 import { createResource } from "../lib/kinds";
 import type { Image } from "../lib/openstack";
+import type { RouteProps } from "../lib/sections";
 import { isOperator, me } from "../lib/session";
-import { CREATED, nameColumn, STATUS } from "../parts/columns";
+import { CREATED, nameColumn, projectColumn, STATUS } from "../parts/columns";
+import { Detail } from "../parts/detail";
 import { failure } from "../parts/fixes";
 import type { Job, Offers } from "../parts/jobs";
 import { ListPage } from "../parts/list";
-import { deletion, NAME, renaming } from "../parts/standard-jobs";
+import { Facts, Section } from "../parts/page";
+import { deletion, NAME, update } from "../parts/standard-jobs";
+import { Name } from "../parts/values";
+import { commonFacts } from "./storage/parts";
+import { newVolume } from "./storage/volume-jobs";
 
 /** Format, offset and magic number. */
 const MAGIC_NUMBERS = [
@@ -19,6 +25,7 @@ const MAGIC_NUMBERS = [
   ["iso", 0x8001, "CD001"],
 ] as const;
 const COMPRESSED = ["\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"];
+const VISIBILITIES = { private: "Private", shared: "Shared", community: "Community", public: "Public" };
 
 async function formatOf(file: File): Promise<string> {
   const head = new Uint8Array(await file.slice(0, 0x8010).arrayBuffer());
@@ -27,7 +34,7 @@ async function formatOf(file: File): Promise<string> {
   return MAGIC_NUMBERS.find(([, at, mark]) => has(at, mark))?.[0] ?? "raw";
 }
 
-const upload: Job = {
+export const uploadImage: Job = {
   label: "Upload image",
   fields: [
     NAME,
@@ -43,35 +50,82 @@ const upload: Job = {
     const disk_format = await formatOf(file as File);
     const { id } = await createResource("image", { name, disk_format, container_format: "bare" });
     await send("PUT", image(`images/${id}/file`), file).catch(async (error) => {
-      await remove(image(`images/${id}`));
+      // The upload's error matters more than this one's.
+      await remove(image(`images/${id}`)).catch(() => {});
       throw error;
     });
   },
   done: "Image uploaded.",
 };
 
-function jobsOf(it: Image): Offers {
+const editing = (it: Image) =>
+  update(
+    "image",
+    it,
+    "Edit",
+    [
+      { ...NAME, initial: it.name ?? "" },
+      isOperator() && { name: "visibility", label: "Visibility", choices: VISIBILITIES, initial: it.visibility },
+      { name: "locked", label: "Protect from deletion", kind: "checkbox", initial: it.protected ? "1" : "" },
+    ],
+    ({ name, visibility, locked }) => ({ name, visibility: visibility ?? it.visibility, protected: !!locked }),
+    ({ name, visibility = it.visibility, locked }) => ({
+      name,
+      [visibility]: true,
+      [`${locked ? "" : "un"}protected`]: true,
+    }),
+  );
+
+export function imageJobs(it: Image): Offers {
+  const [isActive, isBackup] = [it.status === "active", it.image_type === "backup"];
   const isOwn = isOperator() || it.owner === me().project?.id;
+  const needed = Math.max(Math.ceil((it.virtual_size ?? it.size ?? 0) / 2 ** 30), it.min_disk, 10);
+  const warning = isBackup
+    ? "The backup will be permanently deleted, with the backups of its volumes."
+    : "New servers cannot use the image. Existing ones keep running.";
   return [
-    it.status === "active" && { label: "New server", to: `/servers/new?image=${it.id}` },
-    isOwn && renaming("image", it),
-    isOwn && deletion("image", it, "New servers cannot use a deleted image. Existing ones keep running."),
+    isActive && { label: isBackup ? "Restore to new server" : "New server", to: `/servers/new?image=${it.id}` },
+    isActive && !isBackup && newVolume(["image", it.id], needed),
+    isOwn && { ...editing(it), submit: "Save" },
+    isOwn && !it.protected && deletion("image", it, warning),
   ];
 }
 
 export const Images = () => (
   <ListPage<Image>
     kind="image"
+    create={uploadImage}
+    jobs={imageJobs}
+    filters={[{ name: "visibility", label: "Visibility", options: VISIBILITIES }]}
+    empty="There are no images yet. Upload a distribution's cloud image."
     columns={[
       nameColumn("image"),
       STATUS,
       { name: "Visibility", kind: "wide", cell: (it) => capital(it.visibility) },
       { name: "Format", kind: "wider", sort: "disk_format", cell: (it) => it.disk_format },
+      projectColumn(),
       { name: "Size", kind: "number", sort: "size", cell: (it) => it.size !== null && bytes(it.size) },
       CREATED,
     ]}
-    jobs={jobsOf}
-    create={upload}
-    empty="There are no images yet. Upload a distribution's cloud image."
   />
+);
+
+export const ImagePage = ({ id }: RouteProps) => (
+  <Detail<Image> kind="image" id={id} jobs={imageJobs}>
+    {(it) => (
+      <Section title="Details">
+        <Facts
+          facts={{
+            File: it.size !== null && `${bytes(it.size)}, ${it.disk_format}`,
+            "Virtual size": !!it.virtual_size && bytes(it.virtual_size),
+            "Minimum disk": it.min_disk > 0 && gib(it.min_disk),
+            "Minimum RAM": it.min_ram > 0 && mib(it.min_ram),
+            Visibility: `${capital(it.visibility)}${it.protected ? ", protected from deletion" : ""}`,
+            Server: it.instance_uuid && <Name kind="server" id={it.instance_uuid} />,
+            ...commonFacts(it),
+          }}
+        />
+      </Section>
+    )}
+  </Detail>
 );

@@ -37,7 +37,7 @@ export function Page({ title, within, beside, actions, command, children }: Page
         <div class="actions">{actions}</div>
       </header>
       {children}
-      <Command text={command} />
+      {command && <Command text={command} />}
     </>
   );
 }

@@ -1,7 +1,7 @@
 // The pages of servers and images.
 
 import type { Routes } from "../lib/sections";
-import { Images } from "../pages/images";
+import { ImagePage, Images } from "../pages/images";
 import { NewServer } from "../pages/new-server";
 import { ServerPage } from "../pages/server";
 import { Servers } from "../pages/servers";
@@ -9,5 +9,5 @@ import { Servers } from "../pages/servers";
 export const COMPUTE: Routes = {
   servers: [Servers, ServerPage],
   "servers/new": [NewServer],
-  images: [Images],
+  images: [Images, ImagePage],
 };

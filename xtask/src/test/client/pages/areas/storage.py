@@ -1,41 +1,241 @@
-"""Volumes and images."""
+"""Volumes, snapshots, backups and their schedules, and images."""
 
-from cloud import Cloud
+from calendar import SATURDAY
+from datetime import datetime
+
+from cloud import Api, Cloud, Json
+from look import TWO_SCREENS, look
 from person import Person
+from sample import Sample
 
-PAGES = ("/volumes", "/images")
+from chromium import until
+
+PAGES = (
+    "/volumes",
+    "/volumes/{volume}",
+    "/snapshots",
+    "/snapshots/{snapshot}",
+    "/backups",
+    "/backups/{backup}",
+    "/backups/servers",
+    "/backups/schedules",
+    "/servers/{server}/backups",
+    "/images",
+    "/images/{image}",
+)
+V3 = "/volume/v3"
+POLICY = "mainstay:backup"
+
+
+def populate(_cloud: Cloud, api: Api, sample: Sample) -> None:
+    name, volume, server = sample["name"], sample["volume"], sample["server"]
+    for kind in ("snapshot", "backup"):
+        sample[kind] = api.create(f"{V3}/{kind}s", name=name, description=name, volume_id=volume, force=True)
+        api.has_status(f"{V3}/{kind}s/{sample[kind]}", "available")
+    api.reaches(server, "ACTIVE")
+    api.act(server, {"createBackup": {"name": name, "backup_type": name, "rotation": 1}})
+    until("the server's backup", lambda: server_backups(api, server, status="active"), 60)
+    api.reaches(server, "ACTIVE")
+    for path in (f"{V3}/volumes/{volume}", f"/compute/v2.1/servers/{server}"):
+        api("POST", f"{path}/metadata", {"metadata": {POLICY: "weekly on saturday at 22:00, keep 4"}})
+
+
+def fill(cloud: Cloud, api: Api, count: int) -> None:
+    unlimited = dict.fromkeys(("volumes", "gigabytes", "snapshots", "backups", "backup_gigabytes"), -1)
+    cloud.admin("PUT", f"{V3}/os-quota-sets/{api.project}", {"quota_set": unlimited})
+    for number in range(count // 10):
+        volume = api.create(f"{V3}/volumes", name=f"disk-{number:06}", size=1 + number % 50)
+        if number % 10 == 0:
+            for kind in ("snapshots", "backups"):
+                api.create(f"{V3}/{kind}", name=f"copy-{number:06}", volume_id=volume)
+
+
+def named(api: Api, collection: str) -> dict[str, Json]:
+    return {it["name"]: it for it in api("GET", f"{V3}/{collection}/detail")[collection]}
+
+
+def server_backups(api: Api, server: str, status: str) -> list[Json]:
+    return list(api("GET", f"/image/v2/images?image_type=backup&instance_uuid={server}&status={status}")["images"])
 
 
 def volumes(cloud: Cloud, me: Person) -> None:
     api = cloud.tenant("val", "archive")
-    api.reaches(api.server("files"), "ACTIVE")
+    server = api.server("files")
+    api.reaches(server, "ACTIVE")
     me.logs_in("val")
     me.goes("Volumes")
-    me.does("New volume", {"Name": "data", "Size in GiB": "1"})
+    me.does("New volume", {"Name": " data ", "Size in GiB": "1"})
     me.sees_row("data", "Available")
-    for label, values, then in (
-        ("Attach", {"Server": "files"}, ("In use", "files")),
-        ("Extend", {"New size in GiB": "2"}, ("In use", "2 GiB")),
-        ("Detach", {}, ("Available",)),
-    ):
-        me.does(label, values, row="data")
-        me.sees_row("data", *then)
-    me.does("Delete", row="data")
+    me.does("Attach", {"Server": "files"}, row="data")
+    me.sees_row("data", "In use", "files")
+    me.does("Extend", {"New size in GiB": "2"}, row="data")
+    me.sees_row("data", "In use", "2 GiB")
+    data = named(api, "volumes")["data"]
+    assert (data["size"], data["attachments"][0]["server_id"]) == (2, server)
+
+    me.presses("data")
+    me.sees("/dev/vdb")
+    me.does("New snapshot", {"Name": "before"})
+    me.sees_row("before", "Available")
+    me.opens("Revert volume", row="before")
+    me.sends()
+    me.sees_error("Show volume")
+    me.presses("Cancel")
+    me.does("Detach")
+    me.is_in_state("Available")
+    me.does("Revert volume", row="before")
+    me.is_in_state("Available")
+
+    me.goes("Snapshots")
+    me.does("New volume", {"Name": "copy"}, row="before")
+    me.is_in_state("Available")
+    me.goes("Volumes")
+    me.opens("New volume")
+    me.fills({"Name": "root", "Source": "Image", "Copy of": "tiny", "Size in GiB": "3"})
+    look(me, "new-volume", TWO_SCREENS)
+    me.submits()
+    me.does("New volume", {"Name": "second", "Source": "Snapshot", "Copy of": "before"})
+    for name in ("root", "second"):
+        me.sees_row(name, "Available")
+    created, snapshot = named(api, "volumes"), named(api, "snapshots")["before"]["id"]
+    assert [(created[it]["snapshot_id"], created[it]["size"]) for it in ("copy", "second")] == [(snapshot, 2)] * 2
+    assert created["root"]["volume_image_metadata"]["image_id"] == cloud.image
+
+    me.selects_all()
+    me.presses_for_selection("Delete")
+    me.sends()
+    me.sees_error("1 of 4 failed", "data")
+    assert list(named(api, "snapshots")) == ["before"]
+    me.submits({"Also delete its snapshots": True})
     me.sees("There are no volumes yet")
+    assert not named(api, "snapshots")
+
+
+def backups(cloud: Cloud, me: Person) -> None:
+    api = cloud.tenant("berit", "ledgers")
+    volume = api.create(f"{V3}/volumes", name="books", size=2)
+    for name, size in (("small", 1), ("spare", 2)):
+        api.create(f"{V3}/volumes", name=name, size=size)
+    server = api.server("clerk")
+    api.reaches(server, "ACTIVE")
+    api("POST", f"/compute/v2.1/servers/{server}/os-volume_attachments", {"volumeAttachment": {"volumeId": volume}})
+    api.has_status(f"{V3}/volumes/{volume}", "in-use")
+    me.logs_in("berit")
+    me.goes("Backups")
+    for name, is_incremental, shown in (("monday", False, "Full"), ("tuesday", True, "Incremental")):
+        me.does("New backup", {"Volume": "books", "Name": name, "Incremental": is_incremental})
+        me.sees_row(name, "Available", "books", shown)
+        assert named(api, "backups")[name]["is_incremental"] == is_incremental
+
+    me.does("Restore to new volume", {"Name": "restored"}, row="monday")
+    me.is_in_state("Available")
+    assert named(api, "volumes")["restored"]["size"] == 2
+    me.goes("Backups")
+    me.opens("Restore to existing volume", row="tuesday")
+    # Its own volume is attached, and no other is overwritten by default.
+    until("the volumes", lambda: me.value("Volume") == "Choose a volume")
+    assert me.rejection("Volume")
+    assert "small" not in me.field("Volume").text
+    me.submits({"Volume": "spare"})
+    until("the volume's page", lambda: me.driver.current_url.endswith(named(api, "volumes")["spare"]["id"]))
+    me.is_in_state("Available")
+    me.goes("Backups")
+    me.does("Delete", row="monday")
+    me.sees_column("Name", ["tuesday"])
+    assert list(named(api, "backups")) == ["tuesday"]
+
+    me.presses("Server backups")
+    me.sees("A server backup has")
+    me.does("New backup", {"Server": "clerk", "Name": "whole"})
+    me.sees_row("whole", "Active", "clerk")
+    me.picks("Restore to new server", row="whole")
+    me.fills({"Name": "clerk-again"})
+    until("the backup as the image", lambda: me.value("Image").startswith("whole"))
+    me.presses("Create server")
+    again = until("the server", lambda: api("GET", "/compute/v2.1/servers?name=again")["servers"])[0]["id"]
+    api.reaches(again, "ACTIVE")
+    restored = api.shown(again)
+    assert restored["image"]["id"] == server_backups(api, server, "active")[0]["id"]
+    assert len(restored["os-extended-volumes:volumes_attached"]) == 1
+
+
+def schedules(cloud: Cloud, me: Person) -> None:
+    api = cloud.tenant("selma", "clockwork")
+    volume, server = api.create(f"{V3}/volumes", name="logs", size=1), api.server("cron")
+    api.reaches(server, "ACTIVE")
+
+    def policy(path: str) -> str | None:
+        return dict(api("GET", f"{path}/metadata")["metadata"]).get(POLICY)
+
+    of_volume, of_server = f"{V3}/volumes/{volume}", f"/compute/v2.1/servers/{server}"
+    me.logs_in("selma")
+    me.open(f"/servers/{server}/backups")
+    me.opens("Schedule backups")
+    me.fills({"Frequency": "Weekly", "Day": "Saturday", "Time (UTC)": "22:30", "Backups to keep": "4"})
+    look(me, "schedule", TWO_SCREENS)
+    me.submits()
+    assert policy(of_server) == "weekly on saturday at 22:30, keep 4"
+    shown = until("the next backup", lambda: me.script("return document.querySelector('.facts time')?.dateTime"))
+    due = datetime.fromisoformat(shown)
+    assert (due.weekday(), due.hour, due.minute // 10) == (SATURDAY, 22, 3), due
+
+    me.goes("Backups")
+    me.presses("Schedules")
+    me.sees_row("cron", "weekly on saturday")
+    me.does("Remove schedule", row="cron")
+    me.sees("No server is backed up")
+    assert policy(of_server) is None
+    me.does("Schedule a volume", {"Volume": "logs"})
+    assert policy(of_volume) == "daily at 02:00, keep 7"
+    me.presses("logs")
+    me.opens("Edit schedule")
+    assert (me.value("Frequency"), me.value("Time (UTC)")) == ("Daily", "02:00")
+    me.sends({"Frequency": "Custom", "Policy": "fortnightly"})
+    me.sees_error("but found fortnightly")
+    me.presses("Cancel")
+
+    # With no quota each backup is skipped, and then it succeeds.
+    quota = f"{V3}/os-quota-sets/{api.project}"
+    cloud.admin("PUT", quota, {"quota_set": {"backups": 0}})
+    cloud.operator("config", "set", "volume.backup_interval_min_seconds", "1")
+    try:
+        me.does("Edit schedule", {"Frequency": "Custom", "Policy": "every 2 seconds, keep 2"})
+        me.sees_error("skipped", "quota")
+        me.sees("None yet")
+        cloud.admin("PUT", quota, {"quota_set": {"backups": 10}})
+        me.sees_row("logs-", "Available", "scheduled")
+        me.sees_no("None yet")
+        me.does("Remove schedule")
+    finally:
+        cloud.operator("config", "unset", "volume.backup_interval_min_seconds")
+    assert policy(of_volume) is None
 
 
 def images(cloud: Cloud, me: Person) -> None:
-    cloud.tenant("ian", "gallery")
+    api = cloud.tenant("ian", "gallery")
     file = me.pictures / "disk.img"
-    file.write_bytes(bytes(1 << 20))
+    file.write_bytes(b"\x1f\x8b" + bytes(100))
     me.logs_in("ian")
     me.goes("Images")
-    me.does("Upload image", {"Name": "own-image", "File": str(file)})
+    me.opens("Upload image")
+    me.sends({"Name": "own-image", "File": str(file)})
+    me.sees_error("compressed")
+    file = me.pictures / "disk.raw"
+    file.write_bytes(bytes(1 << 20))
+    me.submits({"File": str(file)})
     me.sees_row("own-image", "Active", "1 MiB")
     me.searches("N-IMAGE")
-    me.sees_no("tiny")
-    me.does("Delete", row="own-image")
-    me.sees("No results match")
+    me.sees_column("Name", ["own-image"])
+    me.presses("own-image")
+    me.sees("1 MiB, raw")
+    me.does("Edit", {"Name": "renamed", "Protect from deletion": True})
+    me.sees("protected from deletion")
+    own = f"/image/v2/images?owner={api.project}"
+    assert [(it["name"], it["protected"]) for it in api("GET", own)["images"]] == [("renamed", True)]
+    me.does("Edit", {"Protect from deletion": False})
+    me.does("Delete")
+    me.sees_row("tiny")
+    assert not api("GET", own)["images"]
 
 
-PARTS = {"volumes": volumes, "images": images}
+PARTS = {"volumes": volumes, "backups": backups, "schedules": schedules, "images": images}

@@ -1,0 +1,100 @@
+// Backups of whole servers. Each is an image, which also names the backups of the server's volumes.
+
+import { of } from "../../lib/choices";
+import { cli } from "../../lib/format";
+import { get, post } from "../../lib/http";
+import { apiPath } from "../../lib/kinds";
+import { listResources } from "../../lib/lists";
+import { useFetch } from "../../lib/load";
+import type { Action, Image, Server } from "../../lib/openstack";
+import { CREATED, nameColumn, projectColumn, relatedColumn, STATUS } from "../../parts/columns";
+import type { Job } from "../../parts/jobs";
+import { List, ListPage } from "../../parts/list";
+import { Message } from "../../parts/message";
+import { Problem } from "../../parts/page";
+import { NAME } from "../../parts/standard-jobs";
+import { Ago } from "../../parts/values";
+import { imageJobs } from "../images";
+import { BackupTabs } from "./copies";
+import { Schedule } from "./schedule";
+import { datedName } from "./volume-jobs";
+
+const newBackup = (server?: Server): Job => ({
+  label: "New backup",
+  fields: [
+    !server && { name: "id", label: "Server", choices: of("server") },
+    server ? datedName(server) : NAME,
+    {
+      name: "rotate",
+      label: "Backups to keep",
+      kind: "number",
+      initial: "100",
+      hint: "Older manual backups of this server are deleted when this one is complete.",
+    },
+  ],
+  command: ({ name, rotate, id = server?.id }) => cli("server backup create", { name, type: "manual", rotate }, id),
+  run: ({ name, rotate, id = server?.id }) =>
+    post(`${apiPath("server", id ?? "")}/action`, {
+      createBackup: { name, backup_type: "manual", rotation: Number(rotate) },
+    }),
+  done: "Creating the backup.",
+});
+
+const listOf = (server?: Server) => ({
+  kind: "image" as const,
+  noun: "backup",
+  query: { image_type: "backup", instance_uuid: server?.id },
+  empty: "There are no backups yet. A server backup has all of its disks at one moment.",
+  create: newBackup(server),
+  jobs: imageJobs,
+  columns: [
+    nameColumn("image"),
+    STATUS,
+    !server && relatedColumn<Image>("Server", "server", (it) => it.instance_uuid),
+    { name: "Type", kind: "wide" as const, cell: (it: Image) => <bdi>{it.backup_type}</bdi> },
+    !server && projectColumn(),
+    CREATED,
+  ],
+});
+
+export const AllServerBackups = () => (
+  <ListPage<Image> {...listOf()} label="Backups" command="openstack image list --property image_type=backup">
+    <BackupTabs current="Server backups" />
+  </ListPage>
+);
+
+/** The server's latest backup request, if it has failed or was skipped. */
+async function lastFailure(server: string): Promise<Action | undefined> {
+  const path = `${apiPath("server", server)}/os-instance-actions`;
+  const { instanceActions } = await get<{ instanceActions: Action[] }>(`${path}?limit=50`);
+  const last = instanceActions.find((it) => it.action === "createBackup");
+  return last?.message
+    ? (await get<{ instanceAction: Action }>(`${path}/${last.request_id}`)).instanceAction
+    : undefined;
+}
+
+/** A tab of the server's page. */
+export function ServerBackups({ server }: { server: Server }) {
+  const { id } = server;
+  const loaded = useFetch(id, ["image", "backup schedule", `server/${id}`], () =>
+    Promise.all([
+      listResources<Image>("image", { instance_uuid: id, backup_type: "scheduled", limit: 1 }),
+      lastFailure(id),
+    ]),
+  );
+  const [backups, failed] = loaded.value ?? [];
+  return (
+    <>
+      <Schedule kind="server" of={server} last={backups?.[0]}>
+        <Problem error={loaded.error} />
+        {failed && (
+          <p class="note bad">
+            A backup failed <Ago at={failed.start_time} />:{" "}
+            <Message text={failed.events?.find((it) => it.details)?.details ?? failed.message ?? ""} />
+          </p>
+        )}
+      </Schedule>
+      <List<Image> {...listOf(server)} title="Backups" />
+    </>
+  );
+}
