@@ -1,5 +1,7 @@
 // The fields of coordinator responses that pages use. The messages are defined in proto/mainstay/operator.
 
+import type { LimitedClient } from "./throttling";
+
 export interface Status {
   cell: string;
   release: string;
@@ -9,6 +11,8 @@ export interface Status {
   works: number;
   works_failing: number;
   troubles: string[];
+  problems: { severity: string; message: string }[];
+  limited: LimitedClient[];
   processes: { identity: string; roles: string[]; up: boolean; status: string; release: string }[];
   last_audit: { at_us: number; found: number; silent: number; findings: Finding[] } | null;
 }
@@ -25,6 +29,14 @@ export interface CellNode {
   status: string;
   zone: string;
   disabled: string;
+  endpoint: string;
+  hypervisor: string;
+  release: string;
+  evidence: string;
+  since_us: number;
+  refused: string;
+  self_check_failure: string;
+  unknown_guests: string[];
   servers: number;
   amounts: { class: string; used: number; capacity: number }[];
 }
@@ -42,6 +54,7 @@ export interface Operation {
   error: string;
   abort: string;
   waiting: boolean;
+  queued: boolean;
   taken_from: string;
 }
 

@@ -85,6 +85,8 @@ export const freeVolumesOf =
   };
 
 export const nodes: Choices = async (search) => {
-  const all = (await get<{ nodes: CellNode[] }>(cell("nodes"))).nodes.map(({ name }) => ({ id: name, name }));
+  const all = (await get<{ nodes: CellNode[] }>(cell("nodes"))).nodes
+    .filter((it) => it.endpoint)
+    .map(({ name }) => ({ id: name, name }));
   return matching(all, search);
 };

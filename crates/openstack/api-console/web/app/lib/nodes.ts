@@ -6,17 +6,7 @@ export type MaintenanceAction = "drain" | "return" | "fence" | "fence-rebuild";
 
 /** `cell("node", { node })` */
 export interface NodeDetails {
-  node: CellNode & {
-    release: string;
-    hypervisor: string;
-    endpoint: string;
-    machine: string;
-    evidence: string;
-    since_us: number;
-    refused: string;
-    self_check_failure: string;
-    unknown_guests: string[];
-  };
+  node: CellNode;
   id: string;
   /** 1,000,000 × major + 1,000 × minor + patch. */
   hypervisor_version: number;

@@ -8,7 +8,7 @@ import { cell } from "../lib/http";
 import { useGet } from "../lib/load";
 import { type Field, Fields } from "../parts/fields";
 import { LocalList } from "../parts/list";
-import { amountsOf, NODE_COLUMNS, useNodes } from "../parts/nodes";
+import { amountsOf, NO_NODES, nodeColumns, useNodes } from "../parts/nodes";
 import { Page, Section, When } from "../parts/page";
 import { Meters } from "../parts/quota";
 import { NodeVerdict, Refusals } from "./server/why";
@@ -73,9 +73,9 @@ export function Capacity() {
         rows={nodes.value?.nodes}
         search="Filter by name or zone"
         texts={(it) => [it.name, it.zone]}
-        empty="No node has joined yet."
+        empty={NO_NODES}
         columns={[
-          ...NODE_COLUMNS,
+          ...nodeColumns(),
           {
             name: "New servers",
             kind: "number",

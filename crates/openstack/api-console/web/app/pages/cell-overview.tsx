@@ -1,123 +1,144 @@
 // The operator's overview of the cell.
 
 import { NODE_TOPICS, OPERATION_TOPICS, type Status } from "../lib/cell";
-import { capital, count, number } from "../lib/format";
+import { bytes, capital, count, number } from "../lib/format";
 import { cell, post } from "../lib/http";
 import { useGet, usePolling } from "../lib/load";
 import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
+import { type NodeLoad, useNodeLoads } from "../parts/graph";
 import { JobButton } from "../parts/jobs";
 import { Message } from "../parts/message";
-import { amountsOf, byUrgency, NODE_COLUMNS, useNodes } from "../parts/nodes";
+import { amountsOf, byUrgency, NO_NODES, nodeColumns, percent, sum, useNodes } from "../parts/nodes";
 import { Empty, Page, Section, Tile, When } from "../parts/page";
 import { Meters } from "../parts/quota";
 import { Table } from "../parts/table";
-import { Ago } from "../parts/values";
-import { OPERATION_COLUMNS, operationJobs, useOperations } from "./operations";
+import { Ago, type Tone } from "../parts/values";
+import { OPERATION_COLUMNS, useOperations } from "./operations";
+
+const PROBLEMS_MAX = 12;
+const TONES: Record<string, Tone> = { warning: "warn", notice: "idle" };
+
+const alert = (tone: Tone, text: string): Alert => [text, tone, <Message text={text} />];
+
+function alertsOfCell({ problems, troubles, last_audit, limited }: Status): Alert[] {
+  // The previous release reports only `troubles`.
+  const all = problems.length
+    ? problems.map((it) => alert(TONES[it.severity] ?? "bad", it.message))
+    : troubles.map((text) => alert("bad", text));
+  const throttled = new Set(limited.filter((it) => it.refused).map((it) => it.id)).size;
+  if (all.length > PROBLEMS_MAX)
+    all.splice(
+      PROBLEMS_MAX,
+      all.length,
+      alert("warn", `${number(all.length - PROBLEMS_MAX)} more: \`mainstay status\``),
+    );
+  for (const { about, text, next } of last_audit?.findings ?? [])
+    all.push(alert("bad", `Inconsistency: ${about}: ${text}. ${capital(next)}`));
+  if (throttled)
+    all.push(["", "warn", <a href="/throttling">Requests of {count(throttled, "client")} were refused by a limit.</a>]);
+  return all;
+}
+
+function Load({ loads }: { loads: NodeLoad[] }) {
+  const total = (key: keyof NodeLoad) => sum(loads, (it) => it[key]);
+  return loads.length ? (
+    <Meters
+      amounts={[
+        { name: "CPU, average", used: total("cpu") / loads.length, limit: 100, shown: percent },
+        { name: "Memory", used: total("memory"), limit: total("memory_bytes"), shown: bytes },
+        { name: "Disk", used: total("storage"), limit: total("storage_bytes"), shown: bytes },
+      ]}
+    />
+  ) : (
+    <Empty>No measurements yet.</Empty>
+  );
+}
 
 export function CellOverview() {
   const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS]);
-  const [nodes, operations, failed] = [useNodes(), useOperations(), useServersIn("ERROR")];
-  const failing = operations.value?.works.filter((it) => it.failures).length ?? 0;
-  const { troubles: problems = [], last_audit: audit } = status.value ?? {};
-  usePolling(status, problems.join());
-  const concerns = [
-    ...problems.slice(0, 2 * FEW).map((text): Alert => [text, "bad", <Message key={text} text={text} />]),
-    ...(problems.length > 2 * FEW
-      ? [
-          [
-            "more",
-            "bad",
-            <Message key="more" text={`And ${number(problems.length - 2 * FEW)} more: \`mainstay status\``} />,
-          ] as Alert,
-        ]
-      : []),
-    ...(audit?.findings ?? []).map(
-      ({ about, text, next }): Alert => [
-        about + text,
-        "bad",
-        <Message key={about} text={`Consistency check: ${about}: ${text}. ${capital(next)}`} />,
-      ],
-    ),
-    ...alertsOf(failed.value?.servers, "warn", failure),
-  ];
+  const [nodes, loads, operations, failed] = [useNodes(), useNodeLoads(), useOperations(), useServersIn("ERROR")];
+  const [it, running] = [status.value, operations.value?.works];
+  const failing = running?.filter(({ failures }) => failures).length;
+  const disabled = nodes.value?.nodes.filter((node) => node.disabled).length;
+  const audit = it?.last_audit;
+  usePolling(status, it ? it.troubles.join() + it.limited.map(({ refused }) => refused || "").join("") : "");
   const auditJob = {
     label: "Check consistency",
     command: () => "mainstay audit",
-    run: () => post(cell("audit")).then(status.reload),
-    done: "The consistency check is done.",
+    run: () => post(cell("audit")),
+    done: "The check is complete.",
   };
   return (
-    <Page title="Overview" command="mainstay status" actions={<JobButton job={auditJob} />}>
-      {status.value && (
+    <Page
+      title="Overview"
+      command="mainstay status"
+      beside={
+        it && (
+          <small>
+            <bdi>{it.cell}</bdi> · {it.release}
+          </small>
+        )
+      }
+      actions={<JobButton job={auditJob} />}
+    >
+      {it && (
         <div class="tiles">
-          <Tile name="Servers" to="/servers" figure={number(status.value.servers)}>
+          <Tile name="Servers" to="/servers" figure={number(it.servers)}>
             in all projects
           </Tile>
-          <Tile name="Nodes up" to="/capacity" figure={number(status.value.nodes_up)}>
-            of {number(status.value.nodes)}
+          <Tile name="Nodes up" to="/nodes" figure={number(it.nodes_up)}>
+            of {number(it.nodes)}
+            {disabled ? `, ${number(disabled)} disabled` : ""}
           </Tile>
-          <Tile
-            name="Operations"
-            to="/operations"
-            figure={number(operations.value?.works.length ?? status.value.works)}
-          >
+          <Tile name="Operations" to="/operations" figure={number(running?.length ?? it.works)}>
             {failing ? `${number(failing)} failing` : "running"}
           </Tile>
           <Tile
-            name="Consistency check"
+            name="Consistency"
             figure={
-              audit ? (audit.found ? count(audit.found, "finding") : audit.silent ? "Partial" : "Clean") : "Not run"
+              audit ? (audit.found ? count(audit.found, "finding") : audit.silent ? "Partial" : "Clean") : "Not checked"
             }
           >
-            {audit ? (
-              <>
-                <Ago at={audit.at_us} />
-                {audit.silent > 0 && `, ${count(audit.silent, "node")} not responding`}
-              </>
-            ) : (
-              "since the coordinator started"
-            )}
+            {audit ? <Ago at={audit.at_us} /> : "since the coordinator started"}
+            {audit?.silent ? `, ${count(audit.silent, "node")} not responding` : ""}
           </Tile>
         </div>
       )}
-      <Alerts concerns={concerns} from={[status, failed]} />
+      <Alerts
+        concerns={[...(it ? alertsOfCell(it) : []), ...alertsOf(failed.value?.servers, "warn", failure)]}
+        from={[status, failed]}
+      />
+      <div class="halves">
+        <Section title="Allocation" actions={<a href="/capacity">Check capacity</a>}>
+          <When loaded={nodes}>{(all) => <Meters amounts={amountsOf(all.nodes)} />}</When>
+        </Section>
+        <Section title="Current load" actions={<small>{count(loads.size, "node")}</small>}>
+          <Load loads={[...loads.values()]} />
+        </Section>
+      </div>
+      <Section title="Busiest nodes" actions={<a href="/nodes">All nodes</a>}>
+        <When loaded={nodes}>
+          {({ nodes: all }) => (
+            <Table
+              label="Busiest nodes"
+              rows={byUrgency(all, loads).slice(0, FEW)}
+              queryKey={`${all.length > FEW && Date.now()}`}
+              columns={nodeColumns(loads)}
+              empty={NO_NODES}
+            />
+          )}
+        </When>
+      </Section>
       <Section title="Running operations" actions={<a href="/operations">All operations</a>}>
         <When loaded={operations}>
           {({ works }) => (
             <Table
               label="Oldest operations"
               rows={works.slice(0, FEW)}
-              id={(it) => it.id}
               columns={OPERATION_COLUMNS}
-              jobs={operationJobs}
-              name={(it) => it.kind}
-              noun="operation"
               empty="No operations are running."
             />
           )}
-        </When>
-      </Section>
-      <Section title="Nodes" actions={<a href="/capacity">All nodes</a>}>
-        <When loaded={nodes}>
-          {({ nodes: all }) =>
-            all.length ? (
-              <>
-                <Meters amounts={amountsOf(all)} />
-                <Table
-                  label="Unreachable or fullest nodes"
-                  rows={byUrgency(all).slice(0, FEW)}
-                  id={(it) => it.name}
-                  queryKey={`${all.length > FEW && Date.now()}`}
-                  columns={NODE_COLUMNS}
-                  empty=""
-                />
-              </>
-            ) : (
-              <Empty>
-                No node has joined yet. Create a join token with <code>mainstay token create</code>.
-              </Empty>
-            )
-          }
         </When>
       </Section>
     </Page>

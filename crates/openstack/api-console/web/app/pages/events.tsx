@@ -11,7 +11,7 @@ import { useShared } from "../lib/shared";
 import { LocalList } from "../parts/list";
 import { Page, Section, When } from "../parts/page";
 import { Table } from "../parts/table";
-import { Ago, State } from "../parts/values";
+import { Ago, Name, State } from "../parts/values";
 import { actionWord, Result } from "./server/history";
 
 const SERVERS_MAX = 10;
@@ -82,8 +82,18 @@ export function Events() {
                 <bdi title={it.subject}>{it.data.name || <code>{it.subject.slice(0, 8)}</code>}</bdi>
               ),
           },
-          { name: "Status", kind: "wide", cell: ({ data }) => data.state && <State state={data.state} /> },
-          isOperator() && { name: "Node", kind: "wider", cell: ({ data }) => data.host },
+          {
+            name: "Status",
+            kind: "wide",
+            sort: (it) => it.data.state,
+            cell: ({ data }) => data.state && <State state={data.state} />,
+          },
+          isOperator() && {
+            name: "Node",
+            kind: "wider",
+            sort: (it) => it.data.host,
+            cell: ({ data }) => <Name kind="node" id={data.host} />,
+          },
           {
             name: "Time",
             sort: "number",

@@ -3,6 +3,7 @@
 import { type JournalLine, OPERATION_TOPICS, type Operation } from "../lib/cell";
 import { capital, count, isId, span } from "../lib/format";
 import { cell, post } from "../lib/http";
+import { KINDS, type Kind } from "../lib/kinds";
 import { useGet, usePolling } from "../lib/load";
 import { type Job, JobButton } from "../parts/jobs";
 import { LocalList } from "../parts/list";
@@ -18,14 +19,24 @@ export function useOperations() {
   return loaded;
 }
 
-const kindWord = (kind: string) => capital(kind.replace(/[._-]/g, " "));
-const stepOf = (it: Operation) => (it.undoing ? `undo: ${it.step}` : it.step);
-const Subject = ({ of }: { of: Operation }) =>
-  isId(of.subject) ? <Name kind="server" id={of.subject} /> : <bdi>{of.subject}</bdi>;
+const kindWord = (kind: string) =>
+  capital(kind.replace("move", "migrate").replace("balancer", "load balancer").replace(/[._-]/g, " "));
+const stepOf = (it: Operation) => capital(it.undoing ? `undo: ${it.step}` : it.step);
+
+/** An operation's kind begins with that of its subject. */
+function Subject({ of: { kind, subject } }: { of: Operation }) {
+  const resource = kind.replace(/\..*/, "").replace("balancer", "load balancer") as Kind;
+  if (resource === "node") return <Name kind="node" id={subject.split(":")[1]} />;
+  return isId(subject) && resource in KINDS ? <Name kind={resource} id={subject} /> : <bdi>{subject}</bdi>;
+}
 
 function Progress({ of }: { of: Operation }) {
   if (of.failures) return <State state={count(of.failures, "failure")} tone="bad" />;
-  return of.waiting ? <State state="waiting" tone="idle" /> : <State state="running" />;
+  return of.waiting || of.queued ? (
+    <State state={of.queued ? "queued" : "waiting"} tone="idle" />
+  ) : (
+    <State state="running" />
+  );
 }
 
 const retry = ({ id, kind }: Operation): Job => ({

@@ -1,7 +1,7 @@
 // Messages from the cell, with names instead of ids.
 
 import { ANY_ID } from "../lib/format";
-import { KINDS, type Kind } from "../lib/kinds";
+import { KINDS, type Kind, linkTo } from "../lib/kinds";
 import { cachedName } from "../lib/names";
 import { Name } from "./values";
 
@@ -20,11 +20,24 @@ function kindOf(id: string, before: string): Kind | undefined {
   return ALL.find((kind) => cachedName(kind, id)) ?? SYNONYMS[word] ?? ALL.find((kind) => squeezed(kind) === word);
 }
 
+/** Links the agents that a text names to their nodes. */
+const withNodes = (text: string) =>
+  text.split(/\b(agent\/\w(?:[\w.-]*\w)?)/).map((part, at) => {
+    const href = at % 2 && linkTo("node", part.slice("agent/".length));
+    return href ? (
+      <a key={part} href={href}>
+        {part}
+      </a>
+    ) : (
+      part
+    );
+  });
+
 function withNames(text: string) {
   const parts = text.replace(/; its id is \S+/, "").split(IDS);
   let kind: Kind | undefined;
   return parts.map((part, at) => {
-    if (at % 2 === 0) return part;
+    if (at % 2 === 0) return withNodes(part);
     const before = parts[at - 1] ?? "";
     // An enumeration continues with the same kind.
     kind = kindOf(part, before) ?? (/^\W*(and )?$/.test(before) ? kind : undefined);

@@ -33,7 +33,7 @@ def operations(cloud: Cloud, me: Person) -> None:
     try:
         cloud.admin.server("late")
         me.goes("Overview")
-        me.sees_row("late", "build on node", "Running")
+        me.sees_row("late", "Build on node", "Running")
         me.sees("agent/node-1")
         me.picture("problem")
         me.goes("Operations")

@@ -1,0 +1,40 @@
+// The list of nodes.
+
+import { useNodeLoads } from "../parts/graph";
+import { LocalList } from "../parts/list";
+import { NO_NODES, nodeColumns, nodeStatus, useNodes } from "../parts/nodes";
+import { Page } from "../parts/page";
+import { stateWord } from "../parts/values";
+import { nodeJobs } from "./node/jobs";
+
+export function Nodes() {
+  const [loaded, loads] = [useNodes(), useNodeLoads()];
+  const rows = loaded.value?.nodes.map((node) => ({ ...node, state: nodeStatus(node) }));
+  const states = ["up", "disabled", "drained", ...(rows ?? []).map((it) => it.state)];
+  return (
+    <Page title="Nodes" command="mainstay node list">
+      <LocalList
+        label="Nodes"
+        noun="node"
+        loaded={loaded}
+        rows={rows}
+        search="Filter by name, zone or version"
+        texts={(it) => [it.name, it.zone, it.release]}
+        filters={[
+          { name: "state", label: "Status", options: Object.fromEntries(states.map((it) => [it, stateWord(it)])) },
+        ]}
+        columns={nodeColumns(loads, [
+          { name: "Zone", kind: "wider", sort: "zone", cell: (it) => <bdi>{it.zone}</bdi> },
+          {
+            name: "Version",
+            kind: "wider",
+            sort: "release",
+            cell: (it) => <span title={it.release}>{it.release.split(/[ +]/)[0]}</span>,
+          },
+        ])}
+        jobs={nodeJobs}
+        empty={NO_NODES}
+      />
+    </Page>
+  );
+}
