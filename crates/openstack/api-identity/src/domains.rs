@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
+use api::list::SEARCH;
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::DomainId;
 use http::StatusCode;
@@ -58,7 +59,7 @@ impl Listable for Domain {
 pub(crate) struct Filters;
 
 impl Parameters for Filters {
-    const ALL: &'static [Param] = &[NAME, ENABLED, LIMIT, MARKER, SORT_KEY, SORT_DIR];
+    const ALL: &'static [Param] = &[NAME, SEARCH, ENABLED, LIMIT, MARKER, SORT_KEY, SORT_DIR];
 }
 
 api::body! {

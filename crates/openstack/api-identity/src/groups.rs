@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{OrNull, Rest};
+use api::list::SEARCH;
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::GroupId;
 use http::StatusCode;
@@ -58,7 +59,7 @@ impl Listable for Group {
 struct Filters;
 
 impl Parameters for Filters {
-    const ALL: &'static [Param] = &[NAME, DOMAIN, LIMIT, MARKER, SORT_KEY, SORT_DIR];
+    const ALL: &'static [Param] = &[NAME, SEARCH, DOMAIN, LIMIT, MARKER, SORT_KEY, SORT_DIR];
 }
 
 api::body! {

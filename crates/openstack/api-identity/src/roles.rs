@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{IgnoredMembers, OrNull, Rest};
+use api::list::SEARCH;
 use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::{DomainId, RoleId};
 use http::StatusCode;
@@ -70,6 +71,7 @@ struct Filters;
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         NAME,
+        SEARCH,
         Param::new("domain_id", "The domain of domain-specific roles. If omitted, global roles are listed."),
         LIMIT,
         MARKER,

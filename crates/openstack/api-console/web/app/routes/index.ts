@@ -2,6 +2,7 @@
 
 import { routes } from "../lib/sections";
 import { Overview } from "../pages/overview";
+import { SearchPage } from "../pages/search";
 import { CELL } from "./cell";
 import { COMPUTE } from "./compute";
 import { NETWORK } from "./network";
@@ -9,6 +10,7 @@ import { PROJECT } from "./project";
 import { STORAGE } from "./storage";
 
 routes.set("", [Overview]);
+routes.set("search", [SearchPage]);
 for (const area of [COMPUTE, STORAGE, NETWORK, PROJECT, CELL]) {
   for (const [key, pages] of Object.entries(area)) routes.set(key, pages);
 }
