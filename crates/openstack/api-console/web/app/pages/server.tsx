@@ -19,6 +19,7 @@ import { isUnbuilt, jobsOf } from "./server/jobs";
 import { Networking } from "./server/networking";
 import { Volumes } from "./server/volumes";
 import { Placement } from "./server/why";
+import { ServerBackups } from "./storage/server-backups";
 
 export function ServerPage({ id, part }: RouteProps) {
   const loaded = useResource<Server>("server", id, [
@@ -41,6 +42,12 @@ export function ServerPage({ id, part }: RouteProps) {
         ["", "Overview", <Overview key={id} server={server} />],
         ["networking", "Networking", <Networking key={id} server={server} />, command("port list --server")],
         ["volumes", "Volumes", <Volumes key={id} server={server} />, command("server volume list")],
+        [
+          "backups",
+          "Backups",
+          <ServerBackups key={id} server={server} />,
+          cli("image list", { property: `instance_uuid=${id}` }),
+        ],
         mayChange() && [
           "console",
           "Console",

@@ -79,7 +79,7 @@ def volumes(cloud: Cloud, me: Person) -> None:
     me.sees_row("before", "Available")
     me.opens("Revert volume", row="before")
     me.sends()
-    me.sees_error("Show volume")
+    me.sees_error("Volume data is attached", "Show volume")
     me.presses("Cancel")
     me.does("Detach")
     me.is_in_state("Available")

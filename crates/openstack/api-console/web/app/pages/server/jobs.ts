@@ -10,6 +10,7 @@ import { isOperator } from "../../lib/session";
 import { flavorsThat, imageFacts, imageGib, recommendedRam, smallestFlavor } from "../../lib/sizing";
 import type { Job, Offers } from "../../parts/jobs";
 import { deletion, renaming } from "../../parts/standard-jobs";
+import { scheduleJob } from "../storage/schedule-jobs";
 import { act, addFloatingIp, isIn } from "./network-jobs";
 
 /** Label, allowed states, request body, result and warning. */
@@ -184,6 +185,7 @@ export function jobsOf(server: Server): Offers {
         run: ({ host }) => act(server, { "os-migrateLive": { host: host || null, block_migration: "auto" } }),
         done: `${name} is migrating.`,
       },
+    scheduleJob("server", server),
     renaming("server", server),
     lock,
     rebuild(server),

@@ -2,12 +2,13 @@
 
 import { type Choices, of } from "../../lib/choices";
 import { cli, gib } from "../../lib/format";
-import { post } from "../../lib/http";
+import { asApiError, post } from "../../lib/http";
 import { apiPath, linkTo } from "../../lib/kinds";
 import type { Volume } from "../../lib/openstack";
 import type { RouteProps } from "../../lib/sections";
 import { CREATED, nameColumn, projectColumn, relatedColumn, STATUS } from "../../parts/columns";
 import { Detail } from "../../parts/detail";
+import { failure } from "../../parts/fixes";
 import type { Offers } from "../../parts/jobs";
 import { List, ListPage } from "../../parts/list";
 import { Message } from "../../parts/message";
@@ -46,7 +47,11 @@ function copyJobs(kind: CopyKind, row: Copy): Offers {
             bulk: false,
             warning: "All changes to the volume since this snapshot will be lost. It must be detached.",
             command: () => cli("--os-volume-api-version 3.40 volume revert", {}, id),
-            run: () => post(`${apiPath("volume", volume)}/action`, { revert: { snapshot_id: id } }),
+            run: () =>
+              post(`${apiPath("volume", volume)}/action`, { revert: { snapshot_id: id } }).catch((error) => {
+                if (!/Currently in-use/.test(asApiError(error).message)) throw error;
+                throw failure(`Volume ${volume} is attached. Detach it first.`);
+              }),
             done: "Reverting the volume.",
             fixes: () => [{ label: "Show volume", to: `/volumes/${volume}` }],
           },
