@@ -1,12 +1,12 @@
 // Nodes: their status, allocation and load.
 
 import { type CellNode, NODE_TOPICS } from "../lib/cell";
-import { bytes, gib, mib, number } from "../lib/format";
+import { gib, mib, number } from "../lib/format";
 import { cell, get } from "../lib/http";
 import { useFetch } from "../lib/load";
 import { nameColumn } from "./columns";
 import type { NodeLoad } from "./graph";
-import type { Column } from "./table";
+import type { Column, Columns } from "./table";
 import { type Amount, Meter, State, share } from "./values";
 
 const CLASSES = [
@@ -63,26 +63,36 @@ export const NodeState = ({ node }: { node: CellNode }) => (
   />
 );
 
-/** With `loads`, the current load is shown too. `more` follows the status. */
-export function nodeColumns(loads?: Loads, more: Column<CellNode>[] = []): Column<CellNode>[] {
-  const allocation = ([, name]: (typeof CLASSES)[number], at: number): Column<CellNode> => ({
-    name,
-    kind: at ? "wider" : "wide",
+export const percent = (value: number) => `${Math.round(value)}%`;
+
+/** With `loads`, the current load replaces the allocation of disks. `more` follows the status. */
+export function nodeColumns(loads?: Loads, more: Column<CellNode>[] = []): Columns<CellNode> {
+  const allocation = (at: number, kind: "wide" | "wider" | "widest"): Column<CellNode> => ({
+    name: `${CLASSES[at]?.[1]} allocated`,
+    kind,
     sort: (node) => share(amountsOf([node])[at] as Amount),
     cell: (node) => <Meter amount={amountsOf([node])[at] as Amount} />,
   });
-  const load = (name: string, of: (load: NodeLoad) => number, shown: (value: number) => string): Column<CellNode> => {
-    const value = (node: CellNode) => [loads?.get(node.name)].map((it) => (it ? of(it) : -1))[0] ?? -1;
-    return { name, kind: "number wide", sort: value, cell: (node) => (value(node) < 0 ? "–" : shown(value(node))) };
+  const load = (name: string, kind: "wide" | "widest", of: (load: NodeLoad) => number): Column<CellNode> | false => {
+    const value = (node: CellNode, it = loads?.get(node.name)) => (it ? of(it) || 0 : -1);
+    return (
+      !!loads && {
+        name,
+        kind: `number ${kind}`,
+        sort: value,
+        cell: (node) => (value(node) < 0 ? "–" : percent(value(node))),
+      }
+    );
   };
   return [
     nameColumn("node"),
     { name: "Status", sort: nodeStatus, cell: (node) => <NodeState node={node} /> },
     ...more,
     { name: "Servers", kind: "number", sort: "servers", cell: (node) => number(node.servers) },
-    ...CLASSES.map(allocation),
-    ...(loads ? [load("CPU load", (it) => it.cpu, percent), load("Memory used", (it) => it.memory, bytes)] : []),
+    allocation(0, "wide"),
+    allocation(1, loads ? "widest" : "wider"),
+    !loads && allocation(2, "widest"),
+    load("CPU load", "wide", (it) => it.cpu),
+    load("Memory used", "widest", (it) => (100 * it.memory) / it.memory_bytes),
   ];
 }
-
-export const percent = (value: number) => `${Math.round(value)}%`;

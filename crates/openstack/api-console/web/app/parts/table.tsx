@@ -11,8 +11,12 @@ import { Empty } from "./page";
 export interface Column<T> {
   name: string;
   cell: (row: T) => ComponentChildren;
-  /** `name`: fills the free width. `wide`, `wider`: hidden on phones, and on tablets too. `tools`: has no visible heading. */
-  kind?: `${"name" | "number" | "tools" | "text" | "half"}${"" | " wide" | " wider"}` | "wide" | "wider";
+  /** `name`: fills the free width. `wide`, `wider`, `widest`: hidden on phones, tablets, laptops. `tools`: has no visible heading. */
+  kind?:
+    | `${"name" | "number" | "tools" | "text" | "half"}${"" | " wide" | " wider" | " widest"}`
+    | "wide"
+    | "wider"
+    | "widest";
   /** In a `List`, a sort key of the API. In a `LocalList`, an attribute of the row, or a function. */
   sort?: string | ((row: T) => unknown) | undefined;
 }

@@ -11,7 +11,15 @@ import { isOperator } from "../../lib/session";
 import { Fields } from "../../parts/fields";
 import { Facts, Section, When } from "../../parts/page";
 import { Table } from "../../parts/table";
-import { Ago } from "../../parts/values";
+import { Ago, Name } from "../../parts/values";
+
+/** Spells out a policy such as "groups=2, spread=1 of 64 hosts", whose number is the size of the scheduler's sample. */
+const formatPolicy = (policy = "") =>
+  policy
+    .replace(/(\w+)=([\d.]+)/g, "$1 (weight $2)")
+    .replace(/^(.*) of (\d+) hosts/, (_, weighers, sample) =>
+      weighers === "any" ? "Chooses any eligible node" : `Ranks up to ${sample} eligible nodes by ${weighers}`,
+    );
 
 export function Refusals({ refusals }: { refusals: HostRefusal[] }) {
   if (!refusals.length) return null;
@@ -21,7 +29,7 @@ export function Refusals({ refusals }: { refusals: HostRefusal[] }) {
         <li key={reason} class="warn">
           {capital(formatReason(reason))}: {count(nodes, "node")}{" "}
           <small>
-            {hosts.join(", ")}
+            {hosts.map((host, at) => [at > 0 && ", ", <Name kind="node" id={host} />])}
             {nodes > hosts.length && ", …"}
           </small>
         </li>
@@ -51,9 +59,9 @@ export function NodeVerdict({ server, node }: { server: string; node: string }) 
             ))}
             {!against.length && candidate && (
               <li class="good">
-                {candidate.host} could host it now. It scores {candidate.total.toFixed(2)}
+                <Name kind="node" id={candidate.host} /> could host it now. It scores {candidate.total.toFixed(2)}
                 {best && best.total > candidate.total
-                  ? `, and ${best.host} ${best.total.toFixed(2)}.`
+                  ? [", and ", <Name kind="node" id={best.host} />, ` ${best.total.toFixed(2)}.`]
                   : ", and none is better."}
               </li>
             )}
@@ -66,10 +74,7 @@ export function NodeVerdict({ server, node }: { server: string; node: string }) 
 
 function Decision({ why }: { why: Why }) {
   const last = why.decisions.at(-1);
-  if (!last)
-    return (
-      <p>{why.node ? `It is on ${why.node}. ` : ""}The decision has expired: schedulers retain only recent ones.</p>
-    );
+  if (!last) return <p>The decision has expired: schedulers retain only recent ones.</p>;
   const scores = (last.candidates[0]?.scores ?? []).map(({ weigher }, at) => ({
     name: capital(weigher),
     kind: "number wider" as const,
@@ -93,14 +98,11 @@ function Decision({ why }: { why: Why }) {
             {
               name: "Node",
               kind: "name",
-              cell: ({ host }) =>
-                host === why.node ? (
-                  <strong>
-                    {host} <small>chosen</small>
-                  </strong>
-                ) : (
-                  host
-                ),
+              cell: ({ host }) => (
+                <>
+                  <Name kind="node" id={host} /> {host === why.node && <small>chosen</small>}
+                </>
+              ),
             },
             ...scores.slice(0, 3),
             { name: "Score", kind: "number", cell: (it) => it.total.toFixed(2) },
@@ -128,7 +130,7 @@ export function Placement({ server }: { server: Server }) {
             )}
             <Facts
               facts={{
-                "Scheduler policy": isOperator() && why.decisions.at(-1)?.policy,
+                "Scheduler policy": isOperator() && formatPolicy(why.decisions.at(-1)?.policy),
                 "Availability zone": zone,
                 Resources:
                   !isOperator() && `${count(server.flavor.vcpus, "vCPU")} and ${server.flavor.ram} MiB of a host`,
