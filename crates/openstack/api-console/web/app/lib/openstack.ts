@@ -79,6 +79,7 @@ export interface Network extends NamedResource {
   mtu: number;
   status: string;
   "router:external": boolean;
+  created_at: string;
 }
 
 export interface Subnet extends NamedResource {
@@ -86,6 +87,9 @@ export interface Subnet extends NamedResource {
   cidr: string;
   gateway_ip: string | null;
   enable_dhcp: boolean;
+  project_id: string;
+  dns_nameservers: string[];
+  "router:external": boolean;
 }
 
 export interface Port extends NamedResource {
@@ -93,7 +97,10 @@ export interface Port extends NamedResource {
   device_owner: string;
   mac_address: string;
   status: string;
-  fixed_ips: { ip_address: string }[];
+  fixed_ips: { ip_address: string; subnet_id: string }[];
+  project_id: string;
+  network_id: string;
+  security_groups: string[];
 }
 
 export interface Rule {
@@ -111,18 +118,33 @@ export interface Rule {
 export interface SecurityGroup extends NamedResource {
   project_id: string;
   security_group_rules: Rule[];
+  description: string;
+  created_at: string;
+}
+
+export interface Route {
+  destination: string;
+  nexthop: string;
 }
 
 export interface Router extends NamedResource {
   status: string;
-  external_gateway_info: { network_id: string } | null;
+  external_gateway_info: { network_id: string; enable_snat: boolean; external_fixed_ips: Port["fixed_ips"] } | null;
+  project_id: string;
+  created_at: string;
+  routes: Route[];
 }
 
 export interface FloatingIp {
   id: string;
   floating_ip_address: string;
   fixed_ip_address: string | null;
-  port_details?: { device_id: string } | null;
+  port_details?: Pick<Port, "name" | "device_id" | "device_owner"> | null;
+  project_id: string;
+  status: string;
+  floating_network_id: string;
+  port_id: string | null;
+  port_forwardings: unknown[];
 }
 
 export interface KeyPair {

@@ -1,14 +1,22 @@
 // Whether one server reaches another, and why.
 
-import { here, useQuery } from "../../lib/address";
+import { useQuery } from "../../lib/address";
 import type { Reach } from "../../lib/cell";
 import * as choices from "../../lib/choices";
-import { capital, option, quoted } from "../../lib/format";
+import { ANY_ID, capital, cli, option, quoted } from "../../lib/format";
 import { cell } from "../../lib/http";
 import { useGet } from "../../lib/load";
+import type { Port } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
+import { useResource } from "../../parts/detail";
 import { type Field, Fields, type Values } from "../../parts/fields";
-import { Section, When } from "../../parts/page";
+import { JobButton } from "../../parts/jobs";
+import { Message } from "../../parts/message";
+import { Page, Section, When } from "../../parts/page";
+import { Name } from "../../parts/values";
+import { addRule } from "./rules";
+
+export const CHECK_REACHABILITY = { label: "Check reachability", to: "/networks/reachability", anyRole: true };
 
 const FIELDS: Field[] = [
   { name: "from", label: "From", choices: choices.servers, optional: "Choose a server" },
@@ -21,9 +29,9 @@ const TOPICS = ["server", "security group", "router", "network", "subnet", "port
 const portOf = ({ kind, port }: Values) =>
   kind ? `${Math.min(Math.floor(Math.abs(Number(port))) || 22, 65_535)}` : undefined;
 
-export function reachCommand(requested: Values): string {
+function reachCommand(requested: Values): string {
   const { from, to, kind } = requested;
-  if (!from || !to || !isOperator()) return "";
+  if (!from || !to || !isOperator()) return cli("security group rule list");
   return `mainstay explain ${quoted(from)} ${quoted(to)}${option("port", portOf(requested))}${kind === "udp" ? " --udp" : ""}`;
 }
 
@@ -35,18 +43,40 @@ export function Reachability() {
     TOPICS,
   );
   return (
-    <Section title="Reachability">
-      <div class="question">
-        <Fields fields={kind ? [...FIELDS, PORT] : FIELDS} values={query} onChange={change} />
-      </div>
-      <div role="status">{from && to && <When loaded={loaded}>{(reach) => <ReachResult reach={reach} />}</When>}</div>
-    </Section>
+    <Page title="Reachability" within={["Networks", "/networks"]} command={reachCommand(query)}>
+      <Section>
+        <p>Choose two servers to see whether one reaches the other, and which rule or router decides.</p>
+        <div class="question">
+          <Fields fields={kind ? [...FIELDS, PORT] : FIELDS} values={query} onChange={change} />
+        </div>
+        <div role="status">
+          {from && to && <When loaded={loaded}>{(reach) => <ReachResult reach={reach} query={query} />}</When>}
+        </div>
+      </Section>
+    </Page>
   );
 }
 
-function ReachResult({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }) {
+/** Offers the missing ingress rule, in the first security group of the port that blocks the traffic. */
+function MissingRule({ tries, query }: { tries: Reach["tries"]; query: Values }) {
+  const pattern = new RegExp(`^no rule of the groups of port (${ANY_ID}) lets it in from ([\\da-f.:]+)`);
+  const [, id, addresses] = tries.map((it) => it.because[0]?.match(pattern)).find(Boolean) ?? [];
+  const port = useResource<Port>("port", id).value;
+  const group = port?.security_groups[0];
+  if (!group) return null;
+  const initial = { type: query.kind || "icmp", ports: portOf(query), addresses };
+  return (
+    <div class="actions start">
+      <JobButton job={addRule({ id: group, project_id: port.project_id }, initial)} />
+      <span>
+        to security group <Name kind="security group" id={group} />
+      </span>
+    </div>
+  );
+}
+
+function ReachResult({ reach: { from, to, traffic, tries, hosts }, query }: { reach: Reach; query: Values }) {
   const reaches = tries.some((it) => it.reached);
-  const lacksRule = tries.some((it) => it.because[0]?.startsWith("no rule"));
   const allowed = hosts.some((it) => it.includes("cannot be queried"))
     ? ["warn", "Unknown", "may not reach"]
     : ["good", "Yes", "reaches"];
@@ -63,7 +93,9 @@ function ReachResult({ reach: { from, to, traffic, tries, hosts } }: { reach: Re
             <code>{source || "?"}</code> to <code>{target}</code>
             {because.map((reason) => (
               <small key={reason} class="line">
-                <bdi>{capital(reason)}</bdi>
+                <bdi>
+                  <Message text={capital(reason)} />
+                </bdi>
               </small>
             ))}
           </li>
@@ -74,12 +106,7 @@ function ReachResult({ reach: { from, to, traffic, tries, hosts } }: { reach: Re
           </li>
         ))}
       </ul>
-      {!reaches && lacksRule && (
-        <p>
-          A rule in one of its <a href={here({ show: "groups", after: "" })}>security groups</a> would allow this
-          traffic.
-        </p>
-      )}
+      {!reaches && <MissingRule tries={tries} query={query} />}
     </>
   );
 }
