@@ -19,7 +19,7 @@ const define = (api: typeof compute, collection: string, options: KindOptions = 
   return { api, collection, many, one: many.slice(0, -1), section: collection, sort: "name", ...options };
 };
 const NEWEST = "-created_at";
-const BALANCER_TOPICS = ["load balancer", "health of a load balancer"];
+const BALANCER_TOPICS = ["load balancer", "member list of a pool", "health of a load balancer"];
 
 export const KINDS = {
   server: define(compute, "servers", { sort: NEWEST, topics: ["server", "floating IP"] }),

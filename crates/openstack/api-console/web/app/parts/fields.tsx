@@ -26,6 +26,7 @@ export interface Field {
   /** An optional select starts with its first option. */
   preselect?: boolean;
   initial?: string | undefined;
+  /** A required select with one has no default. */
   placeholder?: string;
   hint?: ComponentChildren | ((values: Values) => ComponentChildren);
   /** The field is shown only while this holds. */
@@ -111,7 +112,7 @@ function Choice({ field, value = "", values = {}, onChange, common }: InputProps
   useEffect(() => {
     if (!found || (loader && loaded.isStale)) return;
     const isObsolete = seen.inputs !== inputs && unlisted.length > 0;
-    const wantsFirst = !optional || (field.preselect && !seen.hasOptions);
+    const wantsFirst = (!optional && !field.placeholder) || (field.preselect && !seen.hasOptions);
     Object.assign(seen, { inputs, hasOptions: Boolean(first) });
     if (multiple) isObsolete && onChange(chosen.filter((id) => !unlisted.includes(id)).join("\n"));
     else if (search && first && (!value || unlisted.length)) onChange(first);
@@ -121,7 +122,13 @@ function Choice({ field, value = "", values = {}, onChange, common }: InputProps
   const options = [...unlisted.map((id) => ({ id, name: found ? id : "" })), ...shown];
   const toggled = (id: string) => (chosen.includes(id) ? chosen.filter((it) => it !== id) : [...chosen, id]).join("\n");
   const nothing =
-    typeof optional === "string" ? optional : found && !shown.length ? "None available" : optional && "None";
+    typeof optional === "string"
+      ? optional
+      : found && !shown.length
+        ? "None available"
+        : optional
+          ? "None"
+          : field.placeholder;
   return (
     <>
       {loader && (search || (found?.length ?? 0) > CHOICES_MAX) && (
