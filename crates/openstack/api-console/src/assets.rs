@@ -1,7 +1,8 @@
 //! Static content: pages with their security policies, and the files that they reference.
 
+use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
@@ -82,6 +83,12 @@ static ASSETS: [Asset; 7] = [
     file("page.css", STYLE, include_str!("../web/guest/page.css")),
 ];
 
+/// The modules that `app.js` imports, by file name. A name contains the digest of its content.
+static CHUNK_SOURCES: LazyLock<BTreeMap<String, String>> =
+    LazyLock::new(|| serde_json::from_str(include_str!("../assets/chunks.json")).expect("build.mjs writes it"));
+static CHUNKS: LazyLock<Vec<Asset>> =
+    LazyLock::new(|| CHUNK_SOURCES.iter().map(|(name, source)| file(name, SCRIPT, source)).collect());
+
 impl Asset {
     fn compressed(&self) -> &(String, Bytes) {
         self.compressed.get_or_init(|| {
@@ -122,14 +129,16 @@ pub(crate) async fn page(State(console): State<Arc<Console>>, request: Request) 
 
 /// `GET /console/{asset}`
 pub(crate) async fn asset(Path(name): Path<String>, request_headers: HeaderMap) -> Response {
-    let Some(asset) = ASSETS.iter().find(|asset| asset.name == name) else {
+    let files = ASSETS.iter().map(|asset| (asset, "no-cache"));
+    let chunks = CHUNKS.iter().map(|asset| (asset, "max-age=31536000, immutable"));
+    let Some((asset, caching)) = files.chain(chunks).find(|(asset, _)| asset.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let (tag, compressed) = asset.compressed();
     let headers = [
         (header::CONTENT_TYPE, asset.kind),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::CACHE_CONTROL, "no-cache"),
+        (header::CACHE_CONTROL, caching),
         (header::VARY, "accept-encoding"),
         (header::ETAG, tag),
     ];
@@ -149,5 +158,20 @@ pub(crate) async fn authority(State(console): State<Arc<Console>>) -> Response {
         Err(error) => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("The CA certificate cannot be read: {error}\n")).into_response()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_imported_chunk_is_served() {
+        let scripts = ASSETS.iter().filter(|asset| asset.name == "app.js").chain(CHUNKS.iter());
+        let imports = scripts.flat_map(|script| script.content.split("\"./").skip(1));
+        let mut imported: Vec<&str> = imports.filter_map(|rest| rest.split('"').next()).collect();
+        imported.sort_unstable();
+        imported.dedup();
+        assert_eq!(imported, CHUNKS.iter().map(|chunk| chunk.name).collect::<Vec<_>>());
     }
 }

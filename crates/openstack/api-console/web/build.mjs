@@ -1,18 +1,22 @@
 // Builds the bundles and the list of third-party licences. Argument: the output directory [default: ../assets].
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { basename } from "node:path";
 import { build } from "esbuild";
 
 const outdir = process.argv[2] ?? "../assets";
-await build({
-  entryPoints: { app: "app/main.tsx", screen: "guest/screen.ts", serial: "guest/serial.ts" },
-  bundle: true,
-  minify: true,
-  format: "esm",
-  target: ["es2022"],
-  legalComments: "eof",
-  outdir,
-});
+const options = { bundle: true, minify: true, format: "esm", target: ["es2022"], legalComments: "eof", outdir };
+await build({ ...options, entryPoints: { screen: "guest/screen.ts", serial: "guest/serial.ts" } });
+
+// The chunks' names change with their content, so they share one file. `app.css` has the styles of all of them.
+const app = await build({ ...options, entryPoints: { app: "app/main.tsx" }, splitting: true, write: false });
+const chunks = {};
+for (const { path, text } of app.outputFiles) {
+  const name = basename(path);
+  if (name.startsWith("app.")) writeFileSync(path, text);
+  else if (name.endsWith(".js")) chunks[name] = text;
+}
+writeFileSync(`${outdir}/chunks.json`, `${JSON.stringify(chunks, Object.keys(chunks).sort(), 1)}\n`);
 
 const read = (path) => readFileSync(path, "utf8");
 const licences = Object.entries(JSON.parse(read("package.json")).dependencies).map(([name, version]) => {

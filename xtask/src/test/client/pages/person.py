@@ -1,7 +1,6 @@
 """A browser user that finds elements by their text."""
 
 import base64
-import json
 import time
 from collections.abc import Mapping
 from functools import partial
@@ -24,17 +23,6 @@ WATCH = """
     addEventListener('unhandledrejection', (it) => faults.push(`${it.reason?.stack ?? it.reason}`));
     addEventListener('securitypolicyviolation', (it) => faults.push(`${it.violatedDirective} ${it.sample}`));
     window.alert = () => faults.push('a script of a user has run');"""
-# Runs other assets than those of the binary, whose requests are blocked.
-ASSETS = """
-    addEventListener('DOMContentLoaded', () => {
-      'use strict';
-      if (!document.getElementById('app')) return;
-      const sheet = new CSSStyleSheet();
-      sheet.replaceSync(%s);
-      document.adoptedStyleSheets = [sheet];
-      (() => { %s
-      })();
-    });"""
 TOP_DIALOG = "[...document.querySelectorAll('dialog[open]')].at(-1)"
 # Finds an element by its text, within the topmost dialog, the open menu or the given row.
 FIND = f"""
@@ -63,18 +51,13 @@ Values = Mapping[str, str | bool | list[str]]
 
 
 class Person:
-    def __init__(self, cloud: Cloud, pictures: Path, assets: Path | None = None) -> None:
+    def __init__(self, cloud: Cloud, pictures: Path) -> None:
         self.cloud, self.pictures, self.url = cloud, pictures, cloud.url
         # Faults of appearance, which fail the part at its end.
         self.findings: list[str] = []
         # Browsers do not trust the cell's CA.
         self.driver = chromium.start(pictures, ["ignore-certificate-errors"])
         self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
-        if assets:
-            source = ASSETS % (json.dumps((assets / "app.css").read_text()), (assets / "app.js").read_text())
-            self.driver.execute_cdp_cmd("Network.enable", {})
-            self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/console/app.js", "*/console/app.css"]})
-            self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
         self.screen(1440)
 
     def __enter__(self) -> Self:

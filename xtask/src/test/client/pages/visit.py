@@ -31,7 +31,6 @@ parser.add_argument("parts", nargs="*", help=f"{', '.join(PARTS)} [default: all]
 parser.add_argument("--paths", nargs="+", default=[], help="only these pages, as in `/servers/{server}` or `/routers*`")
 parser.add_argument("--tours", nargs="+", default=[], help="only these tours, as in `tenant` or `empty-*`")
 parser.add_argument("--screens", nargs="+", default=[], help="only these screens, as in `390-dark`")
-parser.add_argument("--assets", type=Path, help="use `app.js` and `app.css` of this directory instead of the binary's")
 given = parser.parse_args()
 if unknown := [name for name in given.parts if name not in PARTS]:
     parser.error(f"no such parts: {', '.join(unknown)}")
@@ -40,6 +39,6 @@ SELECTION.paths, SELECTION.tours, SELECTION.screens = given.paths, given.tours, 
 given.pictures.mkdir(parents=True, exist_ok=True)
 for name in given.parts or PARTS:
     cloud = Cloud(given.binary, given.home)
-    with Person(cloud, given.pictures.resolve(), given.assets) as person:
+    with Person(cloud, given.pictures.resolve()) as person:
         PARTS[name](cloud, person)
     print(f"{name}: passed", flush=True)

@@ -41,7 +41,7 @@ type View = ComponentType<RouteProps>;
 /** The pages at `/KEY` and at `/KEY/ID`. A key such as `servers/new` has precedence over an id. */
 export type Routes = Record<string, [list: View | undefined, one?: View]>;
 
-/** Filled by `routes/index.ts`. */
+/** Filled by `routes/index.tsx`. */
 export const routes = new Map<string, Routes[string]>();
 
 export const mayOpen = (section: string) => isOperator() || !FOR_OPERATORS.includes(section);

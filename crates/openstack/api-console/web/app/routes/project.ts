@@ -1,14 +1,6 @@
 // The pages of the current project.
 
-import type { Routes } from "../lib/sections";
-import { AuditLog } from "../pages/audit";
-import { Events } from "../pages/events";
-import { Project } from "../pages/project";
-import { CellUsage } from "../pages/usage";
-
-export const PROJECT: Routes = {
-  project: [Project, Project],
-  audit: [AuditLog],
-  usage: [CellUsage],
-  events: [Events],
-};
+export { AuditLog } from "../pages/audit";
+export { Events } from "../pages/events";
+export { Project } from "../pages/project";
+export { CellUsage } from "../pages/usage";

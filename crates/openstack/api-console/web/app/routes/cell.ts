@@ -1,0 +1,11 @@
+// The operator's pages of the cell.
+
+export { Capacity } from "../pages/capacity";
+export { NodePage } from "../pages/node";
+export { Nodes } from "../pages/nodes";
+export { OperationPage, Operations } from "../pages/operations";
+export { Pools } from "../pages/pools";
+export { RequestPage } from "../pages/request";
+export { Support } from "../pages/support";
+export { Throttling } from "../pages/throttling";
+export { Upgrade } from "../pages/upgrade";
