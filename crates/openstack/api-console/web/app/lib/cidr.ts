@@ -61,3 +61,15 @@ export function unusedCidr(taken: string[]): string {
   }
   return "";
 }
+
+/** The CIDR of an IPv4 range, without host bits. */
+export function ipv4Cidr(text: string): string | undefined {
+  const [address = "", length = ""] = parseCidr(text)?.split("/") ?? [];
+  const number = ipv4Number(address);
+  if (number === undefined) return;
+  const first = number - (number % 2 ** (32 - +length));
+  return `${[24, 16, 8, 0].map((shift) => (first >>> shift) & 255).join(".")}/${length}`;
+}
+
+export const validateIpv4Range = (text: string) =>
+  !ipv4Cidr(text) && `"${text}" is not an IPv4 address or a CIDR such as 192.0.2.0/24.`;

@@ -1,8 +1,8 @@
 // What a server needs for an SSH login: a network, a router, a rule and a floating IP.
 // Each function creates only what is missing, so it can be repeated after an interruption.
 
+import { ipv4Cidr, unusedCidr } from "./cidr";
 import { ApiError, asApiError, network, type Parameters, post, put } from "./http";
-import { freeCidr, ipv4Cidr } from "./ipv4";
 import { apiPath, createResource, getResource, type Kind, titleOf, updateResource } from "./kinds";
 import { listResources } from "./lists";
 import type { FloatingIp, Network, Port, Router, Rule, SecurityGroup, Subnet } from "./openstack";
@@ -46,7 +46,7 @@ export async function ensureSubnet(
   return step("Subnet", found, async () => {
     const taken = await find<Subnet>("subnet", { project_id: isOperator() && project_id, limit: 1000 });
     if (wanted.external) taken.push(...(await find<Subnet>("subnet", { network_id: wanted.external })));
-    const cidr = given || freeCidr(taken.map((it) => it.cidr));
+    const cidr = given || unusedCidr(taken.map((it) => it.cidr));
     if (!cidr) throw new ApiError(409, "No private address range is free. Enter a CIDR.");
     return createResource<OwnedSubnet>("subnet", {
       network_id,
@@ -99,7 +99,7 @@ export const admitsSsh = (it: Rule, ethertype = "IPv4") =>
 
 export const ANYWHERE = "0.0.0.0/0";
 export const sshGroupName = (source: string) =>
-  `ssh-from-${ipv4Cidr(source) === ANYWHERE ? "anywhere" : ipv4Cidr(source)}`;
+  `ssh-from-${ipv4Cidr(source) === ANYWHERE ? "anywhere" : (ipv4Cidr(source) ?? "CIDR")}`;
 
 /** The id of a group that admits SSH from `source`. A rule in an existing group would expose its other servers. */
 export async function ensureSshGroup(project_id: string, source: string, step = unreported): Promise<string> {

@@ -78,7 +78,7 @@ def deletes(me: Person, name: str) -> None:
 
 
 def tenant(cloud: Cloud, me: Person) -> None:
-    api = cloud.tenant("ada", "shop")
+    api = cloud.tenant("ada", "kiosk")
     me.logs_in("ada")
     me.goes("Servers")
     me.sees("There are no servers yet")

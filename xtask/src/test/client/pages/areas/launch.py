@@ -30,10 +30,10 @@ def has_default(me: Person, label: str, start: str) -> None:
 
 def first_server(cloud: Cloud, me: Person) -> None:
     cloud.external()
-    api = cloud.tenant("fay", "fresh")
+    api = cloud.tenant("fern", "fresh")
     quota = f"{NETWORK}/quotas/{api.project}"
     cloud.admin("PUT", quota, {"quota": {"floatingip": 0}})
-    me.logs_in("fay")
+    me.logs_in("fern")
     me.presses("Create your first server")
     me.fills({"Name": " shop ", "Image": "tiny", "Public key": "-----BEGIN OPENSSH PRIVATE KEY-----"})
     assert "private key" in me.rejection("Public key")

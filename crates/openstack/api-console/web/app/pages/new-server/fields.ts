@@ -1,19 +1,18 @@
 // The fields of the server creation form. The first option of each is its default.
 
 import * as choices from "../../lib/choices";
+import { eachIs, parseAddress, validateCidr, validateIpv4Range } from "../../lib/cidr";
 import { addressChoices, externalNetworks } from "../../lib/connectivity";
 import { matches, mib } from "../../lib/format";
-import { ipv4Range } from "../../lib/ipv4";
 import { getResource, topicsOf } from "../../lib/kinds";
 import type { Flavor, Network } from "../../lib/openstack";
 import { me } from "../../lib/session";
 import { fits, flavorLabel, flavorsThat, type ImageFacts, imageFacts, recommendedRam } from "../../lib/sizing";
 import type { Field, Values } from "../../parts/fields";
-import { isChosen, NEW, NONE, words } from "./launch";
+import { isChosen, NEW, NONE } from "./launch";
 
 export const COUNT_MAX = 20;
 
-export const validRange = (text: string) => !ipv4Range(text) && "Enter an IPv4 address or range, such as 192.0.2.0/24.";
 const isNewNetwork = ({ network }: Values) => network === NEW;
 
 /** Only a network of the project can get a router, so a new one precedes the shared ones if floating IPs exist. */
@@ -75,7 +74,7 @@ export const networking = (): Field[] => [
     label: "Subnet CIDR",
     optional: true,
     placeholder: "A free /24",
-    validate: validRange,
+    validate: (text) => validateCidr(text) || validateIpv4Range(text),
     when: isNewNetwork,
   },
   {
@@ -83,7 +82,7 @@ export const networking = (): Field[] => [
     label: "DNS servers",
     optional: true,
     placeholder: "The cell's resolver",
-    validate: (text) => words(text).some((it) => it.includes("/") || !ipv4Range(it)) && "Enter IPv4 addresses.",
+    validate: eachIs(parseAddress, "an IP address"),
     when: isNewNetwork,
   },
   {
@@ -120,7 +119,7 @@ export const ACCESS: Field[] = [
     choices: { any: "From anywhere", range: "From an address range", no: "Only as the security group allows" },
     initial: "any",
   },
-  { name: "source", label: "Source CIDR", validate: validRange, when: ({ ssh }) => ssh === "range" },
+  { name: "source", label: "Source CIDR", validate: validateIpv4Range, when: ({ ssh }) => ssh === "range" },
   {
     name: "public_key",
     label: "Public key",

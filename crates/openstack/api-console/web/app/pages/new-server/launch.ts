@@ -1,6 +1,7 @@
 // The steps of the server creation form, and their commands. Repeating them creates nothing twice.
 
 import type { Values } from "../../lib/choices";
+import { itemsOf } from "../../lib/cidr";
 import {
   ANYWHERE,
   associate,
@@ -26,7 +27,6 @@ export const [NEW, NONE] = ["+", "!"];
 const PORT_WAIT_MS = [50, 100, 200, 400, 800, ...Array<number>(20).fill(2000)];
 
 export const isChosen = (value: string | undefined): value is string => !!value && value[0] !== NONE;
-export const words = (text = "") => text.split(/[\s,;]+/).filter(Boolean);
 const sshSource = ({ ssh, source }: Values) => (ssh === "range" ? source : ssh === "any" && ANYWHERE);
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64 = (bytes: Uint8Array) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
@@ -91,12 +91,14 @@ export async function launch(values: Values, step: Step): Promise<Server[]> {
     ? ensureNetwork(project, values.network_name ?? "", step)
     : getResource<Network>("network", network));
   if (target.project_id === project) {
-    const subnet = await ensureSubnet(target, { cidr: values.cidr, dns: words(values.dns), external }, step);
+    const subnet = await ensureSubnet(target, { cidr: values.cidr, dns: itemsOf(values.dns), external }, step);
     if (external) await ensureRouter(subnet, external, step);
   }
   const groups = source
     ? [values.group || "default", await ensureSshGroup(project, source, step)]
-    : words(values.group);
+    : values.group
+      ? [values.group]
+      : [];
   const request = {
     name,
     imageRef: values.image,
@@ -133,7 +135,7 @@ export function commands(values: Values): string {
     isNew &&
       cli(
         "subnet create",
-        { network, "subnet-range": values.cidr || "CIDR", "dns-nameserver": words(values.dns) },
+        { network, "subnet-range": values.cidr || "CIDR", "dns-nameserver": itemsOf(values.dns) },
         network,
       ),
     isNew && external && cli("router create", { "external-gateway": external }, router),

@@ -1,6 +1,7 @@
 // The actions on a server's interfaces, floating IPs and security groups.
 
 import * as choices from "../../lib/choices";
+import { validateIpv4Range } from "../../lib/cidr";
 import {
   ANYWHERE,
   addressChoices,
@@ -18,7 +19,6 @@ import { apiPath, getResource } from "../../lib/kinds";
 import { addressesOf, type Network, type SecurityGroup, type Server } from "../../lib/openstack";
 import { failure } from "../../parts/fixes";
 import type { Job } from "../../parts/jobs";
-import { validRange } from "../new-server/fields";
 
 export const act = ({ id }: Server, request: object) => post(`${apiPath("server", id)}/action`, request);
 export const isIn = (server: Server, ...states: string[]) =>
@@ -109,7 +109,7 @@ export const allowSsh = (server: Server): Job => ({
       name: "source",
       label: "Source CIDR",
       initial: ANYWHERE,
-      validate: validRange,
+      validate: validateIpv4Range,
       hint: "Adds a security group with this rule to the server.",
     },
   ],
