@@ -160,12 +160,13 @@ def floating_ips(cloud: Cloud, me: Person) -> None:
     me.sends({"Server or load balancer": "front"})
     assert port["id"][:8] not in me.sees_error("has no router", "public")
     me.presses("Connect to a router")
-    me.submits({"Router name": "out"})
+    me.finds("Connect to a router", "h2")
+    me.submits()
     me.sees_row(address, "front", port["fixed_ips"][0]["ip_address"])
     assert listed(api, "floatingips")[0]["port_id"] == port["id"]
 
     me.goes("Routers")
-    me.opens("Delete", row="out")
+    me.opens("Delete", row="inner-router")
     me.sends()
     me.sees_error("serves floating IP", address)
     assert interfaces(api, listed(api, "routers")[0]["id"]) == ["10.3.0.1"]

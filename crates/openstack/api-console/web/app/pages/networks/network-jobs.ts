@@ -141,7 +141,7 @@ export const newNetwork = (): Job => ({
     CIDR,
     ...externalFields(isExternal),
     DNS,
-    ...routerFields(ownProject, { optional: "None", preselect: true }).map((field) => ({
+    ...routerFields(ownProject(), { optional: "None", preselect: true }).map((field) => ({
       ...field,
       when: (values: Values) => !isExternal(values) && (field.when?.(values) ?? true),
     })),
@@ -186,7 +186,7 @@ export const newSubnet = (network: Network): Job => {
       CIDR,
       ...externalFields(() => external),
       DNS,
-      ...(external ? [] : routerFields(() => network.project_id, { optional: "None" })),
+      ...(external ? [] : routerFields(network.project_id, { optional: "None" })),
     ],
     command: (values) => subnetCommands(network.id, values, external).join(" && "),
     run: (values) => createSubnet(network, values),

@@ -2,6 +2,7 @@
 
 import * as choices from "../../lib/choices";
 import { parseAddress, parseCidr, validateAddress, validateCidr } from "../../lib/cidr";
+import { ensureRouter } from "../../lib/connectivity";
 import { cli } from "../../lib/format";
 import { ignoreNotFound, network, put, remove } from "../../lib/http";
 import { apiPath, createResource, getResource, linkTo, titleOf, updateResource } from "../../lib/kinds";
@@ -38,80 +39,66 @@ export const newRouter = (): Job => ({
   next: ({ id }: Router) => linkTo("router", id),
 });
 
-/** The fields for `connect`. With the value `gateway`, they offer only routers that can reach that network. */
-export function routerFields(project: (values: Values) => string | undefined, more?: Partial<Field>): Field[] {
+/** The fields for `connect`. */
+export function routerFields(project_id: string | undefined, more?: Partial<Field>): Field[] {
   const routers: choices.Choices = async (search, values) => {
-    const where = ({ external_gateway_info: it }: Router) => !values.gateway || !it || it.network_id === values.gateway;
-    const found = await choices.of("router", { project_id: project(values) }, { where })(search, values);
+    const found = await choices.of("router", { project_id })(search, values);
     return found.toSpliced(choices.CHOICES_MAX - 1, 0, { id: NEW, name: "Create a router" });
   };
   const isNew = ({ router }: Values) => router === NEW;
   return [
     { name: "router", label: "Router", choices: routers, ...more },
     { name: "routerName", label: "Router name", initial: "router", when: isNew },
-    { ...OPTIONAL_EXTERNAL, when: (values) => isNew(values) && !values.gateway },
+    { ...OPTIONAL_EXTERNAL, when: isNew },
   ];
 }
 
-/** Adds the subnet to the chosen router, unless it is there. A new router is deleted again if that fails. */
+/** Adds the subnet to the chosen router. A new router is deleted again if that fails. */
 export async function connect(subnet: Subnet, values: Values): Promise<void> {
   const { router = "", routerName: name } = values;
-  const attributes = { name, project_id: subnet.project_id, ...gateway(values.gateway || values.external) };
-  const { id, external_gateway_info } = await (router === NEW
-    ? createResource<Router>("router", attributes)
-    : getResource<Router>("router", router));
-  try {
-    const ports = await interfacesOf({ device_id: id });
-    if (!ports.some((port) => inSubnet(port, subnet.id)))
-      await act(id, "add_router_interface", { subnet_id: subnet.id });
-  } catch (error) {
+  const attributes = { name, project_id: subnet.project_id, ...gateway(values.external) };
+  const id = router === NEW ? (await createResource("router", attributes)).id : router;
+  await act(id, "add_router_interface", { subnet_id: subnet.id }).catch(async (error) => {
     if (router === NEW) await remove(apiPath("router", id));
     throw error;
-  }
-  if (values.gateway && !external_gateway_info) await updateResource("router", id, gateway(values.gateway));
+  });
 }
 
 export const inSubnet = (port: Port, subnet: string | undefined) =>
   port.fixed_ips.some((it) => it.subnet_id === subnet);
 
 export function connectCommands(subnet: string | undefined, values: Values): string[] {
-  const [isNew, options] = [values.router === NEW, { "external-gateway": values.gateway || values.external }];
+  const [isNew, options] = [values.router === NEW, { "external-gateway": values.external }];
   const router = isNew ? values.routerName : values.router;
-  const first = isNew || values.gateway ? [cli(`router ${isNew ? "create" : "set"}`, options, router)] : [];
+  const first = isNew ? [cli("router create", options, router)] : [];
   return values.router ? [...first, cli("router add subnet", {}, router, subnet)] : [];
 }
 
-const connection = (fields: (Field | false)[]): Job => ({
+/** Connects one of a network's subnets. */
+export const connectSubnet = (subnets: Subnet[]): Job => ({
   label: "Connect to a router",
   submit: "Connect",
-  fields,
+  fields: [
+    { name: "subnet", label: "Subnet", choices: Object.fromEntries(subnets.map((it) => [it.id, subnetLabel(it)])) },
+    ...routerFields(subnets[0]?.project_id),
+  ],
   command: (values) => connectCommands(values.subnet, values).join(" && "),
   run: async (values) => connect(await getResource("subnet", values.subnet ?? ""), values),
   done: "Subnet connected.",
 });
 
-/** Connects one of a network's subnets. */
-export const connectSubnet = (subnets: Subnet[]) =>
-  connection([
-    {
-      name: "subnet",
-      label: "Subnet",
-      choices: Object.fromEntries(subnets.map((it) => [it.id, subnetLabel(it)])),
-      initial: subnets[0]?.id,
-    },
-    ...routerFields(() => subnets[0]?.project_id),
-  ]);
-
 /** Routes between a port's address and an external network, as a floating IP requires. */
 export const connectPort = (id: string, address: string | undefined, external: string): Job => ({
-  ...connection(routerFields(({ project }) => project)),
-  note: "A floating IP needs a router that has the subnet as an interface, and the external network as its gateway.",
-  defaults: async () => {
-    const port = await getResource<Port>("port", id);
-    const subnet = port.fixed_ips.find((it) => it.ip_address === address)?.subnet_id;
-    const router = (await interfacesOf({ network_id: port.network_id })).find((it) => inSubnet(it, subnet))?.device_id;
-    return { subnet, router: router ?? "", project: port.project_id, gateway: external };
+  label: "Connect to a router",
+  submit: "Connect",
+  note: "Connects the subnet to the external network. A router is created if the project has no suitable one.",
+  command: () =>
+    `${cli("router set", { "external-gateway": external }, "ROUTER")} && openstack router add subnet ROUTER SUBNET`,
+  run: async () => {
+    const subnet = (await getResource<Port>("port", id)).fixed_ips.find((it) => it.ip_address === address)?.subnet_id;
+    return ensureRouter(await getResource("subnet", subnet ?? ""), external);
   },
+  done: "Subnet connected.",
 });
 
 export const addInterface = ({ id, project_id }: Router): Job => {
