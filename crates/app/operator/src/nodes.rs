@@ -48,7 +48,8 @@ pub(crate) fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wi
         endpoint: endpoint.unwrap_or(node.endpoint),
         hypervisor: node.hypervisor,
         zone: node.zone,
-        disabled: node.disabled.unwrap_or_default(),
+        // An empty reason would read as enabled.
+        disabled: node.disabled.map_or_else(String::new, |it| if it.is_empty() { "no reason given".into() } else { it }),
         servers: u32::try_from(servers).unwrap_or(u32::MAX),
         amounts: amounts.unwrap_or_default(),
         unknown_guests: unknown.into_iter().map(|guest| describe_unknown_guest(&guest)).collect(),
