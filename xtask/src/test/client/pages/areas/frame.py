@@ -114,10 +114,11 @@ def selection(cloud: Cloud, me: Person) -> None:
     me.sees_no("selected")
 
     # A failure is named, does not stop the others, and can be retried alone.
-    images = [api("POST", "/image/v2/images", {"name": f"old-{it}", "protected": it == 1})["id"] for it in range(6)]
+    images = [api("POST", "/image/v2/images", {"name": f"old-{it}"})["id"] for it in range(6)]
     me.open("/images?q=old-")
     me.selects_all()
     me.presses_for_selection("Delete")
+    api("PATCH", f"/image/v2/images/{images[1]}", [{"op": "replace", "path": "/protected", "value": True}])
     me.sends()
     me.sees_error("1 of 6 failed: old-1")
     assert "protected" in me.dialog().text and me.dialog().text.count("Done") == 5

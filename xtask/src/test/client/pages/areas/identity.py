@@ -161,7 +161,7 @@ def quotas(cloud: Cloud, me: Person, project: str) -> None:
 
 
 def flavors(cloud: Cloud, me: Person) -> None:
-    api = cloud.tenant("fay", "bakery")
+    api = cloud.tenant("fay", "florist")
 
     def visible() -> Json:
         return next((it for it in api("GET", f"{FLAVORS}/detail")["flavors"] if it["name"] == "oven"), None)
@@ -170,9 +170,9 @@ def flavors(cloud: Cloud, me: Person) -> None:
     me.goes("Flavors")
     me.opens("New flavor")
     me.fills({"Name": "oven", "vCPUs": "3", "Memory": "1,5 GB", "Root disk": "10g", "Visibility": "Private"})
-    choose_account(me, "Project", "bakery")
+    choose_account(me, "Project", "florist")
     me.submits()
-    me.sees_row("bakery")
+    me.sees_row("florist")
     flavor = visible()
     assert [flavor[key] for key in ("vcpus", "ram", "disk", "os-flavor-access:is_public")] == [3, 1536, 10, False]
     me.opens("Add extra spec")
@@ -183,10 +183,10 @@ def flavors(cloud: Cloud, me: Person) -> None:
     assert visible()["extra_specs"] == {"hw:cpu_policy": "dedicated"}
     me.does("Remove", row="hw:cpu_policy")
     assert visible()["extra_specs"] == {}
-    me.does("Remove", row="bakery")
+    me.does("Remove", row="florist")
     assert not visible()
     me.opens("Add project")
-    choose_account(me, "Project", "bakery")
+    choose_account(me, "Project", "florist")
     me.submits()
     assert visible()
     me.goes("Flavors")
