@@ -172,8 +172,7 @@ def maintenance(cloud: Cloud, me: Person) -> None:
         fences(cloud, me, agent, mover)
         for server in (mover, sleeper):
             api("DELETE", f"/compute/v2.1/servers/{server}")
-    me.goes("Nodes")
-    me.sees_column("Name", OTHERS)
+    me.is_in_state("Removed")
 
 
 PARTS = {"nodes": maintenance}

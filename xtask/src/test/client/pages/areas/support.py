@@ -47,7 +47,7 @@ def downloads_a_bundle(cloud: Cloud, me: Person) -> None:
         (file,) = until("the bundle", lambda: list(Path(folder).glob("mainstay-bundle-*.tar.gz")), 60)
         with tarfile.open(file) as archive:
             content = {it.name: data.read() for it in archive if (data := archive.extractfile(it))}
-    assert "mainstay-bundle/processes/agent/node-1/versions.json" in content, list(content)
+    assert "mainstay-bundle/processes/agent/node-1/process.json" in content, list(content)
     assert not any(cloud.password.encode() in data for data in content.values())
 
 

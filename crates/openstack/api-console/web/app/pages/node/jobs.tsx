@@ -47,7 +47,9 @@ function maintenance(
       action = actionOf(values);
       return post(cell(verb, { node, ...Object.fromEntries(options(values)) })).catch((thrown) => {
         const error = asApiError(thrown);
-        throw Object.assign(error, { message: withLabels(error.message) });
+        throw Object.assign(error, {
+          message: withLabels(error.message.startsWith(node) ? `Node ${error.message}` : error.message),
+        });
       });
     },
     done: `${label} of ${node} accepted.`,
@@ -80,10 +82,11 @@ export function nodeJobs(node: CellNode, isDraining = false): Offers {
         { ...CONCURRENCY, when: (it) => it.migrate_back },
       ]),
     },
-    !isDraining && {
-      ...maintenance("Drain", name, () => "drain", [CONCURRENCY]),
-      warning: "The node receives no new servers. Its servers, volumes and load balancers migrate to other nodes.",
-    },
+    node.up &&
+      !isDraining && {
+        ...maintenance("Drain", name, () => "drain", [CONCURRENCY]),
+        warning: "The node receives no new servers. Its servers, volumes and load balancers migrate to other nodes.",
+      },
     disabled
       ? !isUndrainable && service("Enable", name, "enabled")
       : {

@@ -29,6 +29,12 @@ async function outcomeOf(node: string, action: MaintenanceAction): Promise<Plan>
   return { ...past, rows: past.rows.map((it) => ruled.get(it.id) ?? it) };
 }
 
+function describe(step: string, why: string): string {
+  if (step === "busy" && /migrat|resize|rebuild/.test(why)) return "Migrating";
+  const label = STEPS[step] ?? capital(step);
+  return why && step !== "with-server" ? `${label}: ${withLabels(formatReason(why))}` : label;
+}
+
 function Rows({ plan, isOver }: { plan: Plan; isOver?: boolean }) {
   if (!plan.count) return null;
   return (
@@ -41,16 +47,9 @@ function Rows({ plan, isOver }: { plan: Plan; isOver?: boolean }) {
           </a>{" "}
           {kind !== "server" && `(${kind}) `}
           <small>
-            {isOver && step !== "stays"
-              ? "Not migrated"
-              : step === "busy" && /migrat|resize|rebuild/.test(why)
-                ? "Migrating"
-                : (STEPS[step] ?? capital(step))}
-            {why && step !== "with-server" && (
-              <bdi>
-                : <Message text={withLabels(formatReason(why))} />
-              </bdi>
-            )}
+            <bdi>
+              <Message text={isOver && step !== "stays" ? "Not migrated" : describe(step, why)} />
+            </bdi>
           </small>
         </li>
       ))}
