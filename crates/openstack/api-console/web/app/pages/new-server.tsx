@@ -1,6 +1,6 @@
 // The server creation form, which also creates what an SSH login needs.
 
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { go, useQuery } from "../lib/address";
 import type { Step } from "../lib/connectivity";
 import { getResource } from "../lib/kinds";
@@ -70,6 +70,11 @@ export function NewServer() {
       notifyError(thrown);
     }
   });
+  // The steps and the error appear above the button, and would push it out of the window.
+  const button = useRef<HTMLButtonElement>(null);
+  useLayoutEffect(() => {
+    if (isBusy || error) button.current?.scrollIntoView({ block: "nearest" });
+  }, [steps, error]);
   if (!mayChange()) return <Redirect to="/servers" />;
   return (
     <Page title="New server" within={["Servers", "/servers"]} command={commands({ ...given, flavor: flavor?.id })}>
@@ -83,7 +88,7 @@ export function NewServer() {
           ))}
           <div role="status">
             {Object.keys(steps).length > 0 && (
-              <ul class="concerns steps">
+              <ul class="concerns">
                 {Object.entries(steps).map(([label, [tone, state]]) => (
                   <li key={label} class={tone}>
                     <bdi>{label}</bdi> <small>{state}</small>
@@ -95,7 +100,7 @@ export function NewServer() {
           <Problem error={(!isBusy && error) || sized.error} />
           <div class="actions">
             {error && <small>Submitting again reuses what exists.</small>}
-            <button type="submit" class="primary" aria-disabled={isBusy}>
+            <button ref={button} type="submit" class="primary" aria-disabled={isBusy}>
               Create {wanted > 1 ? `${wanted} servers` : "server"}
             </button>
           </div>

@@ -70,7 +70,7 @@ export interface Amount {
   shown?: ((value: number) => string) | undefined;
 }
 
-export const share = ({ used, limit }: Amount) => (limit > 0 ? used / limit : 0);
+export const share = ({ used, limit }: Amount) => (limit > 0 ? used / limit : +(limit === 0 && used > 0));
 
 export function Meter({ amount, isNamed }: { amount: Amount; isNamed?: boolean }) {
   const { name, used, limit, shown = number } = amount;

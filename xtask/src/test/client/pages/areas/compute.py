@@ -84,7 +84,7 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.sees("There are no servers yet")
     web = manages_a_server(me, api, "web")
     me.open(f"/servers/{web}/placement")
-    me.sees("Zone")
+    me.sees("Availability zone")
     assert "node-" not in me.text()
 
     cloud.admin.create("/compute/v2.1/flavors", name="m1.huge", id="huge", vcpus=1, ram=128, disk=2_000_000)
