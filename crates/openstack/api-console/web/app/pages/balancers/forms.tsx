@@ -25,6 +25,7 @@ export const LISTENER: Field[] = [
   {
     name: "protocol",
     label: "Protocol",
+    initial: "HTTP",
     choices: { HTTP: "HTTP", HTTPS: "HTTPS, terminated by the members", TCP: "TCP", UDP: "UDP" },
   },
   {
@@ -111,7 +112,9 @@ export const monitorFields = (protocol?: string, isRequired = false): Field[] =>
   {
     name: "monitor",
     label: "Health monitor",
-    choices: async (_, values) => monitorTypes(protocol ?? values.protocol).map((id) => ({ id, name: id })),
+    // An option includes the protocol, so that a change of protocol resets the choice.
+    choices: async (_, { protocol: current = protocol }) =>
+      monitorTypes(current).map((name) => ({ id: `${name} ${current}`, name })),
     dependsOn: ["protocol"],
     ...(!isRequired && { optional: true, preselect: true }),
   },
@@ -119,7 +122,7 @@ export const monitorFields = (protocol?: string, isRequired = false): Field[] =>
 ];
 
 export const monitorOf = (values: Values) => ({
-  type: values.monitor,
+  type: values.monitor?.split(" ")[0],
   delay: 5,
   timeout: 3,
   max_retries: 2,
