@@ -7,7 +7,7 @@ import { capital, cli, matches, slug } from "../lib/format";
 import { identity, type Parameters } from "../lib/http";
 import { KINDS, type Kind, nounOf, titleOf, topicsOf } from "../lib/kinds";
 import { type ListView, needsAllTenants, PAGE_ROWS, pageOf, type RowPage } from "../lib/lists";
-import { type LoadState, useFetch } from "../lib/load";
+import { type LoadState, useFetch, usePolling } from "../lib/load";
 import { isOperator } from "../lib/session";
 import { JobButton, type Offers } from "./jobs";
 import { Page, Section, When } from "./page";
@@ -192,6 +192,8 @@ export interface ListProps<T> extends CommonProps<T> {
   load?: (view: ListView<T>) => Promise<RowPage<T>>;
   /** Adds related data to a page of rows, with a fixed number of requests. */
   extend?: (rows: T[]) => Promise<T[]>;
+  /** The list is polled while a row awaits a change that the stream does not report. */
+  isPending?: (row: T) => unknown;
   /** Change topics, in addition to the kind's. */
   topics?: string[];
 }
@@ -224,6 +226,7 @@ function ApiList<T>(given: ListProps<T> & { inPage?: boolean }) {
     const page = await load({ ...request, where });
     return extend && page.rows.length ? { ...page, rows: await extend(page.rows) } : page;
   });
+  usePolling(loaded, `${loaded.value?.rows.filter((row) => given.isPending?.(row)).map(given.id ?? idOf) ?? ""}`);
   // The marker's row has left the list.
   useEffect(() => {
     if (view.after && [400, 404].includes(loaded.error?.status ?? 0)) view.set("after", "");

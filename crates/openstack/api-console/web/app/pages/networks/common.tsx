@@ -14,6 +14,9 @@ export const ROWS_MAX = 1000;
 export const ownProject = () => me().project?.id;
 export const isOwn = (row: { project_id: string }) => isOperator() || row.project_id === ownProject();
 
+/** Nodes confirm a status outside the store, so the change stream does not report it, and pages poll. */
+export const isDown = ({ status }: { status: string }) => status === "DOWN";
+
 /** The router interfaces that pass an API filter. */
 export const interfacesOf = (filter: { network_id: string | string[] } | { device_id: string | string[] }) =>
   listResources<Port>("port", { ...filter, device_owner: INTERFACE, limit: ROWS_MAX });
@@ -37,7 +40,7 @@ export function DeviceName({ port }: { port: Device }) {
   return (
     <>
       {kind ? <Name kind={kind} id={id} /> : <bdi>{port.name || port.device_owner || "Unattached port"}</bdi>}{" "}
-      <small class="wide">{kind}</small>
+      <small>{kind}</small>
     </>
   );
 }

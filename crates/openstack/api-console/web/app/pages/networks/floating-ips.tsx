@@ -12,7 +12,7 @@ import type { Job, Offers } from "../../parts/jobs";
 import { ListPage } from "../../parts/list";
 import { deletion } from "../../parts/standard-jobs";
 import { State } from "../../parts/values";
-import { DeviceName, ownProject, ROWS_MAX } from "./common";
+import { DeviceName, isDown, ownProject, ROWS_MAX } from "./common";
 import { connectPort, EXTERNAL } from "./router-jobs";
 
 interface Balancer extends NamedResource {
@@ -112,6 +112,7 @@ export const FloatingIps = () => (
     search="Filter by address"
     topics={["server", "router"]}
     filters={[{ name: "router", label: "Router", kind: "router", attribute: "router_id" }]}
+    isPending={(it) => it.port_id && isDown(it)}
     create={allocation()}
     empty="No floating IPs yet. A floating IP makes a server or a load balancer reachable from an external network."
     jobs={jobsOf}

@@ -1,6 +1,5 @@
 // Security groups, and one group with its rules and the servers that use it.
 
-import { count } from "../../lib/format";
 import { linkTo } from "../../lib/kinds";
 import type { Port, Rule, SecurityGroup } from "../../lib/openstack";
 import type { RouteProps } from "../../lib/sections";
@@ -67,7 +66,7 @@ export const SecurityGroups = () => (
     columns={[
       nameColumn("security group"),
       { name: "Ingress", cell: ingressOf },
-      { name: "Rules", kind: "wide", cell: (it) => count(it.security_group_rules.length, "rule") },
+      { name: "Rules", kind: "wide", cell: (it) => it.security_group_rules.length },
       { name: "Description", kind: "wider", cell: (it) => <bdi>{it.description}</bdi> },
       projectColumn(),
       CREATED,
@@ -130,7 +129,16 @@ export const SecurityGroupPage = ({ id }: RouteProps) => (
                 </>
               ),
             },
-            { name: "Remote", kind: "name", sort: remoteOf, cell: (it) => <Remote rule={it} group={id} /> },
+            {
+              name: "Remote",
+              kind: "name",
+              sort: remoteOf,
+              cell: (it) => (
+                <span style={{ whiteSpace: "normal" }}>
+                  <Remote rule={it} group={id} />
+                </span>
+              ),
+            },
           ]}
         />
         <List<Port>

@@ -7,13 +7,13 @@ import type { Segment, Topology } from "./topology-data";
 /** These sizes match `style/topology.css`. */
 const HEAD = 56;
 const MEMBER = 56;
-const MEMBER_WIDTH = 215;
+const MEMBER_WIDTH = 240;
 const FOOT = 28;
 const GAP = 16;
-const COLUMN = 176;
+const COLUMN = 216;
 const COLUMN_GAP = 44;
 const INDENT = 16;
-const WIDE_FROM = 720;
+const WIDE_FROM = 800;
 
 export interface Box {
   item: Segment | Router;

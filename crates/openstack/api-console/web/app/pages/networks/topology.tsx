@@ -6,18 +6,17 @@ import { useQuery } from "../../lib/address";
 import * as choices from "../../lib/choices";
 import { capital, count, number } from "../../lib/format";
 import { linkTo, titleOf, topicsOf } from "../../lib/kinds";
-import { useFetch } from "../../lib/load";
+import { useFetch, usePolling } from "../../lib/load";
 import { addressesOf, type NamedResource } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
 import { Fields } from "../../parts/fields";
 import { JobButton } from "../../parts/jobs";
 import { Empty, Page, Section, When } from "../../parts/page";
 import { ServerState, State } from "../../parts/values";
-import { ownProject } from "./common";
+import { isDown, ownProject } from "./common";
 import { newNetwork } from "./network-jobs";
 import { networkType } from "./networks";
 import { CHECK_REACHABILITY } from "./reach";
-import { newRouter } from "./router-jobs";
 import { loadTopology, type Segment, type Topology } from "./topology-data";
 import { type Box, isNetwork, layOut } from "./topology-layout";
 import "../../style/topology.css";
@@ -85,7 +84,6 @@ function Members({ network, columns }: { network: Segment; columns: number }) {
 }
 
 function Item({ box: { item, parents, columns, ...frame } }: { box: Box }) {
-  const isInner = isNetwork(item) && !item["router:external"];
   const type = isNetwork(item) ? `${networkType(item)} network` : "Router";
   const label = `${type} ${titleOf(item)}${parents.length ? `, connected to ${parents.map(titleOf).join(", ")}` : ""}`;
   return (
@@ -96,10 +94,12 @@ function Item({ box: { item, parents, columns, ...frame } }: { box: Box }) {
             <Node
               kind="network"
               item={item}
-              state={isInner && `${item.isPartial ? "≥ " : ""}${count(item.servers, "server")}`}
+              state={
+                item["router:external"] ? "External" : `${item.isPartial ? "≥ " : ""}${count(item.servers, "server")}`
+              }
             >
-              {[type === "Private network" ? [] : networkType(item), item.cidrs.join(", ") || []].flat().join(" · ") ||
-                "No subnet"}
+              {item.cidrs.join(", ") || (type === "Private network" && "No subnet")}
+              {type === "Shared network" && " · shared"}
               {type === "Private network" && !parents.length && " · no router"}
             </Node>
             <Members network={item} columns={columns} />
@@ -140,6 +140,7 @@ export function TopologyPage() {
   const [query, change] = useQuery();
   const project = (isOperator() && query.project) || ownProject();
   const loaded = useFetch(project, TOPICS, () => loadTopology(project));
+  usePolling(loaded, `${loaded.value?.routers.filter(isDown).map((it) => it.id) ?? ""}`);
   const isOwn = project === ownProject();
   return (
     <Page
@@ -148,7 +149,6 @@ export function TopologyPage() {
       actions={
         <>
           <JobButton job={CHECK_REACHABILITY} />
-          <JobButton job={isOwn && newRouter()} />
           <JobButton job={isOwn && newNetwork()} look="primary" />
         </>
       }
