@@ -19,7 +19,14 @@ import { State } from "../parts/values";
 /** The log has no filter by outcome, so a page is selected from this many requests of this many entries. */
 const SCAN_REQUESTS = 5;
 const SCAN_ENTRIES = 1000;
-const VERBS: Record<string, string> = { POST: "Create", PUT: "Update", PATCH: "Update", DELETE: "Delete" };
+const VERBS: Record<string, string> = {
+  POST: "Create",
+  PUT: "Update",
+  PATCH: "Update",
+  DELETE: "Delete",
+  created: "Create",
+  deleted: "Delete",
+};
 
 const UNNAMED: Record<string, string> = { process: "The cloud", user: "Outside user" };
 
@@ -60,25 +67,29 @@ async function entriesOf(conditions: Parameters, outcome: string | undefined, af
 const timeOf = ({ time }: AuditEntry) => time.slice(0, 19).replace("T", " ");
 const actorOf = ({ actor }: AuditEntry) => actor.name || UNNAMED[actor.type] || capital(actor.type);
 
-/** A word for the plain requests on a resource. Others keep their route. */
-function actionOf({ action }: AuditEntry): string {
-  const [, method = "", rest = "", named] = action.match(/^([A-Z]+) \/[\w-]+\/v[\d.]+\/(\S+) ?(.*)/) ?? [];
-  if (named)
-    return capital(
-      named
-        .replace(/^os-/, "")
-        .replace(/_|(?=[A-Z][a-z])/g, " ")
-        .toLowerCase(),
-    );
-  if (rest === "auth/tokens") return method === "POST" ? "Log in" : "Log out";
-  return (/^(lbaas\/|\{\w+\}\/)?[\w-]+(\/\{\w+\})?$/.test(rest) && VERBS[method]) || action;
+const words = (name: string) =>
+  name
+    .replace(/^os-/, "")
+    .replace(/[-_.]|(?=[A-Z][a-z])/g, " ")
+    .toLowerCase();
+
+/** The action in words. The entry's details have its route. */
+function actionOf({ action, resources }: AuditEntry): string {
+  const [, method, path = "", named] = action.match(/^([A-Z]+) (\/\S+) ?(.*)/) ?? [];
+  if (!method || named) return capital(words(named ?? action));
+  const last = words(path.replace(/(\/\{[^/]*\})+$/, "").replace(/.*\//, ""));
+  const change = VERBS[resources[0]?.detail ?? ""];
+  if (change || /^(add|remove|restore)\b/.test(last)) return change ?? capital(last);
+  const isNested = /\}\/\w/.test(path);
+  const verb = VERBS[isNested && method === "POST" ? "PUT" : method] ?? "Read";
+  return isNested || !resources.length ? `${verb} ${last}` : verb;
 }
 
-function resourceOf({ type, id, name, detail }: AuditEntry["resources"][0]) {
+function resourceOf({ type, id, name }: AuditEntry["resources"][0]) {
   const [title, href] = [<bdi key="name">{name || id}</bdi>, type in KINDS && linkTo(type as Kind, id)];
   return (
-    <span key={id} class="line">
-      <small>{capital(type)}</small> {href ? <a href={href}>{title}</a> : title} <small>{detail}</small>
+    <span key={id}>
+      <small class="wide">{capital(type)}</small> {href ? <a href={href}>{title}</a> : title}
     </span>
   );
 }
@@ -95,7 +106,13 @@ function showDetails(it: AuditEntry): void {
         Client: it.client,
         Credential: credential,
         Action: <code>{it.action}</code>,
-        Resources: it.resources.length > 0 && it.resources.map(resourceOf),
+        Resources:
+          it.resources.length > 0 &&
+          it.resources.map((one) => (
+            <div key={one.id}>
+              {resourceOf(one)} <small>{one.detail}</small>
+            </div>
+          )),
         Outcome: capital(it.outcome),
         Reason: it.reason,
         Occurrences: it.count > 1 && number(it.count),
@@ -168,7 +185,10 @@ export function AuditLog() {
             ),
           },
           { name: "User", kind: "wide", cell: (it) => <bdi>{actorOf(it)}</bdi> },
-          { name: "Action", cell: actionOf },
+          {
+            name: "Action",
+            cell: (it) => (it.outcome === "success" ? actionOf(it) : <span class="state bad">{actionOf(it)}</span>),
+          },
           { name: "Resource", kind: "name", cell: ({ resources: [it] }) => it && resourceOf(it) },
           { name: "Client", kind: "wider", cell: (it) => it.client },
           {

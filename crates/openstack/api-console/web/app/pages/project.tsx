@@ -21,8 +21,13 @@ function Members() {
   const { project, user, roles } = me();
   const path = identity("role_assignments", { "scope.project.id": project?.id, include_names: true, effective: true });
   const topics = ["role assignment", "membership", "user"];
-  const loaded = useGet<{ role_assignments: { user: NamedResource; role: NamedResource }[] }>(path, topics);
-  const isHidden = loaded.error?.status === 403;
+  // A refused request would appear in the project's audit log.
+  const mayList = roles.includes("admin");
+  const loaded = useGet<{ role_assignments: { user: NamedResource; role: NamedResource }[] }>(
+    mayList ? path : undefined,
+    topics,
+  );
+  const isHidden = !mayList || loaded.error?.status === 403;
   const members = new Map<string, Member>(isHidden ? [[user.id, { ...user, roles: new Set(roles) }]] : []);
   for (const { user: member, role } of loaded.value?.role_assignments ?? []) {
     members.set(member.id, { ...member, roles: new Set(members.get(member.id)?.roles).add(role.name) });
@@ -55,7 +60,7 @@ const Quota = () => (
 export function Project({ id: part }: RouteProps) {
   const { project } = me();
   const tabs: Tab[] = [
-    ["", "Quota and members", <Quota key="quota" />, cli("quota show --usage")],
+    ["", "Overview", <Quota key="quota" />, cli("quota show --usage")],
     ["keys", "SSH keys", <Keys key="keys" />, cli("keypair list")],
     ["credentials", "Credentials", <Credentials key="credentials" />, cli("application credential list")],
     ["usage", "Usage", <Usage key="usage" project={project?.id} />],

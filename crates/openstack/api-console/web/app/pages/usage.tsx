@@ -81,7 +81,7 @@ export function Usage({ project }: { project?: string | undefined }) {
       <When loaded={loaded}>
         {({ totals, gaps }) => (
           <>
-            {gaps.length > 0 && <p class="note">{capital(gaps.join("; "))}.</p>}
+            {gaps.length > 0 && <p class="note">{capital(gaps.join("; ").replace(/T(\d\d:\d\d)\S*Z/g, " $1 UTC"))}.</p>}
             <Table
               label="Usage"
               rows={ROWS}

@@ -149,7 +149,7 @@ def backups(cloud: Cloud, me: Person) -> None:
     me.does("New backup", {"Server": "clerk", "Name": "whole"})
     me.sees_row("whole", "Active", "clerk")
     me.picks("Restore to new server", row="whole")
-    me.fills({"Name": "clerk-again"})
+    me.fills({"Name": "clerk-again", "SSH key": "None"})
     until("the backup as the image", lambda: me.value("Image").startswith("whole"))
     me.presses("Create server")
     again = until("the server", lambda: api("GET", "/compute/v2.1/servers?name=again")["servers"])[0]["id"]

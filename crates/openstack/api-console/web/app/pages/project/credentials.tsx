@@ -1,7 +1,7 @@
 // API access: application credentials, and the configuration of clients.
 
 import { download } from "../../lib/download";
-import { cli, dateTime, micros } from "../../lib/format";
+import { cli, micros } from "../../lib/format";
 import { identity, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { NamedResource } from "../../lib/openstack";
@@ -110,7 +110,7 @@ const deleteCredential = ({ id }: Credential): Job => ({
 
 function expiry({ expires_at: at }: Credential) {
   if (!at) return "Never";
-  return micros(at) < Date.now() * 1000 ? <State state="expired" tone="bad" /> : dateTime(micros(at));
+  return micros(at) < Date.now() * 1000 ? <State state="expired" tone="bad" /> : at.slice(0, 10);
 }
 
 export function Credentials() {

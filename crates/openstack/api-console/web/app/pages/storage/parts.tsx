@@ -16,10 +16,7 @@ export const SIZE: Column<{ size: number }> = {
 export const commonFacts = (it: { id: string; created_at: string; description?: string | null }) => ({
   Description: it.description && <bdi>{it.description}</bdi>,
   Project: isOperator() && <Name kind="project" id={ownerOf(it)} />,
-  Created: (
-    <>
-      <Ago at={it.created_at} /> · <a href={`/audit?resource=${it.id}`}>Audit log</a>
-    </>
-  ),
+  Created: <Ago at={it.created_at} />,
+  History: <a href={`/audit?resource=${it.id}`}>Audit log</a>,
   ID: <code>{it.id}</code>,
 });

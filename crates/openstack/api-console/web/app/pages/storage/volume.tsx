@@ -77,7 +77,7 @@ function Details({ of: it }: { of: Volume }) {
           ) : (
             "No server"
           ),
-          Type: <bdi>{it.volume_type}</bdi>,
+          Type: <bdi>{it.volume_type.replace("__DEFAULT__", "Default")}</bdi>,
           Image: image && <Name kind="image" id={image} />,
           Snapshot: it.snapshot_id && <Name kind="snapshot" id={it.snapshot_id} />,
           Location: it["os-vol-host-attr:host"],
