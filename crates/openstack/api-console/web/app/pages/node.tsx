@@ -21,6 +21,9 @@ import { StoredVolumes } from "./node/volumes";
 import { jobsOf } from "./server/jobs";
 import { serverColumns } from "./servers";
 
+/** Protocol levels, keys, and values that have a better place on these pages. */
+const INTERNAL_FACTS = /^(booted|format|orders|wireguard)$|underlay/;
+
 const ago = (at: number) => at > 0 && <Ago at={at} />;
 const isDraining = (it: NodeDetails) => it.maintenance.some(({ action }) => action === "drain");
 
@@ -119,16 +122,21 @@ const Hardware = ({ shown: { devices, facts, traits } }: { shown: NodeDetails })
     />
     <Section title="Capabilities">
       <Facts
-        facts={{
-          ...Object.fromEntries(
-            Object.entries(facts)
-              .sort()
-              .map(([name, value]) => [capital(name.replace(/[_-]/g, " ")), value]),
-          ),
-          Traits: traits.length > 0 && <code>{traits.join(", ")}</code>,
-        }}
+        facts={Object.fromEntries(
+          Object.entries(facts)
+            .filter(([name]) => !INTERNAL_FACTS.test(name))
+            .sort()
+            .map(([name, value]) => [capital(name.replace(/[_-]/g, " ")), value]),
+        )}
       />
     </Section>
+    {traits.length > 0 && (
+      <Section title="Traits">
+        <p>
+          <code>{traits.join(" ")}</code>
+        </p>
+      </Section>
+    )}
   </>
 );
 

@@ -61,7 +61,9 @@ export function Pools() {
                 <a href={here({ pool: it.id, after: "" })} aria-current={it === chosen}>
                   <bdi>{it.name}</bdi>
                 </a>{" "}
-                {it.is_default && <Badge>Default</Badge>} {it.has_root_disks && <Badge>Root disks</Badge>}
+                <span class="wide">
+                  {it.is_default && <Badge>Default</Badge>} {it.has_root_disks && <Badge>Root disks</Badge>}
+                </span>
               </>
             ),
           },

@@ -7,7 +7,7 @@ import { CSRF_HEADER, cell, errorOf, unauthorized } from "../lib/http";
 import { type Field, Fields, submitted } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
 import { notify } from "../parts/notices";
-import { Facts, Page, Problem, Section } from "../parts/page";
+import { Page, Problem, Section } from "../parts/page";
 
 const FIELDS: Field[] = [
   {
@@ -66,14 +66,14 @@ export function Support() {
           </form>
         </Section>
         <Section title="Content">
-          <Facts
-            facts={{
-              Included:
-                "Logs, traces, configuration and versions. Running and failed operations. Records of nodes and of failed and recent servers, with names, addresses and security group rules.",
-              Excluded:
-                "Passwords, tokens, keys and credentials. User data, metadata and descriptions. Guests' disks, memory and consoles. Image data. The audit log.",
-            }}
-          />
+          <p>
+            <strong>Included:</strong> Logs, traces, configuration and versions. Running and failed operations. Records
+            of nodes and of failed and recent servers, with names, addresses and security group rules.
+          </p>
+          <p>
+            <strong>Excluded:</strong> Passwords, tokens, keys and credentials. User data, metadata and descriptions.
+            Guests' disks, memory and consoles. Image data. The audit log.
+          </p>
           <p class="note warn">
             A bundle describes your network, so treat it as confidential. A secret in a name or in the output of a fence
             program is not removed.
