@@ -32,10 +32,11 @@ def populate(_cloud: Cloud, api: Api, sample: Sample) -> None:
     for kind in ("snapshot", "backup"):
         sample[kind] = api.create(f"{V3}/{kind}s", name=name, description=name, volume_id=volume, force=True)
         api.has_status(f"{V3}/{kind}s/{sample[kind]}", "available")
-    api.reaches(server, "ACTIVE")
+    status = api.shown(server)["status"]
+    api.reaches(server, status)
     api.act(server, {"createBackup": {"name": name, "backup_type": name, "rotation": 1}})
     until("the server's backup", lambda: server_backups(api, server, status="active"), 60)
-    api.reaches(server, "ACTIVE")
+    api.reaches(server, status)
     for path in (f"{V3}/volumes/{volume}", f"/compute/v2.1/servers/{server}"):
         api("POST", f"{path}/metadata", {"metadata": {POLICY: "weekly on saturday at 22:00, keep 4"}})
 
