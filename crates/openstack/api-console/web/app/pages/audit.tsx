@@ -38,7 +38,7 @@ const text = (name: string, label: string, placeholder: string): Field => ({
 });
 
 const filters = (): (Field | false)[] => [
-  text("since", "From (UTC)", "2h, yesterday, a date"),
+  text("since", "From (UTC)", "2h, or a date"),
   text("until", "To (UTC)", "now"),
   text("user", "User", "Name or ID"),
   text("resource", "Resource", "Name or ID"),
@@ -69,8 +69,9 @@ const actorOf = ({ actor }: AuditEntry) => actor.name || UNNAMED[actor.type] || 
 
 const words = (name: string) =>
   name
-    .replace(/^os-/, "")
+    .replace(/^os-|^\w+\//, "")
     .replace(/[-_.]|(?=[A-Z][a-z])/g, " ")
+    .trim()
     .toLowerCase();
 
 /** The action in words. The entry's details have its route. */
