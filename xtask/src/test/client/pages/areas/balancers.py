@@ -69,7 +69,7 @@ def balancers(cloud: Cloud, me: Person) -> None:
 
     me.opens("Add members")
     me.fills({"Members": ["web-3 · 10.7.0.13"], "Other addresses": "10.7.0.99,", "Member port": "81"})
-    me.submits({"Allow it": False})
+    me.submits({"Add missing security group rules": False})
     me.sees("Security groups block the load balancer at 10.7.0.13:81.")
     me.does("Add rule")
     me.sees_no("Security groups block")

@@ -117,7 +117,7 @@ export function MissingRules(props: CheckProps) {
   const blocked = useBlocked(props);
   if (!blocked) return null;
   const rules = rulesFor(blocked).map(describe).join("; ");
-  if (rules) return <bdi>The members' security groups block it. This allows {rules}.</bdi>;
+  if (rules) return <bdi>The members would block the load balancer. This allows {rules}.</bdi>;
   return <>{blocked.length ? "A member has no security group, and admits nothing." : "No rule is missing."}</>;
 }
 

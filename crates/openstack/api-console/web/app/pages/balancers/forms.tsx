@@ -81,7 +81,7 @@ export const memberFields = (sourceOf: (values: Values) => Source, fixed: Values
   { ...PORT, name: "memberPort", label: "Member port", optional: true, placeholder: fixed.port ?? "The same" },
   {
     name: "admit",
-    label: "Allow it in the members' security groups",
+    label: "Add missing security group rules",
     kind: "checkbox",
     initial: "1",
     when: (values) => values.servers,

@@ -37,6 +37,7 @@ const deleting = (it: Role): Offers => [
 export const Roles = () => (
   <ListPage<Role>
     kind="role"
+    search="Filter by name"
     create={newRole}
     jobs={(it) => [granting("role", it.id), ...deleting(it)]}
     empty="A role gives a user rights in a project."
