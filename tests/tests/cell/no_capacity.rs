@@ -17,6 +17,12 @@ fn no_valid_host_fault_has_counts_by_reason() {
         ),
         None => ("/compute/v2.1/os-services/disable-log-reason".to_owned(), disable),
     };
+    // A node is listed as disabled also without a reason.
+    let without_reason = json!({ "status": "disabled" });
+    admin.ask("PUT", &path, Some(&without_reason)).expect("an answer").is(200);
+    let nodes = cell.operator(&["node", "list"]);
+    let node = nodes.as_array().into_iter().flatten().find(|node| node["name"] == "node-2");
+    assert_eq!(node.map(|node| &node["disabled"]), Some(&json!("no reason given")), "{nodes}");
     admin.ask("PUT", &path, Some(&body)).expect("an answer").is(200);
     // More disk than a node has; no quota counts disk.
     let flavor = json!({ "flavor": { "name": "vast", "vcpus": 1, "ram": 128, "disk": 2 << 20 } });
