@@ -36,7 +36,11 @@ pub(crate) fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wi
     let unknown = context.sessions.unknown_guests(&node.name);
     let listing = context.directory.get(Role::Agent, &node.name);
     let status = listing.as_ref().map(|listing| &listing.status);
-    let endpoint = listing.as_ref().and_then(|listing| listing.endpoints.get(Listing::RPC).cloned());
+    // Liveness still lists the agent of a removed node for a while.
+    let endpoint = listing
+        .as_ref()
+        .filter(|_| !node.is_retired())
+        .and_then(|listing| listing.endpoints.get(Listing::RPC).cloned());
     wire::Node {
         self_check_failure: node.health().self_check_failure.unwrap_or_default(),
         up: status.is_some_and(|status| *status == names::Status::Alive),
@@ -49,7 +53,9 @@ pub(crate) fn describe(context: &Context, reader: &Reader<'_>, node: Node) -> wi
         hypervisor: node.hypervisor,
         zone: node.zone,
         // An empty reason would read as enabled.
-        disabled: node.disabled.map_or_else(String::new, |it| if it.is_empty() { "no reason given".into() } else { it }),
+        disabled: node
+            .disabled
+            .map_or_else(String::new, |it| if it.is_empty() { "no reason given".into() } else { it }),
         servers: u32::try_from(servers).unwrap_or(u32::MAX),
         amounts: amounts.unwrap_or_default(),
         unknown_guests: unknown.into_iter().map(|guest| describe_unknown_guest(&guest)).collect(),
