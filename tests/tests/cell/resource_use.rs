@@ -23,7 +23,8 @@ fn server_is_measured_for_all_three_readers() {
     let new = diagnostics(&id, "2.48").is(200).body;
     assert_eq!(json!([new["state"], new["num_cpus"], new["num_disks"], new["num_nics"]]), json!(["running", 1, 1, 1]));
     // A fake guest uses about half of its memory.
-    let is_about_half = |used: Option<u64>, size: u64| used.is_some_and(|used| (size / 3..size * 2 / 3).contains(&used));
+    let is_about_half =
+        |used: Option<u64>, size: u64| used.is_some_and(|used| (size / 3..size * 2 / 3).contains(&used));
     assert_eq!(new["memory_details"]["maximum"], memory_mib);
     assert!(is_about_half(new["memory_details"]["used"].as_u64(), memory_mib), "{new}");
     assert!(new["nic_details"][0]["rx_octets"].as_u64() > new["nic_details"][0]["tx_octets"].as_u64(), "{new}");

@@ -116,7 +116,8 @@ impl LoadRecorder {
             Subject::Guest(guest) => self.measure_guests(&[guest]).await.remove(&guest),
             Subject::Node => {
                 let measured = self.node.config.driver.hypervisor.node_stats().await;
-                let stats = measured.inspect_err(|error| tracing::debug!(%error, "the node cannot be measured")).ok()?;
+                let stats =
+                    measured.inspect_err(|error| tracing::debug!(%error, "the node cannot be measured")).ok()?;
                 Some(Reading::of_node(self.node.world.now(), &stats))
             }
         }

@@ -45,7 +45,9 @@ impl Curve {
 
     /// The integral of the level since the clock's start, in seconds.
     fn integral(&self) -> f64 {
-        let swings = self.waves().map(|(size, speed, phase)| size / speed * (phase.cos() - (speed * self.seconds + phase).cos()));
+        let swings = self
+            .waves()
+            .map(|(size, speed, phase)| size / speed * (phase.cos() - (speed * self.seconds + phase).cos()));
         (self.seconds + swings.iter().sum::<f64>()).max(0.0)
     }
 

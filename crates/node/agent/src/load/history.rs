@@ -179,7 +179,8 @@ impl History {
         let now = self.now();
         let tracks = saved.tracks.iter().filter_map(|saved| {
             let is_node = saved.guest.is_empty();
-            let subject = if is_node { Subject::Node } else { Subject::Guest(GuestId::from_uuid(id(&saved.guest).ok()?)) };
+            let subject =
+                if is_node { Subject::Node } else { Subject::Guest(GuestId::from_uuid(id(&saved.guest).ok()?)) };
             let size = Size { cpus: saved.cpus, memory_bytes: saved.memory_bytes, storage_bytes: saved.storage_bytes };
             let (hour, day) = (Ring::restore(&saved.rings, now), Ring::restore(&saved.rings, now));
             Some((subject, Box::new(Track { size, hour, day, baseline: None, latest: None })))
@@ -189,6 +190,7 @@ impl History {
 }
 
 fn to_wire(point: Point) -> LoadPoint {
-    let [cpu_percent, memory_used_bytes, read_rate, write_rate, receive_rate, transmit_rate, storage_used_bytes] = point;
+    let [cpu_percent, memory_used_bytes, read_rate, write_rate, receive_rate, transmit_rate, storage_used_bytes] =
+        point;
     LoadPoint { cpu_percent, memory_used_bytes, read_rate, write_rate, receive_rate, transmit_rate, storage_used_bytes }
 }

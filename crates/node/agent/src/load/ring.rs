@@ -99,8 +99,9 @@ impl<const STEP: u64, const LEN: usize> Ring<STEP, LEN> {
     pub(super) fn restore(saved: &[SavedLoadRing], now: u64) -> Self {
         let found = saved.iter().find(|ring| ring.step_seconds == STEP && ring.last_slot <= now / STEP);
         let Some(saved) = found else { return Self::default() };
-        let point =
-            |bytes: &[u8]| -> PackedPoint { std::array::from_fn(|at| u16::from_le_bytes([bytes[2 * at], bytes[2 * at + 1]])) };
+        let point = |bytes: &[u8]| -> PackedPoint {
+            std::array::from_fn(|at| u16::from_le_bytes([bytes[2 * at], bytes[2 * at + 1]]))
+        };
         let points = saved.points.rchunks_exact(size_of::<PackedPoint>()).take(LEN).rev().map(point).collect();
         Ring { points, last_slot: saved.last_slot, sums: Default::default() }
     }
