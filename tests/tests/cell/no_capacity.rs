@@ -18,8 +18,8 @@ fn no_valid_host_fault_has_counts_by_reason() {
         None => ("/compute/v2.1/os-services/disable-log-reason".to_owned(), disable),
     };
     // A node is listed as disabled also without a reason.
-    let without_reason = json!({ "status": "disabled" });
-    admin.ask("PUT", &path, Some(&without_reason)).expect("an answer").is(200);
+    let without_reason = json!({ "host": "node-2", "binary": "nova-compute" });
+    admin.ask("PUT", "/compute/v2.1/os-services/disable", Some(&without_reason)).expect("an answer").is(200);
     let nodes = cell.operator(&["node", "list"]);
     let node = nodes.as_array().into_iter().flatten().find(|node| node["name"] == "node-2");
     assert_eq!(node.map(|node| &node["disabled"]), Some(&json!("no reason given")), "{nodes}");
