@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api_console::{BundleCollector, BundleDownload, BundleError, BundleOptions, BundleResult};
 use bundle::CollectError;
@@ -25,6 +26,8 @@ use crate::process::bundle_plan;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The chunks that wait in memory for the client.
 const CHUNKS_MAX: usize = 4;
+/// A client that accepts no chunk for this long loses its download, so that it does not block other bundles.
+const STALL_MAX: Duration = Duration::from_secs(60);
 /// As for the main thread, on which the command collects.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -66,7 +69,7 @@ impl Collection {
                 let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
                 let is_awaited = reply.send(Ok(BundleDownload { bytes, chunks })).is_ok();
                 if is_awaited {
-                    send_file(file, &sender);
+                    send_file(file, &sender, STALL_MAX);
                 }
             }
             Err(error) => {
@@ -111,8 +114,9 @@ impl Collection {
     }
 }
 
-/// Returns at the end of the file, after an error, or when the client has disconnected.
-fn send_file(mut file: File, sender: &mpsc::Sender<io::Result<Bytes>>) {
+/// Returns at the end of the file, after an error, or when the client has disconnected or stalled.
+fn send_file(mut file: impl Read, sender: &mpsc::Sender<io::Result<Bytes>>, stall_max: Duration) {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build() else { return };
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let chunk = match file.read(&mut buffer) {
@@ -120,8 +124,20 @@ fn send_file(mut file: File, sender: &mpsc::Sender<io::Result<Bytes>>) {
             read => read.map(|length| Bytes::copy_from_slice(&buffer[..length])),
         };
         let is_last = chunk.is_err();
-        if sender.blocking_send(chunk).is_err() || is_last {
+        if runtime.block_on(sender.send_timeout(chunk, stall_max)).is_err() || is_last {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalled_client_ends_the_download() {
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        send_file(io::repeat(0), &sender, Duration::from_millis(10));
+        assert_eq!(chunks.len(), CHUNKS_MAX);
     }
 }
