@@ -41,9 +41,13 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route_layer(Extension(Arc::new(ReportCache::default())))
 }
 
-/// The recent reports about all projects, oldest first.
 #[derive(Default)]
-struct ReportCache(Mutex<Vec<CachedReport>>);
+struct ReportCache {
+    /// The recent reports about all projects, oldest first. Locked while one is fetched.
+    reports: Mutex<Vec<CachedReport>>,
+    /// Tenants queue here first, so an operator waits for at most one of their reports.
+    tenants: Mutex<()>,
+}
 
 struct CachedReport {
     month: Month,
@@ -52,11 +56,18 @@ struct CachedReport {
 }
 
 impl ReportCache {
-    async fn get(&self, console: &Console, month: Month) -> Result<Arc<ReportUsageResponse>, rpc::Error> {
+    async fn get(&self, console: &Console, scope: &Scope, month: Month) -> Result<Arc<ReportUsageResponse>, rpc::Error> {
         let (world, arrived) = (&console.world, console.world.now());
         let deadline = arrived + REPORT_TIMEOUT;
-        let waited = world.timeout_at(deadline, self.0.lock()).await;
-        let mut cached = waited.map_err(|_| rpc::Error::not_now("other usage reports are running"))?;
+        let locks = async {
+            let turn = match scope {
+                Scope::Cell => None,
+                Scope::Project(_) => Some(self.tenants.lock().await),
+            };
+            (turn, self.reports.lock().await)
+        };
+        let waited = world.timeout_at(deadline, locks).await;
+        let (_turn, mut cached) = waited.map_err(|_| rpc::Error::not_now("other usage reports are running"))?;
         cached.retain(|it| it.expires >= arrived);
         if let Some(found) = cached.iter().find(|it| it.month == month) {
             return Ok(Arc::clone(&found.report));
@@ -116,7 +127,7 @@ async fn selected(
     if sort_column.is_none() && !["", "project_name"].contains(&query.sort_key.as_str()) {
         return Err(ConsoleError::bad_request("The sort key is unknown. Use project_name, or the name of a figure."));
     }
-    let whole = Box::pin(cache.get(console, month)).await.map_err(|error| scope.error("The usage report", error))?;
+    let whole = Box::pin(cache.get(console, scope, month)).await.map_err(|error| scope.error("The usage report", error))?;
     let mut projects: Vec<ProjectUsage> = Vec::new();
     for project in &whole.projects {
         let matches_search = || project.id.to_lowercase() == wanted || project.name.to_lowercase().contains(&wanted);
