@@ -59,6 +59,13 @@ impl Source {
         }
     }
 
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Source::Server(server, _) => &server.name,
+            Source::Volume(volume, _) => &volume.name,
+        }
+    }
+
     pub(crate) fn policy(&self) -> Option<&str> {
         backup_policy::text_in(match self {
             Source::Server(server, _) => &server.metadata,

@@ -12,6 +12,7 @@ use store::{Index, IndexJoin, Key, Reader, Record, Terms};
 use volumes::VolumeRecord;
 use world::Wall;
 
+use crate::overview;
 use crate::record::{Schedule, Subject};
 
 /// Servers and volumes with a policy that their schedule does not have.
@@ -33,7 +34,7 @@ pub(crate) const FAILING: &str = "failing";
 
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
-    vec![
+    let mut indexes = vec![
         Index::joined(
             SERVER_POLICY,
             Server::TABLE,
@@ -72,7 +73,9 @@ pub fn indexes() -> Vec<Index> {
         ),
         Index::of::<Schedule>(BY_DUE, |it, terms| terms.extend(it.due.map(due_term))),
         Index::of(BY_STATE, state_terms),
-    ]
+    ];
+    indexes.extend(overview::indexes());
+    indexes
 }
 
 /// The policy of a resource or of a schedule.

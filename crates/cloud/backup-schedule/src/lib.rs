@@ -7,12 +7,14 @@
 //! - `record`: the record. `index`: finds the schedules that need a step.
 //! - `step`: decides and builds the next commit of one schedule. `backups`: the backups of both kinds of subject.
 //! - [`start`]: the task of a coordinator. [`problems()`]: failed and missed backups, for operators.
+//! - [`Overview`]: a resource with its next and last backup, for the console.
 //!
 //! Out of scope: taking a backup (`volumes`, `servers`), and backups of the control hosts (`cell-backup`).
 
 mod backups;
 mod index;
 mod miss;
+mod overview;
 mod reconciler;
 mod record;
 mod status;
@@ -21,6 +23,7 @@ mod step;
 mod tests;
 
 pub use index::indexes;
+pub use overview::{LastBackup, Overview, OverviewQuery};
 pub use reconciler::start;
 pub use record::{Schedule, ScheduledBackup, Subject};
 pub use status::problems;

@@ -21,7 +21,13 @@ pub enum Subject {
 }
 
 impl Subject {
-    pub(crate) fn uuid(self) -> Uuid {
+    /// The server, or else the volume, with this id; `None` if it is not an id.
+    pub fn with_id(is_server: bool, id: &str) -> Option<Subject> {
+        if is_server { id.parse().ok().map(Subject::Server) } else { id.parse().ok().map(Subject::Volume) }
+    }
+
+    /// The resource's id.
+    pub fn uuid(self) -> Uuid {
         match self {
             Subject::Server(id) => *id.as_uuid(),
             Subject::Volume(id) => *id.as_uuid(),

@@ -1,12 +1,13 @@
 //! Cell-internal information, fetched from a coordinator with the same RPCs as the operator CLI.
 //!
-//! Tenants may run three queries about resources that the APIs show them, and read their project's audit log and usage.
-//! Their responses name no node.
+//! Tenants may run three queries about resources that the APIs show them, and read their project's audit log, usage and
+//! backup schedules. Their responses name no node.
 
 mod audit_entries;
 pub(crate) mod bundle;
 mod download;
 mod nodes;
+mod schedules;
 mod scope;
 mod usage_report;
 
@@ -72,6 +73,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .merge(nodes::routes())
         .merge(audit_entries::routes())
         .merge(usage_report::routes())
+        .merge(schedules::routes())
         .merge(bundle::routes())
 }
 
@@ -102,6 +104,20 @@ async fn response_until<T, E: Into<rpc::Error>>(
     }
 }
 
+/// Awaits a query that tenants may run too. They get the cause of a refusal, but not of an outage, which names hosts.
+async fn response_for<T>(
+    console: &Console,
+    visitor: &Visitor,
+    call: impl Future<Output = Result<T, impl Into<rpc::Error>>> + Send,
+) -> Result<T, ConsoleError> {
+    response_of(console, call).await.map_err(|error| match error.verdict {
+        rpc::Verdict::NotNow | rpc::Verdict::Unknown if visitor.operator.is_none() => {
+            ConsoleError::unavailable_to_tenant("This explanation", &error)
+        }
+        rpc::Verdict::No | rpc::Verdict::NotNow | rpc::Verdict::Unknown => error.into(),
+    })
+}
+
 async fn retry(
     State(console): Cell,
     Operator(operator): Operator,
@@ -109,7 +125,7 @@ async fn retry(
 ) -> JsonResult<()> {
     tracing::info!(operator, operation = request.id, "an operation is retried from the console");
     origin::acts_on(&request.id);
-    OperatorServiceClient::new(channel(&console)).retry_work(request).await.map_err(rpc::Error::from)?;
+    response_of(&console, OperatorServiceClient::new(channel(&console)).retry_work(request)).await?;
     Ok(Json(()))
 }
 
@@ -119,8 +135,8 @@ async fn explain_placement(
     Query(request): Query<wire::ExplainPlacementRequest>,
 ) -> JsonResult<wire::ExplainPlacementResponse> {
     gate::require_visible(&console, &visitor, SERVERS, &request.server).await?;
-    let response = PlacementsServiceClient::new(channel(&console)).explain_placement(request).await;
-    let response = response.map_err(rpc::Error::from)?.into_inner();
+    let mut client = PlacementsServiceClient::new(channel(&console));
+    let response = response_for(&console, &visitor, client.explain_placement(request)).await?.into_inner();
     if visitor.operator.is_some() {
         return Ok(Json(response));
     }
@@ -153,9 +169,9 @@ async fn simulate(
             gate::require_visible(&console, &visitor, "/image/v2/images", &request.image).await?;
         }
     }
-    let response = PlacementsServiceClient::new(channel(&console)).simulate_placement(request).await;
-    let SimulateResponse { placed, refusals, .. } =
-        response.map_err(rpc::Error::from)?.into_inner().fit.unwrap_or_default();
+    let mut client = PlacementsServiceClient::new(channel(&console));
+    let response = response_for(&console, &visitor, client.simulate_placement(request)).await?;
+    let SimulateResponse { placed, refusals, .. } = response.into_inner().fit.unwrap_or_default();
     let fit: u32 = placed.values().sum();
     Ok(Json(match visitor.operator {
         Some(_) => json!({ "fit": fit, "placed": placed, "refusals": refusals }),
@@ -170,8 +186,8 @@ async fn reach(
 ) -> JsonResult<wire::ExplainReachResponse> {
     gate::require_visible(&console, &visitor, SERVERS, &request.from).await?;
     gate::require_visible(&console, &visitor, SERVERS, &request.to).await?;
-    let response = ReachServiceClient::new(channel(&console)).explain_reach(request).await;
-    let response = response.map_err(rpc::Error::from)?.into_inner();
+    let mut client = ReachServiceClient::new(channel(&console));
+    let response = response_for(&console, &visitor, client.explain_reach(request)).await?.into_inner();
     Ok(Json(if visitor.operator.is_some() { response } else { without_nodes(response) }))
 }
 

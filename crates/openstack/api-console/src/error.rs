@@ -23,6 +23,13 @@ impl ConsoleError {
         ConsoleError(StatusCode::SERVICE_UNAVAILABLE, format!("The cell is unavailable ({reason}). Try again soon."))
     }
 
+    /// An outage of `subject` without its cause, which may name hosts and files. The cause is logged.
+    pub(crate) fn unavailable_to_tenant(subject: &str, error: &rpc::Error) -> ConsoleError {
+        tracing::info!(%error, subject, "a tenant's query in the console has failed");
+        let text = format!("{subject} is unavailable. Try again later, or contact an operator.");
+        ConsoleError(StatusCode::SERVICE_UNAVAILABLE, text)
+    }
+
     pub(crate) fn logged_out() -> ConsoleError {
         ConsoleError(StatusCode::UNAUTHORIZED, "Your login has ended. Log in again.".to_owned())
     }

@@ -25,8 +25,6 @@ use crate::visitor::{Operator, Visitor};
 use crate::{Console, gate};
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(4);
-/// The words in which a channel reports a method that the peer's release does not have.
-const MISSING_METHOD: &str = ", which lacks /mainstay.";
 
 type Series = (&'static str, fn(&LoadPoint) -> f32);
 
@@ -95,7 +93,7 @@ async fn server(
     let response = client(&console).get_server_load(GetServerLoadRequest { server, period }).await;
     Ok(Json(match response {
         Ok(response) => history_json(&response.into_inner().history.unwrap_or_default()),
-        Err(status) => problem_json(&rpc::Error::from(status).reason, visitor.operator.is_some()),
+        Err(status) => problem_json(&status.into(), visitor.operator.is_some()),
     }))
 }
 
@@ -104,7 +102,7 @@ async fn node(State(console): State<Arc<Console>>, _: Operator, Query(query): Qu
     let response = client(&console).get_node_load(request).await;
     Json(match response {
         Ok(response) => history_json(&response.into_inner().history.unwrap_or_default()),
-        Err(status) => problem_json(&rpc::Error::from(status).reason, true),
+        Err(status) => problem_json(&status.into(), true),
     })
 }
 
@@ -116,7 +114,7 @@ async fn nodes(State(console): State<Arc<Console>>, _: Operator) -> Json<Value> 
             let nodes = response.into_inner().nodes.into_iter().map(|(name, history)| (name, current_json(&history)));
             json!({ "nodes": nodes.collect::<Map<String, Value>>() })
         }
-        Err(status) => problem_json(&rpc::Error::from(status).reason, true),
+        Err(status) => problem_json(&status.into(), true),
     })
 }
 
@@ -143,9 +141,10 @@ fn history_json(history: &LoadHistory) -> Value {
     json!({ "step": history.step_seconds, "age": history.age_seconds, "current": current_json(history), "series": series })
 }
 
-/// Only operators get the `reason`, which names hosts.
-fn problem_json(reason: &str, is_operator: bool) -> Value {
-    let problem = match (reason.contains(MISSING_METHOD), is_operator) {
+/// Only operators get the reason, which names hosts.
+fn problem_json(error: &rpc::Error, is_operator: bool) -> Value {
+    let reason = &error.reason;
+    let problem = match (error.is_missing_method(), is_operator) {
         (true, true) => format!("The load cannot be read during this upgrade ({reason})."),
         (true, false) => "Graphs are available once the cloud's upgrade is complete.".to_owned(),
         (false, true) => format!("The load cannot be read ({reason}). Check `mainstay status`."),
@@ -162,9 +161,10 @@ mod tests {
     fn problems_name_nodes_only_to_operators() {
         let old = "node rack-7: the peer runs release 0.1.0, which lacks /mainstay.agent.v1.StatsService/GetLoad";
         for (reason, cause) in [(old, "upgrade"), ("node rack-7 is not connected", "not responding")] {
-            let shown = problem_json(reason, false).to_string();
+            let error = rpc::Error::not_now(reason);
+            let shown = problem_json(&error, false).to_string();
             assert!(shown.contains(cause) && !shown.contains("rack-7"), "{shown}");
-            assert!(problem_json(reason, true).to_string().contains("rack-7"));
+            assert!(problem_json(&error, true).to_string().contains("rack-7"));
         }
     }
 

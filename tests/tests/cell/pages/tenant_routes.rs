@@ -1,4 +1,4 @@
-//! A tenant's part of the console: its project's audit log, usage and changes, and no operator's route.
+//! A tenant's part of the console: its project's audit log, usage, schedules and changes, and no operator's route.
 
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ fn operator_routes_are_refused(tab: &Tab) {
     for route in ["audit-log", "audit-log/export", "usage", "usage/export"] {
         tab.get(&format!("/console/cell/{route}?project=admin")).is(403);
     }
+    tab.get("/console/cell/schedules?kind=server&project=admin").is(403);
 }
 
 /// Creates one resource for each of [`TOPICS`] through the console, and returns their paths.
@@ -86,6 +87,39 @@ fn audit_log_has_only_own_entries(tab: &Tab, other_project: &str) {
     tab.get("/console/cell/audit-log?since=soon").is(400);
 }
 
+fn schedules_are_only_own((own, tab): (&Client, &Tab), other: &Client, operator: &Tab) {
+    let create = |client: &Client, name: &str, policy: &str| {
+        let volume = json!({ "volume": { "size": 1, "name": name, "metadata": { "mainstay:backup": policy } } });
+        client.post("/volume/v3/volumes", &volume).is(202).text("/volume/id")
+    };
+    let [_, first, _, unscheduled] =
+        [("b", "daily"), ("a", "weekly"), ("c", "daily"), ("d", "off")].map(|(name, policy)| create(own, name, policy));
+    let foreign = create(other, "ab", "daily");
+    let get = |tab: &Tab, query: &str| tab.get(&format!("/console/cell/schedules?kind=volume&{query}"));
+    let names = |tab: &Tab, query: &str| {
+        let body = get(tab, query).is(200).body;
+        let names = body["schedules"].as_array().expect("a list").iter().filter_map(|it| it["name"].as_str());
+        names.collect::<Vec<&str>>().join(" ")
+    };
+    for (query, expected) in [
+        (String::new(), "a b c"),
+        ("sort=-name&limit=2".to_owned(), "c b"),
+        (format!("marker={first}"), "b c"),
+        ("search=B".to_owned(), "b"),
+        (format!("id={first}"), "a"),
+        (format!("id={unscheduled}"), ""),
+        (format!("id={foreign}"), ""),
+    ] {
+        assert_eq!(names(tab, &query), expected, "{query}");
+    }
+    get(tab, &format!("marker={foreign}")).is(400);
+    assert_eq!([names(operator, ""), names(operator, &format!("project={}", other.project))], ["a ab b c", "ab"]);
+    until("the schedule has a due time", Duration::from_secs(60), || {
+        let body = get(tab, &format!("id={first}")).body;
+        body["schedules"][0]["due_us"].as_u64().ok_or_else(|| body.to_string())
+    });
+}
+
 #[test]
 fn tenant_reads_only_its_own_log_usage_and_changes() {
     let cell = Cell::start(1);
@@ -110,4 +144,5 @@ fn tenant_reads_only_its_own_log_usage_and_changes() {
     assert_eq!(usage["totals"]["volumes"], 0.0);
     let csv = tab.get("/console/cell/usage/export").is(200).body.to_string();
     assert!(csv.contains(&own.project) && !csv.contains(&other.project), "{csv}");
+    schedules_are_only_own((&own, &tab), &other, &operator);
 }

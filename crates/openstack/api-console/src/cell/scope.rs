@@ -1,9 +1,8 @@
-//! The extent of the audit log and of usage that a visitor may read.
+//! The extent of the audit log, usage and backup schedules that a visitor may read.
 
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use http::StatusCode;
 use http::request::Parts;
 
 use crate::Console;
@@ -47,11 +46,9 @@ impl Scope {
 
     /// The response to a failed call about `subject`. A tenant does not get its cause, which may name hosts and files.
     pub(super) fn error(&self, subject: &str, error: rpc::Error) -> ConsoleError {
-        if matches!(self, Scope::Cell) {
-            return error.into();
+        match self {
+            Scope::Cell => error.into(),
+            Scope::Project(_) => ConsoleError::unavailable_to_tenant(subject, &error),
         }
-        tracing::info!(%error, subject, "a tenant's query in the console has failed");
-        let text = format!("{subject} is unavailable. Try again later, or contact an operator.");
-        ConsoleError(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 }

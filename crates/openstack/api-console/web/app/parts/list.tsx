@@ -186,8 +186,6 @@ export interface ListProps<T> extends CommonProps<T> {
   kind?: Kind;
   /** API filters. A change reloads the list. */
   query?: Parameters;
-  /** A filter that the API lacks. */
-  where?: (row: T) => unknown;
   /** Loads a page of a list that is not of a kind. */
   load?: (view: ListView<T>) => Promise<RowPage<T>>;
   /** Adds related data to a page of rows, with a fixed number of requests. */
@@ -199,7 +197,7 @@ export interface ListProps<T> extends CommonProps<T> {
 }
 
 function ApiList<T>(given: ListProps<T> & { inPage?: boolean }) {
-  const { kind, where, extend, topics = [], load = (view) => pageOf(kind as Kind, view) } = given;
+  const { kind, extend, topics = [], load = (view) => pageOf(kind as Kind, view) } = given;
   const hasOwners = kind && isOperator() && kind !== "flavor" && KINDS[kind].api !== identity;
   const byProject: Filter = {
     name: "project",
@@ -223,7 +221,7 @@ function ApiList<T>(given: ListProps<T> & { inPage?: boolean }) {
     query: { ...Object.fromEntries(view.chosen), ...given.query },
   };
   const loaded = useFetch(JSON.stringify(request), [...(kind ? topicsOf(kind) : []), ...topics], async () => {
-    const page = await load({ ...request, where });
+    const page = await load(request);
     return extend && page.rows.length ? { ...page, rows: await extend(page.rows) } : page;
   });
   usePolling(loaded, `${loaded.value?.rows.filter((row) => given.isPending?.(row)).map(given.id ?? idOf) ?? ""}`);

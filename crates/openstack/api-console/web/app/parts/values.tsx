@@ -11,7 +11,7 @@ import { Shared } from "../lib/shared";
 export type Tone = "good" | "busy" | "idle" | "warn" | "bad";
 
 const TONES: [Tone, RegExp][] = [
-  ["good", /^(active|available|in-use|alive|up|online|enabled)$/i],
+  ["good", /^(active|available|in-use|alive|up|online|enabled|completed)$/i],
   ["bad", /error|killed|dead|unreachable|failed/i],
   ["warn", /^(verify_resize|rescue|suspected|deactivated|degraded|draining)$/i],
   ["idle", /^(shutoff|paused|suspended|shelved.*|down|left|deleted|queued|offline|disabled|no_monitor)$/i],

@@ -4,12 +4,11 @@ import { of } from "../../lib/choices";
 import { capital, cli } from "../../lib/format";
 import { post, remove } from "../../lib/http";
 import { apiPath } from "../../lib/kinds";
-import { POLICY_KEY, policyOf, type Scheduled, WEEKDAYS } from "../../lib/schedule";
+import { POLICY_KEY, policyOf, type Scheduled, type ScheduledKind } from "../../lib/schedule";
 import type { Values } from "../../parts/fields";
 import type { Job } from "../../parts/jobs";
 
-export type ScheduledKind = "volume" | "server";
-
+const WEEKDAYS = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /** The policies that the form can show without its text field. */
 const SIMPLE = /^(hourly|daily|weekly)(?: on ([a-z]{3,6}day))?(?: at (\d\d:\d\d))?, keep (\d+)$/;
 

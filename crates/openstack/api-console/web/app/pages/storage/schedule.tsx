@@ -2,26 +2,26 @@
 
 import type { ComponentChildren } from "preact";
 import { dateTime } from "../../lib/format";
-import { nextBackup, policyOf, type Scheduled } from "../../lib/schedule";
+import { useFetch } from "../../lib/load";
+import { type LastBackup, listSchedules, policyOf, type Scheduled, type ScheduledKind } from "../../lib/schedule";
 import { JobBar, offeredFor } from "../../parts/jobs";
 import { Empty, Facts, Section } from "../../parts/page";
 import { Ago, State } from "../../parts/values";
-import { type ScheduledKind, scheduleJobs } from "./schedule-jobs";
+import { scheduleJobs } from "./schedule-jobs";
 
-export interface LastBackup {
-  status: string;
-  created_at: string;
+export const dueTime = (at: number | null | undefined) =>
+  at ? <time dateTime={new Date(at / 1000).toISOString()}>{dateTime(at)}</time> : "–";
+
+function NextBackup({ kind, of }: { kind: ScheduledKind; of: Scheduled }) {
+  const key = `${of.id} ${policyOf(of)}`;
+  const { value, isStale } = useFetch(key, ["backup schedule"], () => listSchedules(kind, { id: of.id }));
+  return <>{dueTime(isStale ? null : value?.[0]?.due_us)}</>;
 }
 
-export function NextBackup({ of }: { of: Scheduled }) {
-  const at = nextBackup(of);
-  return at ? <time dateTime={new Date(at / 1000).toISOString()}>{dateTime(at)}</time> : null;
-}
-
-export const lastBackup = (it: LastBackup | undefined) =>
+export const lastBackup = (it: LastBackup | null | undefined) =>
   it && (
     <>
-      <State state={it.status} /> <Ago at={it.created_at} />
+      <State state={it.status} /> {it.created_at && <Ago at={it.created_at} />}
     </>
   );
 
@@ -39,7 +39,7 @@ export const Schedule = ({ kind, of, last, children }: ScheduleProps) => (
       <Facts
         facts={{
           Policy: <bdi>{policyOf(of)}</bdi>,
-          "Next backup": <NextBackup of={of} />,
+          "Next backup": <NextBackup kind={kind} of={of} />,
           "Last backup": lastBackup(last) ?? "None yet",
         }}
       />

@@ -1,44 +1,32 @@
 // The volumes and servers that have a backup schedule.
 
-import { listResources } from "../../lib/lists";
-import { policyOf, type Scheduled } from "../../lib/schedule";
+import { pageAfter } from "../../lib/lists";
+import { listSchedules, type ScheduledKind, type ScheduleRow } from "../../lib/schedule";
 import { nameColumn, projectColumn } from "../../parts/columns";
 import { List } from "../../parts/list";
 import { Page } from "../../parts/page";
 import { BackupTabs } from "./copies";
-import { type LastBackup, lastBackup, NextBackup } from "./schedule";
-import { newSchedule, type ScheduledKind, scheduleJobs } from "./schedule-jobs";
-
-/** The last backups are looked for among this many of the newest. */
-const RECENT_BACKUPS = 500;
-
-type Row = Scheduled & { last?: LastBackup | undefined };
-type AnyBackup = LastBackup & Partial<Scheduled> & { volume_id?: string; instance_uuid?: string };
-
-async function withLastBackups(kind: ScheduledKind, rows: Row[]): Promise<Row[]> {
-  const limit = RECENT_BACKUPS;
-  const recent = await (kind === "volume"
-    ? listResources<AnyBackup>("backup", { limit }).then((all) => all.filter((it) => it.metadata?.backup_type))
-    : listResources<AnyBackup>("image", { limit, backup_type: "scheduled" }));
-  return rows.map((row) => ({ ...row, last: recent.find((it) => (it.volume_id ?? it.instance_uuid) === row.id) }));
-}
+import { dueTime, lastBackup } from "./schedule";
+import { newSchedule, scheduleJobs } from "./schedule-jobs";
 
 const list = (kind: ScheduledKind, title: string) => (
-  <List<Row>
+  <List<ScheduleRow>
     kind={kind}
     title={title}
-    where={policyOf}
-    extend={(rows) => withLastBackups(kind, rows)}
-    topics={["image"]}
+    sort="name"
+    load={async ({ q, sort, after, query }) => ({
+      rows: await listSchedules(kind, { search: q, sort, project: query?.project_id, ...pageAfter(after) }),
+    })}
+    topics={["backup schedule"]}
     create={newSchedule(kind)}
     jobs={(row) => scheduleJobs(kind, row)}
     empty={`No ${kind} is backed up automatically.`}
     columns={[
-      nameColumn(kind, { sort: kind === "server" ? "display_name" : "name" }),
-      { name: "Policy", kind: "text", cell: (it) => <bdi>{policyOf(it)}</bdi> },
+      nameColumn(kind),
+      { name: "Policy", kind: "text", cell: (it) => <bdi>{it.policy}</bdi> },
       projectColumn(),
       { name: "Last backup", kind: "wide", cell: (it) => lastBackup(it.last) ?? "–" },
-      { name: "Next backup", kind: "wide", cell: (it) => <NextBackup of={it} /> },
+      { name: "Next backup", kind: "wide", cell: (it) => dueTime(it.due_us) },
     ]}
   />
 );

@@ -1,0 +1,115 @@
+//! The servers and volumes that have a backup policy, with their next and last backup. No OpenStack API has those times.
+
+use std::sync::Arc;
+
+use axum::extract::{Query, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use backup_schedule::{LastBackup, Overview, OverviewQuery, Subject};
+use list_index::Search;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use store::{DecodeError, Reader};
+use world::Wall;
+
+use super::scope::Scope;
+use super::{Cell, JsonResult};
+use crate::Console;
+use crate::error::ConsoleError;
+
+const LIMIT_DEFAULT: usize = 50;
+const LIMIT_MAX: usize = 1000;
+
+pub(super) fn routes() -> Router<Arc<Console>> {
+    Router::new().route("/schedules", get(list))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Server,
+    Volume,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+enum Sort {
+    #[default]
+    #[serde(rename = "name")]
+    Ascending,
+    #[serde(rename = "-name")]
+    Descending,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ScheduleQuery {
+    kind: Kind,
+    /// Selects one resource.
+    id: Option<String>,
+    #[serde(default)]
+    project: String,
+    #[serde(default)]
+    search: String,
+    #[serde(default)]
+    sort: Sort,
+    marker: Option<String>,
+    limit: Option<usize>,
+}
+
+impl ScheduleQuery {
+    /// `None` if the marker is not in the list.
+    fn read(
+        &self,
+        reader: &Reader<'_>,
+        project: Option<&str>,
+        limit: usize,
+    ) -> Result<Option<Vec<Overview>>, DecodeError> {
+        let of_servers = self.kind == Kind::Server;
+        let find = |id: &str| {
+            let Some(subject) = Subject::with_id(of_servers, id) else { return Ok(None) };
+            let is_visible = |it: &Overview| project.is_none_or(|project| it.project.as_str() == project);
+            Overview::read(reader, subject).map(|found| found.filter(is_visible))
+        };
+        if let Some(id) = &self.id {
+            return Ok(Some(find(id)?.into_iter().collect()));
+        }
+        let after = match self.marker.as_deref().map(find).transpose()? {
+            Some(None) => return Ok(None),
+            found => found.flatten(),
+        };
+        let (search, descends) = (Search::parse(&self.search), self.sort == Sort::Descending);
+        let query = OverviewQuery { of_servers, project, search, descends, after: after.as_ref() };
+        Overview::list(reader, &query, limit).map(Some)
+    }
+}
+
+async fn list(State(console): Cell, scope: Scope, Query(query): Query<ScheduleQuery>) -> JsonResult<Value> {
+    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(ConsoleError::bad_request(format!("The limit must be 1 to {LIMIT_MAX}.")));
+    }
+    let requested = query.project.trim();
+    let project = scope.tenant(requested)?.or(Some(requested).filter(|project| !project.is_empty()));
+    let failed = |reason: String| scope.error("The list of schedules", rpc::Error::not_now(reason));
+    let found = console.servers.view().read(|reader| query.read(reader, project, limit)).await;
+    let found = found.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    let found =
+        found.ok_or_else(|| ConsoleError::bad_request("The marker has no schedule. Return to the first page."))?;
+    Ok(Json(json!({ "schedules": found.iter().map(to_json).collect::<Vec<Value>>() })))
+}
+
+fn to_json(overview: &Overview) -> Value {
+    let last = overview.last.map(|last| match last {
+        LastBackup::Running(started) => json!({ "status": "running", "created_at": started.as_micros() }),
+        LastBackup::Completed(started) => json!({ "status": "completed", "created_at": started.as_micros() }),
+        LastBackup::Failed => json!({ "status": "failed" }),
+    });
+    json!({
+        "id": overview.subject.uuid().to_string(),
+        "name": overview.name,
+        "project_id": overview.project.as_str(),
+        "policy": overview.policy,
+        "due_us": overview.due.map(Wall::as_micros),
+        "last": last,
+    })
+}
