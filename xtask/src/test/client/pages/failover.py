@@ -6,10 +6,10 @@ import threading
 import time
 from contextlib import suppress
 
+from chromium import until
+
 from cloud import Cloud
 from person import Person
-
-from chromium import until
 
 
 class Balancer:

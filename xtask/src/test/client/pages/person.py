@@ -8,13 +8,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from cloud import PASSWORD, Cloud
+import chromium
+from chromium import until
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
-import chromium
-from chromium import until
+from cloud import PASSWORD, Cloud
 
 # Runs before each page, and records script errors and injections.
 WATCH = """
@@ -162,7 +162,9 @@ class Person:
 
     def value(self, label: str) -> str:
         """The text of a field, or of its chosen option."""
-        return str(self.script("return arguments[0].selectedOptions?.[0]?.text ?? arguments[0].value", self.field(label)))
+        return str(
+            self.script("return arguments[0].selectedOptions?.[0]?.text ?? arguments[0].value", self.field(label))
+        )
 
     def fills(self, values: Values) -> None:
         for label, value in values.items():
@@ -184,7 +186,7 @@ class Person:
                 field.send_keys(value or Keys.DELETE)
 
     def ticks(self, field: WebElement, values: list[str]) -> None:
-        until(f"the choices {values}", lambda: all(it in field.get_property("textContent") for it in values))
+        until(f"the choices {values}", lambda: all(it in str(field.get_property("textContent")) for it in values))
         for choice in field.find_elements(By.TAG_NAME, "label"):
             box = choice.find_element(By.TAG_NAME, "input")
             if box.is_selected() != (choice.get_property("textContent") in values):
@@ -276,7 +278,9 @@ class Person:
         ActionChains(self.driver).key_down(Keys.SHIFT).click(box).key_up(Keys.SHIFT).perform()
 
     def selects_all(self, table: str = "") -> None:
-        until("the rows", lambda: self.script(f"return {TABLE}?.querySelector('th input')", table)).send_keys(Keys.SPACE)
+        until("the rows", lambda: self.script(f"return {TABLE}?.querySelector('th input')", table)).send_keys(
+            Keys.SPACE
+        )
 
     def presses_for_selection(self, label: str) -> None:
         """Opens the dialog of a job for the selected rows."""

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from statistics import median
 
+from chromium import until
+
 import areas
 from cloud import PASSWORD, Api, Cloud
 from look import TWO_SCREENS, selected, tour
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
 AT_ONCE = 50
@@ -100,7 +100,11 @@ def measure(me: Person, api: Api, role: str, paths: list[str], sample: Sample) -
             return performance.now();"""
         began = me.script(typed, name)
         times.append(painted(me) - began)
-    row(f"{role}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?mainstay:search=worker-000001&limit=51"))
+    row(
+        f"{role}: search for one name",
+        times,
+        asked(api, "/compute/v2.1/servers/detail?mainstay:search=worker-000001&limit=51"),
+    )
 
     me.searches("")
     times = []

@@ -1,10 +1,7 @@
 """Runs parts of the suite against a running cell of five fake nodes."""
 
 import argparse
-import sys
 from pathlib import Path
-
-sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 import areas
 import failover

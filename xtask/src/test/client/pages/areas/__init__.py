@@ -13,7 +13,7 @@ from pkgutil import iter_modules
 from typing import Any
 
 import sample
-from cloud import Api, Cloud
+from cloud import Cloud
 from person import Person
 
 

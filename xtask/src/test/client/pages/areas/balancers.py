@@ -1,11 +1,11 @@
 """Load balancers."""
 
+from chromium import until
+
 from cloud import Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 LBAAS = "/load-balancer/v2/lbaas"
 NETWORK = "/network/v2.0"
@@ -24,7 +24,9 @@ def populate(_cloud: Cloud, api: Api, sample: Sample) -> None:
         "healthmonitor": {"type": "HTTP", "delay": 5, "timeout": 3, "max_retries": 1},
     }
     listeners = [{"name": name, "protocol": "HTTP", "protocol_port": 80, "default_pool": pool}]
-    created = api.create(f"{LBAAS}/loadbalancers", name=name, description=name, vip_subnet_id=subnet, listeners=listeners)
+    created = api.create(
+        f"{LBAAS}/loadbalancers", name=name, description=name, vip_subnet_id=subnet, listeners=listeners
+    )
     api.has_status(f"{LBAAS}/loadbalancers/{created}", "ACTIVE", "provisioning_status")
     sample["balancer"] = created
 
@@ -65,7 +67,9 @@ def balancers(cloud: Cloud, me: Person) -> None:
     assert (balancer["vip_subnet_id"], floating_port(), opened_ports()) == (subnet, balancer["vip_port_id"], [8080])
 
     def states() -> list[tuple[str, int, bool]]:
-        return sorted((it["address"], it["weight"], it["admin_state_up"]) for it in listed(f"pools/{pool['id']}/members"))
+        return sorted(
+            (it["address"], it["weight"], it["admin_state_up"]) for it in listed(f"pools/{pool['id']}/members")
+        )
 
     me.opens("Add members")
     me.fills({"Members": ["web-3 · 10.7.0.13"], "Other addresses": "10.7.0.99,", "Member port": "81"})

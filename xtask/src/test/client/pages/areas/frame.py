@@ -2,11 +2,11 @@
 
 import re
 
+from chromium import until
+
 from cloud import Cloud
 from look import TWO_SCREENS, look
 from person import Person
-
-from chromium import until
 
 FIRST_VISIT_BYTES_MAX = 80_000
 TRANSFERRED = "return ['navigation', 'resource'].flatMap((it) => performance.getEntriesByType(it))"

@@ -1,10 +1,10 @@
 """The operator's projects, users, roles, quotas and flavors."""
 
+from chromium import until
+
 from cloud import PASSWORD, Api, Cloud, Json
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 IDENTITY = "/identity/v3"
 FLAVORS = "/compute/v2.1/flavors"
@@ -54,7 +54,7 @@ def roles_in(cloud: Cloud, project: str) -> list[tuple[str, str]]:
 def choose_account(me: Person, label: str, name: str) -> None:
     """A long list of projects or users has to be searched."""
     field = me.field(label)
-    until(f"the options of {label}", lambda: field.get_property("length") > 1)
+    until(f"the options of {label}", lambda: me.script("return arguments[0].length > 1", field))
     for box in me.script("return [...arguments[0].parentNode.querySelectorAll('[type=search]')]", field):
         box.send_keys(name)
     me.fills({label: name})

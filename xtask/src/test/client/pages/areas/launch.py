@@ -1,10 +1,10 @@
 """From an empty project to an SSH command, and a server's networking."""
 
+from chromium import until
+
 from cloud import KEY, Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person
-
-from chromium import until
 
 NETWORK = "/network/v2.0"
 KINDS = ("networks", "subnets", "routers", "floatingips", "security-groups")
@@ -44,7 +44,7 @@ def first_server(cloud: Cloud, me: Person) -> None:
 
     # The last step fails, and the tab is closed.
     me.presses("Create server")
-    me.sees_error("Quota exceeded")
+    me.sees_error("Quota exceeded for floating IPs.")
     me.sees("Router Created", "Server Created", "Floating IP for shop Failed")
     look(me, "launch-failed", TWO_SCREENS, has_error=True)
     expected = dict.fromkeys([*KINDS, "servers", "keys"], 1) | {"security-groups": 2}
@@ -77,7 +77,9 @@ def first_server(cloud: Cloud, me: Person) -> None:
 
     # A second network gets a free range, and the same router.
     me.open("/servers/new?name=pair&count=2")
-    me.fills({"Image": "tiny", "Network": "New network", "Network name": "back", "Floating IP": "New address from public"})
+    me.fills(
+        {"Image": "tiny", "Network": "New network", "Network name": "back", "Floating IP": "New address from public"}
+    )
     me.presses("Create 2 servers")
     for name in ("pair-1", "pair-2"):
         me.sees_row(name, "Active", "203.0.113.")
@@ -89,7 +91,9 @@ def first_server(cloud: Cloud, me: Person) -> None:
     me.submits({"Also release floating IPs": True})
     me.sees("There are no servers yet")
     assert not owned(api, "floatingips")
-    until("only router ports", lambda: {it["device_owner"] for it in owned(api, "ports")} == {"network:router_interface"})
+    until(
+        "only router ports", lambda: {it["device_owner"] for it in owned(api, "ports")} == {"network:router_interface"}
+    )
 
 
 def networking(cloud: Cloud, me: Person) -> None:

@@ -1,10 +1,10 @@
 """Networks, routers, floating IPs, security groups and the topology."""
 
+from chromium import until
+
 from cloud import PASSWORD, Api, Cloud, Json
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 NET = "/network/v2.0"
 PAGES = (
@@ -36,6 +36,17 @@ def populate(cloud: Cloud, api: Api, sample: Sample) -> None:
         api.create(f"{NET}/security-group-rules", protocol="tcp", **ports, **where)
     route = {"destination": "192.168.0.0/24", "nexthop": port["fixed_ips"][0]["ip_address"]}
     api("PUT", f"{NET}/routers/{sample['router']}/add_extraroutes", {"router": {"routes": [route]}})
+
+
+def fill(cloud: Cloud, api: Api, count: int) -> None:
+    unlimited = dict.fromkeys(("network", "subnet", "port", "router", "security_group", "security_group_rule"), -1)
+    cloud.admin("PUT", f"{NET}/quotas/{api.project}", {"quota": unlimited})
+    for number in range(count // 100):
+        network, _ = network_with_subnet(api, f"net-{number:06}", f"10.{100 + number // 256}.{number % 256}.0/24")
+        api("POST", f"{NET}/ports", {"ports": [{"network_id": network}] * 10})
+        if number % 10 == 0:
+            for kind in ("routers", "security-groups"):
+                api.create(f"{NET}/{kind}", name=f"edge-{number:06}")
 
 
 def listed(api: Api, query: str) -> list[Json]:

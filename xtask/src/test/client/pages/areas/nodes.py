@@ -6,11 +6,11 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from chromium import until
+
 from cloud import Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person
-
-from chromium import until
 
 NODE = "spare"
 DEVICE = "0000:01:00.0"
@@ -26,7 +26,9 @@ def spare_node(cloud: Cloud) -> Iterator[subprocess.Popen[bytes]]:
     offers.write_text(json.dumps({"devices": [{"alias": "gpu", "address": DEVICE}]}))
     command = [cloud.binary, "agent", "--home", str(cloud.home), "--node", NODE, "--driver", "fake"]
     quiet = subprocess.DEVNULL
-    with subprocess.Popen([*command, "--exit-on-stdin-close"], stdin=subprocess.PIPE, stdout=quiet, stderr=quiet) as agent:
+    with subprocess.Popen(
+        [*command, "--exit-on-stdin-close"], stdin=subprocess.PIPE, stdout=quiet, stderr=quiet
+    ) as agent:
         try:
             until("the spare node", lambda: service(cloud).get("state") == "up", 30)
             yield agent

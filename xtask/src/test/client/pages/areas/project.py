@@ -5,12 +5,12 @@ import json
 import os
 import subprocess
 
+from chromium import until
+
 from cloud import KEY, Api, Cloud
 from look import TWO_SCREENS, look
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 PAGES = ("/", "/events", "/project", "/project/keys", "/project/credentials", "/project/usage", "/audit")
 OPERATOR_PAGES = ("/usage",)

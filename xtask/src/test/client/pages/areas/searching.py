@@ -1,11 +1,11 @@
 """The search box: all kinds of resources by name, id and address."""
 
+from chromium import until
+from selenium.webdriver import Keys
+
 from cloud import KEY, Api, Cloud
 from look import TWO_SCREENS, look
 from person import Person
-from selenium.webdriver import Keys
-
-from chromium import until
 
 PAGES = ("/search", "/search?q=e")
 
@@ -30,7 +30,9 @@ def create(cloud: Cloud, api: Api) -> dict[str, str]:
     router = api.create(f"{NETWORK}/routers", name=NAME, external_gateway_info={"network_id": public})
     api("PUT", f"{NETWORK}/routers/{router}/add_router_interface", {"subnet_id": subnet})
     fixed = [{"ip_address": "10.213.7.12"}, {"ip_address": "fd13:7::12"}]
-    port = api.create(f"{NETWORK}/ports", name=NAME, network_id=network, fixed_ips=fixed, mac_address="fa:16:3f:0a:13:07")
+    port = api.create(
+        f"{NETWORK}/ports", name=NAME, network_id=network, fixed_ips=fixed, mac_address="fa:16:3f:0a:13:07"
+    )
     server = api.server(NAME, networks=[{"port": port}])
     api.reaches(server, "ACTIVE")
     volume = api.create("/volume/v3/volumes", name=NAME, size=1)
@@ -115,7 +117,9 @@ def as_operator(me: Person, api: Api, ids: dict[str, str]) -> None:
     finds(me, "SEAQUARI", {"Projects": ["seaquarium"], "Users": ["seaquarist"]})
     finds(me, api.project[:8], {"Projects": ["seaquarium"]})
     finds(me, "NODE-1", {"Nodes": ["node-1"]}, only=False)
-    request = api("GET", f"/compute/v2.1/servers/{ids['Servers']}/os-instance-actions")["instanceActions"][-1]["request_id"]
+    request = api("GET", f"/compute/v2.1/servers/{ids['Servers']}/os-instance-actions")["instanceActions"][-1][
+        "request_id"
+    ]
     finds(me, request.upper(), {"Requests": [request]})
     me.presses(request)
     me.sees("Request trace", "recorded steps")

@@ -5,11 +5,11 @@ import hmac
 import os
 import time
 
-from cloud import PASSWORD, Cloud
-from person import Person
+from chromium import until
 from selenium.webdriver.common.by import By
 
-from chromium import until
+from cloud import PASSWORD, Cloud
+from person import Person
 
 
 def login(cloud: Cloud, me: Person) -> None:

@@ -3,12 +3,12 @@
 from calendar import SATURDAY
 from datetime import datetime
 
+from chromium import until
+
 from cloud import Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person
 from sample import Sample
-
-from chromium import until
 
 PAGES = (
     "/volumes",

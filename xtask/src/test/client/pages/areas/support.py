@@ -4,11 +4,11 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+from chromium import until
+
 from cloud import Cloud
 from look import TWO_SCREENS, look
 from person import Person
-
-from chromium import until
 
 OPERATOR_PAGES = ("/pools", "/upgrade", "/throttling", "/support")
 
