@@ -1,5 +1,7 @@
 //! The web console in a browser. The parts are in `pages/visit.py`: daily tasks, appearance, hostile names, outages,
-//! and many servers.
+//! and many servers. `pages/real_guest.py` logs in to a server that the console has created.
+
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 
@@ -7,8 +9,11 @@ use super::cell::{self, Cell};
 use crate::{packages, paths, python, run};
 
 const WEB: &str = "crates/openstack/api-console/web";
+const SCRIPTS: &str = "xtask/src/test/client";
+/// The selection that runs only `real_guest.py`.
+const REAL_GUEST: &str = "real-guest";
 
-/// The suite. `MAINSTAY_PARTS` has arguments for `visit.py`, which select parts, pages and screens.
+/// The suite. `MAINSTAY_PARTS` is [`REAL_GUEST`], or has arguments for `visit.py`, which select parts, pages and screens.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_browsers()?;
     let screenshots = paths::target().join("pages");
@@ -18,17 +23,38 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let selection = std::env::var("MAINSTAY_PARTS").unwrap_or_default();
     if selection.is_empty() || !paths::root().join(WEB).join("node_modules").exists() {
         check_sources()?;
+        check_test_scripts()?;
     }
     super::super::build()?;
     std::fs::create_dir_all(&screenshots)?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
-    let (cell, scripts) = (Cell::start("fake", 5)?, paths::root().join("xtask/src/test/client"));
-    let mut visit = run::command(browser.join("python"));
-    visit.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1").env("OPENSTACK", client.join("openstack"));
-    visit.arg(scripts.join("pages/visit.py")).arg(cell::binary()).arg(cell.home()).arg(&screenshots);
-    visit.args(selection.split_whitespace());
+    let scripts = paths::root().join(SCRIPTS);
+    let prepare = |command: &mut Command, script: &str| {
+        command.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1");
+        command.arg(scripts.join("pages").join(script)).arg(cell::binary());
+    };
     println!("screenshots go to {}", screenshots.display());
+    if selection.is_empty() || selection == REAL_GUEST {
+        let mut isolated = run::command("unshare");
+        prepare(isolated.arg("--net").arg(browser.join("python")), "real_guest.py");
+        run::check(isolated.arg(&screenshots).env("MAINSTAY_TINY", paths::guest_image()))?;
+    }
+    if selection == REAL_GUEST {
+        return Ok(());
+    }
+    let (cell, mut visit) = (Cell::start("fake", 5)?, run::command(browser.join("python")));
+    prepare(visit.env("OPENSTACK", client.join("openstack")), "visit.py");
+    visit.arg(cell.home()).arg(&screenshots).args(selection.split_whitespace());
     run::check(&mut visit).with_context(|| cell.log_end())
+}
+
+/// Checks the format, lints and types of this suite's Python.
+fn check_test_scripts() -> anyhow::Result<()> {
+    let (tools, dir) = (python::environment("browser")?, paths::root().join(SCRIPTS).join("pages"));
+    let check = |tool: &str, args: &[&str]| run::check(run::command(tools.join(tool)).current_dir(&dir).args(args));
+    check("ruff", &["format", "--no-cache", "--check"])?;
+    check("ruff", &["check", "--no-cache"])?;
+    check("mypy", &["--cache-dir=/dev/null", "."])
 }
 
 /// Checks the types, lints and format of the scripts, and that the embedded assets were built from them.
