@@ -60,6 +60,9 @@ export function NewServer() {
   const { submit, isBusy, error } = useSubmit(async () => {
     const page = location.pathname;
     setSteps({});
+    // The steps run in this tab.
+    const askFirst = (event: Event) => event.preventDefault();
+    addEventListener("beforeunload", askFirst);
     try {
       const chosen = (await sizing(given)).flavor;
       if (!chosen) throw failure("No flavor is large enough for this image. Ask an administrator for one.");
@@ -68,6 +71,8 @@ export function NewServer() {
     } catch (thrown) {
       if (page === location.pathname) throw thrown;
       notifyError(thrown);
+    } finally {
+      removeEventListener("beforeunload", askFirst);
     }
   });
   // The steps and the error appear above the button, and would push it out of the window.

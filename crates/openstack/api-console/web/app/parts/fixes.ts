@@ -9,6 +9,13 @@ type FixRule = [RegExp, (match: RegExpMatchArray, error: ApiError) => Offers];
 
 export const QUOTA_EXCEEDED = /quota (exceeded|has been met)|exceed[^.]* quota|quota[^.]* exceeded/i;
 
+/** The network APIs name an exhausted quota by its key, as in `['security_group']`. */
+export const withQuotaNames = (message: string) =>
+  message.replace(/^Quota exceeded for resources: \['(\w+)'\]/, (_, key: string) => {
+    const name = key.replace("floatingip", "floating IP").replaceAll("_", " ");
+    return `Quota exceeded for ${name.replace(/y$/, "ie")}s`;
+  });
+
 const rules: FixRule[] = [];
 const attached = new WeakMap<ApiError, Offers>();
 

@@ -10,7 +10,7 @@ import { reloadAll } from "../lib/live";
 import { isOperator, mayChange } from "../lib/session";
 import { Shared } from "../lib/shared";
 import type { Field, Values } from "./fields";
-import { fixesOf, QUOTA_EXCEEDED, withFixes } from "./fixes";
+import { fixesOf, QUOTA_EXCEEDED, withFixes, withQuotaNames } from "./fixes";
 import { Message } from "./message";
 import { notify } from "./notices";
 
@@ -131,7 +131,7 @@ export function Explanation({ error, onFixed }: { error: ApiError; onFixed?: (()
   return (
     <>
       <bdi>
-        <Message text={capital(message)} />
+        <Message text={capital(withQuotaNames(message))} />
       </bdi>
       {/[.?!`]$/.test(message) ? " " : ". "}
       {needsQuota ? "Delete unused resources, or ask an administrator for more." : error.advice}
