@@ -4,6 +4,7 @@ import { render } from "preact";
 import { Frame } from "./frame";
 import { go } from "./lib/address";
 import { asApiError } from "./lib/http";
+import { routes } from "./lib/sections";
 import { logIn, logoutReason, refresh, session } from "./lib/session";
 import { useShared } from "./lib/shared";
 import { Login } from "./pages/login";
@@ -32,5 +33,8 @@ async function start(): Promise<void> {
 }
 
 void start();
+// The first page's code loads while the session does. The page itself reports a failure.
+const [list, one] = routes.get(location.pathname.split("/")[1] ?? "") ?? [];
+(list ?? one)?.preload?.().catch(() => {});
 addEventListener("hashchange", start);
 render(<App />, document.getElementById("app") as HTMLElement);

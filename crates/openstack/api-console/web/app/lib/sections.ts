@@ -36,7 +36,8 @@ export interface RouteProps {
   id: string;
   part: string;
 }
-type View = ComponentType<RouteProps>;
+/** `preload` loads the code of a page that is loaded on demand. */
+export type View = ComponentType<RouteProps> & { preload?: () => Promise<void> };
 
 /** The pages at `/KEY` and at `/KEY/ID`. A key such as `servers/new` has precedence over an id. */
 export type Routes = Record<string, [list: View | undefined, one?: View]>;

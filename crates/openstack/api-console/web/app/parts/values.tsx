@@ -54,8 +54,10 @@ export function Ago({ at, bare }: { at: string | number; bare?: boolean }) {
   const [, draw] = useState("");
   useEffect(() => seconds.listen(() => draw(text())), [then]);
   const date = new Date(then / 1000);
+  // Locale formats are slow, and a list has fifty times.
+  const addTitle = (event: Event) => (event.currentTarget as HTMLElement).setAttribute("title", date.toLocaleString());
   return (
-    <time dateTime={date.toISOString()} title={date.toLocaleString()}>
+    <time dateTime={date.toISOString()} onPointerEnter={addTitle}>
       {text()}
       {bare ? "" : " ago"}
     </time>

@@ -1,8 +1,7 @@
 // Pages whose code is loaded on demand.
 
-import type { ComponentType } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
-import type { RouteProps } from "../lib/sections";
+import type { RouteProps, View } from "../lib/sections";
 import { Loading } from "../parts/page";
 
 /** A failed import stays failed for this document, and an upgrade replaces the chunks. */
@@ -19,22 +18,25 @@ const LoadFailure = () => (
 );
 
 /** Returns a function that makes a page of one of the module's exports. */
-export function lazily<Name extends string>(load: () => Promise<Record<Name, ComponentType<RouteProps>>>) {
-  let loaded: Record<Name, ComponentType<RouteProps>> | undefined;
-  return (name: Name) => (props: RouteProps) => {
-    const [outcome, setOutcome] = useState<"loaded" | "failed">();
-    useLayoutEffect(() => {
-      if (loaded) return;
-      load().then(
-        (module) => {
-          loaded = module;
-          setOutcome("loaded");
-        },
-        () => setOutcome("failed"),
-      );
-    }, []);
-    const View: ComponentType<RouteProps> | undefined = loaded?.[name];
-    if (View) return <View {...props} />;
-    return outcome ? <LoadFailure /> : <Loading />;
+export function lazily<Name extends string>(load: () => Promise<Record<Name, View>>) {
+  let loaded: Record<Name, View> | undefined;
+  const preload = async () => {
+    loaded ??= await load();
+  };
+  return (name: Name): View => {
+    function LazyPage(props: RouteProps) {
+      const [outcome, setOutcome] = useState<"loaded" | "failed">();
+      const Loaded: View | undefined = loaded?.[name];
+      useLayoutEffect(() => {
+        if (Loaded) return;
+        preload().then(
+          () => setOutcome("loaded"),
+          () => setOutcome("failed"),
+        );
+      }, []);
+      if (Loaded) return <Loaded {...props} />;
+      return outcome ? <LoadFailure /> : <Loading />;
+    }
+    return Object.assign(LazyPage, { preload });
   };
 }
