@@ -2,9 +2,9 @@
 
 import type { CellNode } from "./cell";
 import { gib, matches, size } from "./format";
-import { cell, compute, get, image, network, type Parameters, volume } from "./http";
-import { type Kind, titleOf } from "./kinds";
-import { PAGE_ROWS, pageOf } from "./lists";
+import { cell, compute, get, network, type Parameters, volume } from "./http";
+import { type Kind, ownerOf, titleOf } from "./kinds";
+import { listResources, PAGE_ROWS, pageOf } from "./lists";
 import type { Flavor, Image, KeyPair, NamedResource, Network, Volume } from "./openstack";
 import { isOperator, me } from "./session";
 
@@ -41,11 +41,16 @@ export const flavors: Choices = async (search) => {
   return matching(described, search);
 };
 
+/** Uploaded images precede those of servers, of which a schedule can create many. The project's own come first. */
 export const images: Choices = async (search) => {
-  const { images } = await get<{ images: Image[] }>(
-    image("images", { status: "active", limit: search ? 1000 : limit }),
-  );
-  return matching(images.map(named), search);
+  const list = (more: Parameters) =>
+    listResources<Image>("image", { status: "active", "mainstay:search": search.trim(), limit, ...more });
+  const all = (await Promise.all([list({}), list({ visibility: "public" })])).flat();
+  const rank = (it: Image) =>
+    it.instance_uuid ? 3 : ownerOf(it) === me().project?.id ? 0 : it.visibility === "public" ? 1 : 2;
+  const unique = [...new Map(all.map((it) => [it.id, it])).values()].sort((one, other) => rank(one) - rank(other));
+  const suffix = (it: Image) => (it.instance_uuid ? ` (${it.backup_type ? "backup" : "snapshot"})` : "");
+  return unique.slice(0, limit).map((it) => ({ id: it.id, name: (it.name || it.id) + suffix(it) }));
 };
 
 const networksThat =

@@ -161,6 +161,13 @@ def defaults(cloud: Cloud, me: Person) -> None:
         "roomy": ({"min_disk": 11, "os_distro": "rocky", "os_admin_user": "-oProxyCommand=x"}, "m1.large", "rocky"),
     }
     me.logs_in("dev")
+    old = api.server("old")
+    api.reaches(old, "ACTIVE")
+    api.act(old, {"createBackup": {"name": "nightly", "backup_type": "manual", "rotation": 1}})
+    until("the backup", lambda: api("GET", "/image/v2/images?name=nightly&status=active")["images"])
+    me.open("/servers/new")
+    has_default(me, "Image", "tiny")
+    assert "nightly (backup)" in me.field("Image").text
     for name, (properties, flavor, user) in images.items():
         body = {"name": name, "disk_format": "raw", "container_format": "bare"} | properties
         image = api("POST", "/image/v2/images", body)["id"]
