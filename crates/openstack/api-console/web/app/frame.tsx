@@ -172,8 +172,7 @@ export function Frame() {
     if (!isFirst.current && !isTyping) main.current?.focus({ preventScroll: true });
     isFirst.current = false;
     setMenuOpen(false);
-    for (const current of document.querySelectorAll(":is(.side, .tabs) [aria-current]"))
-      current.scrollIntoView({ block: "nearest", inline: "nearest" });
+    document.querySelector(".side [aria-current]")?.scrollIntoView({ block: "nearest" });
     scrollTo(0, 0);
   }, [url.pathname, url.searchParams.get("after")]);
   return (

@@ -28,6 +28,14 @@ const VERBS: Record<string, string> = {
   deleted: "Delete",
 };
 
+/** Actions that the general rules would word badly, by their end. */
+const PHRASES: Record<string, string> = {
+  "console session web": "Log in to the console",
+  "console session serial": "Open serial console",
+  "console session vnc": "Open VNC console",
+  "/remote-consoles": "Request console",
+};
+
 const UNNAMED: Record<string, string> = { process: "The cloud", user: "Outside user" };
 
 const text = (name: string, label: string, placeholder: string): Field => ({
@@ -76,6 +84,8 @@ const words = (name: string) =>
 
 /** The action in words. The entry's details have its route. */
 function actionOf({ action, resources }: AuditEntry): string {
+  const phrase = Object.entries(PHRASES).find(([end]) => action.endsWith(end))?.[1];
+  if (phrase) return phrase;
   const [, method, path = "", named] = action.match(/^([A-Z]+) (\/\S+) ?(.*)/) ?? [];
   if (!method || named) return capital(words(named ?? action));
   const last = words(path.replace(/(\/\{[^/]*\})+$/, "").replace(/.*\//, ""));
@@ -180,7 +190,7 @@ export function AuditLog() {
           {
             name: "Time (UTC)",
             cell: (it) => (
-              <button type="button" class="quiet" onClick={() => showDetails(it)}>
+              <button type="button" class="quiet flush" onClick={() => showDetails(it)}>
                 <span class="wide">{it.time.slice(0, 10)}</span> {it.time.slice(11, 19)}
               </button>
             ),

@@ -1,7 +1,7 @@
 // Page building blocks: heading, sections and the equivalent command.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useLayoutEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { go } from "../lib/address";
 import type { ApiError } from "../lib/http";
 import type { LoadState } from "../lib/load";
@@ -111,8 +111,18 @@ export function Redirect({ to }: { to: string }) {
 }
 
 export function Tabs({ label, tabs, current }: { label: string; tabs: string[][]; current: string }) {
+  const bar = useRef<HTMLElement>(null);
+  // On a phone the bar scrolls sideways. The observer also reports the initial size.
+  useEffect(() => {
+    const observer = new ResizeObserver(() => {
+      const tab = bar.current?.querySelector("[aria-current]")?.getBoundingClientRect();
+      if (tab) bar.current?.scrollBy(tab.left + (tab.width - innerWidth) / 2, 0);
+    });
+    if (bar.current) observer.observe(bar.current);
+    return () => observer.disconnect();
+  }, [current]);
   return (
-    <nav class="tabs" aria-label={label}>
+    <nav ref={bar} class="tabs" aria-label={label}>
       {tabs.map(([name, address]) => (
         <a key={name} href={address} aria-current={name === current ? "page" : undefined}>
           {name}

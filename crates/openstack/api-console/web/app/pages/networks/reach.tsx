@@ -24,6 +24,8 @@ const FIELDS: Field[] = [
   { name: "kind", label: "Protocol", choices: { tcp: "TCP", udp: "UDP" }, optional: "Ping" },
 ];
 const PORT: Field = { name: "port", label: "Port", kind: "number", initial: "22", max: 65_535 };
+/** Rules have no names, and no page shows their ids. */
+const RULE_ID = new RegExp(`the rule ${ANY_ID}`);
 const TOPICS = ["server", "security group", "router", "network", "subnet", "port"];
 
 const portOf = ({ kind, port }: Values) =>
@@ -94,7 +96,7 @@ function ReachResult({ reach: { from, to, traffic, tries, hosts }, query }: { re
             {because.map((reason) => (
               <small key={reason} class="line">
                 <bdi>
-                  <Message text={capital(reason)} />
+                  <Message text={capital(reason.replace(RULE_ID, "a rule"))} />
                 </bdi>
               </small>
             ))}
