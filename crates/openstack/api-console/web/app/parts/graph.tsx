@@ -39,11 +39,11 @@ const RATE = {
   format: (value: number) => `${bytes(value)}/s`,
   scale: (peak: number) => 2 ** Math.ceil(Math.log2(Math.max(peak, 1024))),
 };
-const shareOf = (size = 0) => ({
+const shareOf = (size = 0, remark = "") => ({
   format: bytes,
   // Values exceed the size after a resize.
   scale: (peak: number) => Math.max(peak, size),
-  of: size ? bytes(size) : "",
+  of: size ? bytes(size) + remark : "",
 });
 
 /** Measurements are not in the store, so the change stream does not report them. */
@@ -83,7 +83,7 @@ function Charts({ history, isNode }: { history: HistoryResponse | undefined; isN
   const cpus = current ? count(current.cpus, isNode ? "CPU" : "vCPU") : "";
   const charts = [
     { name: "CPU", lines: [line("cpu")], format: percent, scale: percentScale, of: cpus },
-    { name: "Memory", lines: [line("memory")], ...shareOf(current?.memory_bytes) },
+    { name: "Memory", lines: [line("memory")], ...shareOf(current?.memory_bytes, isNode ? "" : ", with caches") },
     { name: "Disk", lines: [line("read", "Read"), line("write", "Write")], ...RATE },
     { name: "Network", lines: [line("receive", "In"), line("transmit", "Out")], ...RATE },
     ...(isNode ? [{ name: "Storage", lines: [line("storage")], ...shareOf(current?.storage_bytes) }] : []),
