@@ -56,7 +56,7 @@ def second_factor(cloud: Cloud, me: Person) -> None:
     digest = hmac.digest(secret, (int(time.time()) // 30).to_bytes(8), "sha1")
     passcode = f"{(int.from_bytes(digest[digest[-1] & 15 :][:4]) & 0x7FFFFFFF) % 1_000_000:06}"
     me.fills({"Passcode": f"{passcode[:3]} {passcode[3:]}\n"})
-    me.sees("Alerts", "vault")
+    me.sees("Get started", "vault")
 
 
 def operator(cloud: Cloud, me: Person) -> None:
