@@ -20,7 +20,7 @@ enum Ownership {
     InField,
     /// A part of its key is the id of its project or user.
     InKey,
-    /// Its key is the id of a record in one of the tables with these prefixes.
+    /// Its key ends with the id of a record in one of the tables with these prefixes.
     OfParent(&'static [&'static str]),
     /// Its value contains the ids of the projects that it concerns.
     InValue,
@@ -137,8 +137,7 @@ impl Audience {
             Ownership::InKey => self.is_in_key(key),
             // If the parent is deleted too, that change is reported instead.
             Ownership::OfParent(prefixes) => {
-                let text = key.to_text();
-                prefixes.iter().any(|prefix| self.sees_record(reader, prefix, &text[table.prefix.len()..]))
+                prefixes.iter().any(|prefix| self.sees_record(reader, prefix, list_index::id_in(key)))
             }
             Ownership::InValue => entry.is_some_and(|it| self.may_see_record(it)),
             Ownership::ByRoles => concerns(reader, key, user, project).unwrap_or(false),
