@@ -134,7 +134,7 @@ pub fn purge(cell: &CellDir) -> anyhow::Result<()> {
     fs::remove_dir_all(cell.dir()).with_context(|| format!("cannot remove {}", cell.dir().display()))
 }
 
-/// The processes of this cell: programs called `mainstay` whose command line names the cell's home. Guests are not
+/// The processes of this cell: daemon commands with the cell's home, whatever the binary's file name. Guests are not
 /// among them.
 fn daemons(cell: &CellDir) -> anyhow::Result<Vec<Pid>> {
     processes(cell, is_daemon_of)
@@ -159,10 +159,13 @@ fn processes(cell: &CellDir, matches: fn(&[u8], &Path) -> bool) -> anyhow::Resul
 
 fn is_daemon_of(command: &[u8], home: &Path) -> bool {
     let mut words = command.split(|byte| *byte == 0).map(|word| Path::new(OsStr::from_bytes(word)));
-    let is_mainstay = words.next().and_then(Path::file_name) == Some(OsStr::new("mainstay"));
+    let is_named = words.next().and_then(Path::file_name) == Some(OsStr::new("mainstay"));
     let is_daemon =
         words.next().is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == Path::new(name)));
-    is_mainstay && is_daemon && words.any(|word| word == home)
+    let words: Vec<&Path> = words.collect();
+    // Another program could have the same verb and directory, but not this option too.
+    let has_option = words.windows(2).any(|pair| pair == [Path::new("--home"), home]);
+    is_daemon && (has_option || (is_named && words.contains(&home)))
 }
 
 /// Whether this is an agent started by `mainstay dev`; only those are restarted.
@@ -192,6 +195,8 @@ mod tests {
         };
         check("target/release/mainstay dev --home /var/cell", true);
         check("/opt/mainstay agent --home /var/cell/ --driver qemu", true);
+        check("/opt/mainstay-0.2.0-amd64 dev --home /var/cell", true);
+        check("hugo serve /var/cell", false);
         check("mainstay dev --home /var/cell2", false);
         check("mainstay status --home /var/cell", false);
         check("qemu-system-x86_64 -D /var/cell", false);
