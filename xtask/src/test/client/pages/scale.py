@@ -31,7 +31,14 @@ WATCH = """
       });
       watch.observe(document, {subtree: true, childList: true, characterData: true});
     };
-    when(() => document.querySelector('td, .facts, .tile, .meter, body > pre, .frame:has(h1):not(:has(.waiting))'));"""
+    window.hasData = () => document.querySelector('td, .facts, .tile, .meter, body > pre, .frame:has(h1):not(:has(.waiting))');
+    when(hasData);"""
+# Leaves the page, returns to it as a link would, and reports the time of that return.
+RETURN = """
+    const [path, done] = [location.href, arguments[0]];
+    const go = (to) => { history.pushState(null, '', to); dispatchEvent(new PopStateEvent('popstate')) };
+    go('/nowhere');
+    setTimeout(() => { when(hasData); const began = performance.now(); go(path); done(began) }, 100);"""
 
 
 def fill(cloud: Cloud, api: Api) -> None:
@@ -56,7 +63,7 @@ def fill(cloud: Cloud, api: Api) -> None:
 
 
 def painted(me: Person) -> float:
-    time.sleep(0.4)
+    time.sleep(0.3)
     return float(until("the paint", lambda: me.script("return window.painted"), 60))
 
 
@@ -81,10 +88,19 @@ def loads(me: Person, path: str) -> list[float]:
     return times
 
 
+def links(me: Person) -> list[float]:
+    times = []
+    for _ in range(ROUNDS):
+        began = me.driver.execute_async_script(RETURN)
+        times.append(painted(me) - began)
+    return times
+
+
 def measure(me: Person, api: Api, role: str, paths: list[str], sample: Sample) -> None:
     bare = median(loads(me, "/compute"))
     for path in paths:
         row(f"{role}: load of `{path}`", loads(me, path.format_map(sample)), bare)
+        row(f"{role}: link to `{path}`", links(me), bare)
     if "/servers" not in paths:
         return
     me.open("/servers")
