@@ -1,7 +1,7 @@
 // A table with sortable headings, row menus and multiple selection. `list.tsx` loads, sorts and paginates its rows.
 
 import type { ComponentChildren } from "preact";
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { slug } from "../lib/format";
 import { type AnyResource, titleOf } from "../lib/kinds";
 import { isBulk, SelectionBar } from "./bulk";
@@ -50,6 +50,8 @@ interface TableProps<T> extends RowProps<T> {
   ordering?: Ordering<T>;
 }
 
+const ROW_PIXELS = 40;
+
 export const idOf = (row: unknown) => `${(row as AnyResource).id ?? (row as AnyResource).name}`;
 export const sortKey = <T,>({ name, sort }: Column<T>) => (typeof sort === "string" ? sort : slug(name));
 
@@ -72,6 +74,17 @@ function Heading<T>({ column, ordering }: { column: Column<T>; ordering: Orderin
   );
 }
 
+/** The rows that fit into the window until the table is painted, and then all. */
+function useVisibleFirst<T>(rows: T[]): T[] {
+  const [limit, setLimit] = useState(() => Math.ceil(innerHeight / ROW_PIXELS));
+  const isCut = rows.length > limit;
+  useEffect(() => {
+    const timer = isCut ? setTimeout(() => setLimit(Infinity)) : undefined;
+    return () => clearTimeout(timer);
+  }, [isCut]);
+  return rows.slice(0, limit);
+}
+
 export function Table<T>(props: TableProps<T>) {
   const { label, rows, id = idOf, jobs, name = titleOf, noun = "item", queryKey } = props;
   const begin = () => ({ queryKey, initial: new Set(rows.map(id)), selected: new Set<string>(), anchor: "" });
@@ -79,7 +92,11 @@ export function Table<T>(props: TableProps<T>) {
   const query = useRef<ReturnType<typeof begin> | undefined>(undefined);
   if (!query.current || query.current.queryKey !== queryKey) query.current = begin();
   const state = query.current;
-  const all = rows.map((row) => ({ row, key: id(row), offers: jobs ? offeredFor(row, jobs(row), name(row)) : [] }));
+  const all = useVisibleFirst(rows).map((row) => ({
+    row,
+    key: id(row),
+    offers: jobs ? offeredFor(row, jobs(row), name(row)) : [],
+  }));
   // A row that has left the page is no longer selected.
   const selected = all.filter(({ key }) => state.selected.has(key));
   state.selected = new Set(selected.map(({ key }) => key));
