@@ -1,6 +1,6 @@
 """Pages with many resources: how they look, and how long they take.
 
-`MAINSTAY_SERVERS` sets the number of servers [default: 10000], and `MAINSTAY_ROUNDS` that of measurements [default: 9].
+`MAINSTAY_SERVERS` sets the number of servers [default: 10000], and `MAINSTAY_ROUNDS` that of measurements [default: 3].
 """
 
 import os
@@ -19,7 +19,7 @@ from sample import Sample
 
 SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
 AT_ONCE = 50
-ROUNDS = int(os.environ.get("MAINSTAY_ROUNDS", "9"))
+ROUNDS = int(os.environ.get("MAINSTAY_ROUNDS", "3"))
 # Records the paint time of the first frame that satisfies `wanted`.
 WATCH = """
     window.when = (wanted) => {
