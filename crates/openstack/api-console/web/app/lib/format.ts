@@ -13,6 +13,9 @@ export const slug = (text: string) => text.toLowerCase().replace(/\W+/g, "-");
 export const matches = (search: string | undefined, ...texts: (string | null | undefined)[]) =>
   texts.some((text) => (text ?? "").toLowerCase().includes((search ?? "").trim().toLowerCase()));
 
+/** Joins names. Their direction controls are removed, which would also reverse the names that follow. */
+export const nameList = (names: Iterable<string> = []) => [...names].join(", ").replace(/\p{Bidi_Control}/gu, "");
+
 export function bytes(value: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), units.length - 1);

@@ -1,6 +1,6 @@
 // The current project: its quota and members, and the tabs for access and usage.
 
-import { cli } from "../lib/format";
+import { cli, nameList } from "../lib/format";
 import { identity } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { NamedResource } from "../lib/openstack";
@@ -40,7 +40,7 @@ function Members() {
       empty="No members."
       columns={[
         nameColumn(undefined, { name: "User" }),
-        { name: "Roles", kind: "text", cell: (it) => <bdi>{[...it.roles].sort().join(", ")}</bdi> },
+        { name: "Roles", kind: "text", cell: (it) => <bdi>{nameList([...it.roles].sort())}</bdi> },
       ]}
     >
       {isHidden && <small>Your roles do not allow listing the other members.</small>}

@@ -1,7 +1,7 @@
 // One server.
 
 import { useQuery } from "../lib/address";
-import { cli, formatReason, size } from "../lib/format";
+import { cli, formatReason, nameList, size } from "../lib/format";
 import { withQuery } from "../lib/http";
 import { addressesOf, type Server } from "../lib/openstack";
 import type { RouteProps } from "../lib/sections";
@@ -143,7 +143,7 @@ function Overview({ server }: { server: Server }) {
               ),
               Image: image ? <Name kind="image" id={image.id} /> : "Boots from a volume",
               "SSH key": server.key_name,
-              "Security groups": [...new Set(server.security_groups?.map((group) => group.name))].join(", "),
+              "Security groups": nameList(new Set(server.security_groups?.map((group) => group.name))),
             }}
           />
           <Facts

@@ -1,6 +1,6 @@
 // All users, and the page of one.
 
-import { cli } from "../../lib/format";
+import { cli, nameList } from "../../lib/format";
 import { identity } from "../../lib/http";
 import { createResource, linkTo } from "../../lib/kinds";
 import { useGet } from "../../lib/load";
@@ -120,7 +120,7 @@ function Overview({ user }: { user: User }) {
             Description: user.description,
             Domain: <Name kind="domain" id={user.domain_id} />,
             "Default project": project && <Name kind="project" id={project} />,
-            Groups: groups.value?.groups.map((it) => it.name).join(", "),
+            Groups: nameList(groups.value?.groups.map((it) => it.name)),
             "Password expires": user.password_expires_at?.slice(0, 10),
             ID: <code>{id}</code>,
           }}

@@ -10,7 +10,7 @@ import {
   validateAddress,
   validateCidr,
 } from "../../lib/cidr";
-import { cli } from "../../lib/format";
+import { cli, nameList } from "../../lib/format";
 import { asApiError, remove } from "../../lib/http";
 import { apiPath, createResource, linkTo } from "../../lib/kinds";
 import { listResources } from "../../lib/lists";
@@ -203,7 +203,7 @@ function portAwareDeletion(kind: "network" | "subnet", row: Network | Subnet, ne
     const ports = await listResources<Port>("port", query);
     const users = [...new Set(ports.map((it) => (deviceOf(it) ?? ["port", it.id]).join(" ")))];
     if (!users.length) throw error;
-    const named = `${users.slice(0, USERS_NAMED).join(", ")}${users.length > USERS_NAMED ? " and others" : ""}`;
+    const named = `${nameList(users.slice(0, USERS_NAMED))}${users.length > USERS_NAMED ? " and others" : ""}`;
     throw failure(
       `The ${kind} ${row.id} is in use by ${named}. Detach or delete ${users.length > 1 ? "them" : "it"} first.`,
       ports.every((it) => it.device_owner === INTERFACE)

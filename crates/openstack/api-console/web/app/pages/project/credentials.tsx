@@ -1,7 +1,7 @@
 // API access: application credentials, and the configuration of clients.
 
 import { download } from "../../lib/download";
-import { cli, micros } from "../../lib/format";
+import { cli, micros, nameList } from "../../lib/format";
 import { identity, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { NamedResource } from "../../lib/openstack";
@@ -129,7 +129,7 @@ export function Credentials() {
         columns={[
           nameColumn(),
           { name: "ID", kind: "wider", cell: (it) => <code>{it.id}</code> },
-          { name: "Roles", kind: "wide", cell: (it) => <bdi>{it.roles.map((role) => role.name).join(", ")}</bdi> },
+          { name: "Roles", kind: "wide", cell: (it) => <bdi>{nameList(it.roles.map((role) => role.name))}</bdi> },
           { name: "Expires", sort: (it) => it.expires_at ?? "never", cell: expiry },
         ]}
       />
