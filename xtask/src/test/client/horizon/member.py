@@ -12,6 +12,8 @@ KEY, GROUP, IMAGE, NETWORK, SUBNET, ROUTER, RULES = "ann-key", "spread", "shop-i
 CREDENTIAL, SERVER, RENAMED, SNAPSHOT = "robot", "shop-1", "shop-one", "shop-1-saved"
 PASSWORD = "second-of-ann"
 IMAGE_BYTES = 1 << 20
+# Identifies the root volume, which has no name, and its snapshot.
+ROOT_SIZE = "1GiB"
 
 
 def change_password(ann: Browser) -> None:
@@ -187,6 +189,9 @@ USES = {
 CLEARS = {
     "delete the instance": lambda ann: ann.remove(INSTANCES, RENAMED, "Delete Instance"),
     "delete the snapshot": lambda ann: ann.remove(IMAGES, SNAPSHOT, "Delete Image"),
+    # The image of a server on a volume refers to a volume snapshot, which outlives it and retains the volume.
+    "delete the volume's snapshot": lambda ann: ann.remove("/project/snapshots/", ROOT_SIZE, "Delete Volume Snapshot"),
+    "delete the root volume": lambda ann: ann.remove("/project/volumes/", ROOT_SIZE, "Delete Volume"),
     "delete the image": lambda ann: ann.remove(IMAGES, IMAGE, "Delete Image"),
     "delete the router's interface": delete_interface,
     "delete the router": lambda ann: ann.remove(ROUTERS, ROUTER, "Delete Router"),
