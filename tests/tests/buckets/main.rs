@@ -3,6 +3,7 @@
 
 mod full_backup;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -42,13 +43,16 @@ impl Service {
         service
     }
 
-    /// The number of objects, including partial leftovers.
-    fn objects(&self) -> usize {
-        fn files(dir: &Path) -> usize {
-            let entries = std::fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok);
-            entries.map(|entry| if entry.path().is_dir() { files(&entry.path()) } else { 1 }).sum()
+    /// The files of the objects, including partial leftovers.
+    fn objects(&self) -> BTreeSet<PathBuf> {
+        fn files(path: PathBuf) -> BTreeSet<PathBuf> {
+            if !path.is_dir() {
+                return BTreeSet::from([path]);
+            }
+            let entries = std::fs::read_dir(path).into_iter().flatten().filter_map(Result::ok);
+            entries.flat_map(|entry| files(entry.path())).collect()
         }
-        files(&self.root.join("images"))
+        files(self.root.join("images"))
     }
 }
 
@@ -85,7 +89,7 @@ fn images_and_backups_live_in_the_bucket_alone() {
     let address = format!("http://127.0.0.1:{}/images/cell-1", service.port);
     cell.operator(&["config", "set", "image.copies", "1"]);
     cell.operator(&["config", "set", "image.bucket", &address]);
-    until("the built-in image is only in the bucket", WITHIN, || match (local_blobs(&cell), service.objects()) {
+    until("the built-in image is only in the bucket", WITHIN, || match (local_blobs(&cell), service.objects().len()) {
         (0, 1) => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -93,6 +97,7 @@ fn images_and_backups_live_in_the_bucket_alone() {
     let mut content = String::new();
     (0..LINES).for_each(|line| writeln!(content, "line {line}").expect("writing to a string succeeds"));
     let client = cell.admin();
+    let built_in = service.objects();
     let image = upload(&client, &content);
     let wait_no_local_blobs = |cell: &Cell| {
         until("all blobs are only in the bucket", WITHIN, || {
@@ -100,6 +105,8 @@ fn images_and_backups_live_in_the_bucket_alone() {
         });
     };
     wait_no_local_blobs(&cell);
+    let of_image = &service.objects() - &built_in;
+    assert_eq!(of_image.len(), 1);
     let path = format!("/image/v2/images/{image}/file");
     assert!(client.get(&path).is(200).body == json!(content), "the same bytes come back");
     let range = client.send("GET", &path, &[("range", "bytes=9-15")], None).expect("it is answered").is(206);
@@ -134,9 +141,10 @@ fn images_and_backups_live_in_the_bucket_alone() {
     let service = Service::start(dir.path(), port);
     cell.run();
     let client = cell.admin();
+    // `before` can also have objects of the deleted backup, whose removal was pending too.
     until("the pending upload and deletion complete", WITHIN, || match (local_blobs(&cell), service.objects()) {
-        (0, count) if count == before => Ok(()),
-        other => Err(format!("{other:?}, and not {before} in the bucket")),
+        (0, now) if now.is_disjoint(&of_image) && now.difference(&before).count() == 1 => Ok(()),
+        other => Err(format!("{other:?} after {before:?}")),
     });
 
     let storage = Storage(client.clone());
@@ -147,7 +155,7 @@ fn images_and_backups_live_in_the_bucket_alone() {
     client.delete(&format!("/image/v2/images/{late}")).is(204);
     let images: Value = client.get("/image/v2/images").is(200).body;
     assert_eq!(images["images"].as_array().map(Vec::len), Some(1), "{images}");
-    until("only the built-in image is left", WITHIN, || match service.objects() {
+    until("only the built-in image is left", WITHIN, || match service.objects().len() {
         1 => Ok(()),
         count => Err(format!("{count} objects")),
     });
