@@ -196,8 +196,8 @@ def floating_ips(cloud: Cloud, me: Person) -> None:
 
 
 def security_groups(cloud: Cloud, me: Person) -> None:
-    api = cloud.tenant("sam", "guarded")
-    me.logs_in("sam")
+    api = cloud.tenant("sid", "guarded")
+    me.logs_in("sid")
     me.goes("Security groups")
     me.does("New security group", {"Name": "closed"})
     group = listed(api, "security-groups?name=closed")[0]["id"]
