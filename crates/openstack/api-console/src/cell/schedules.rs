@@ -26,13 +26,13 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Kind {
+enum SubjectKind {
     Server,
     Volume,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-enum Sort {
+enum NameOrder {
     #[default]
     #[serde(rename = "name")]
     Ascending,
@@ -43,7 +43,7 @@ enum Sort {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ScheduleQuery {
-    kind: Kind,
+    kind: SubjectKind,
     /// Selects one resource.
     id: Option<String>,
     #[serde(default)]
@@ -51,7 +51,7 @@ struct ScheduleQuery {
     #[serde(default)]
     search: String,
     #[serde(default)]
-    sort: Sort,
+    sort: NameOrder,
     marker: Option<String>,
     limit: Option<usize>,
 }
@@ -64,7 +64,7 @@ impl ScheduleQuery {
         project: Option<&str>,
         limit: usize,
     ) -> Result<Option<Vec<Overview>>, DecodeError> {
-        let of_servers = self.kind == Kind::Server;
+        let of_servers = self.kind == SubjectKind::Server;
         let find = |id: &str| {
             let Some(subject) = Subject::with_id(of_servers, id) else { return Ok(None) };
             let is_visible = |it: &Overview| project.is_none_or(|project| it.project.as_str() == project);
@@ -77,7 +77,7 @@ impl ScheduleQuery {
             Some(None) => return Ok(None),
             found => found.flatten(),
         };
-        let (search, descends) = (Search::parse(&self.search), self.sort == Sort::Descending);
+        let (search, descends) = (Search::parse(&self.search), self.sort == NameOrder::Descending);
         let query = OverviewQuery { of_servers, project, search, descends, after: after.as_ref() };
         Overview::list(reader, &query, limit).map(Some)
     }

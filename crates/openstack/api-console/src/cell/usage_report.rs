@@ -56,7 +56,12 @@ struct CachedReport {
 }
 
 impl ReportCache {
-    async fn get(&self, console: &Console, scope: &Scope, month: Month) -> Result<Arc<ReportUsageResponse>, rpc::Error> {
+    async fn get(
+        &self,
+        console: &Console,
+        scope: &Scope,
+        month: Month,
+    ) -> Result<Arc<ReportUsageResponse>, rpc::Error> {
         let (world, arrived) = (&console.world, console.world.now());
         let deadline = arrived + REPORT_TIMEOUT;
         let locks = async {
@@ -127,7 +132,8 @@ async fn selected(
     if sort_column.is_none() && !["", "project_name"].contains(&query.sort_key.as_str()) {
         return Err(ConsoleError::bad_request("The sort key is unknown. Use project_name, or the name of a figure."));
     }
-    let whole = Box::pin(cache.get(console, scope, month)).await.map_err(|error| scope.error("The usage report", error))?;
+    let whole =
+        Box::pin(cache.get(console, scope, month)).await.map_err(|error| scope.error("The usage report", error))?;
     let mut projects: Vec<ProjectUsage> = Vec::new();
     for project in &whole.projects {
         let matches_search = || project.id.to_lowercase() == wanted || project.name.to_lowercase().contains(&wanted);
