@@ -18,6 +18,7 @@ mod consoles;
 mod data_safety;
 mod dedicated;
 mod disks;
+mod down;
 mod events;
 mod every_role_apart;
 mod every_route;

@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,13 +14,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use steps::wait_for;
 
 use super::cell_dir::CellDir;
-use crate::cli::this_program;
+use crate::cli::{store_location, this_program};
 use crate::process::tiny_image;
 
 /// A cell is ready within seconds, whether it is new or large and reopened.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How much of the log is shown when the daemon does not come up.
 const LOG_SHOWN_LINES: usize = 30;
 
@@ -60,8 +62,7 @@ pub fn start(cell: &CellDir, image: &Path, options: &[OsString]) -> anyhow::Resu
 }
 
 fn has_options(command: &[u8], options: &[OsString]) -> bool {
-    let words: Vec<OsString> =
-        command.split(|byte| *byte == 0).map(|word| OsStr::from_bytes(word).to_owned()).collect();
+    let words: Vec<OsString> = words(command).map(OsStr::to_owned).collect();
     options.chunks(2).all(|option| words.windows(2).any(|pair| pair == option))
 }
 
@@ -117,31 +118,51 @@ fn signal(processes: &[Pid], signal: Signal) {
 /// Stops the agents, which the cell restarts, so that they rescan this machine. Guests keep running.
 pub fn restart_agents(cell: &CellDir) -> anyhow::Result<()> {
     println!("restarting agents:");
-    let old = processes(cell, is_agent_of)?;
+    let old = processes(cell, is_dev_agent)?;
     signal(&old, Signal::TERM);
     wait_for("the agents' graceful shutdown", STOP_TIMEOUT, || {
-        let still = processes(cell, is_agent_of)?.iter().any(|pid| old.contains(pid));
+        let still = processes(cell, is_dev_agent)?.iter().any(|pid| old.contains(pid));
         Ok(if still { Err("not all of them have exited".to_owned()) } else { Ok(()) })
     })
 }
 
-/// Removes the directory, if it looks like a cell's.
+/// Removes the directory, if it looks like a cell's and no process has its store open.
 pub fn purge(cell: &CellDir) -> anyhow::Result<()> {
     let looks_like_a_cell = cell.openrc().exists() || cell.up().exists();
     if !looks_like_a_cell {
         bail!("{} does not look like a cell's directory, so it is left alone", cell.dir().display());
     }
+    let _lock = lock_store(cell)?;
     fs::remove_dir_all(cell.dir()).with_context(|| format!("cannot remove {}", cell.dir().display()))
 }
 
-/// The processes of this cell: daemon commands with the cell's home, whatever the binary's file name. Guests are not
-/// among them.
-fn daemons(cell: &CellDir) -> anyhow::Result<Vec<Pid>> {
-    processes(cell, is_daemon_of)
+/// Takes the lock of the embedded store, if the cell has one.
+fn lock_store(cell: &CellDir) -> anyhow::Result<Option<fs::File>> {
+    let path = store_location::file(cell.dir()).with_extension("db.lock");
+    let file = match fs::File::open(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
+    };
+    // The kernel releases the lock of a stopped daemon only after it has freed its memory.
+    wait_for("the store to be closed", UNLOCK_TIMEOUT, || match file.try_lock() {
+        Ok(()) => Ok(Ok(())),
+        Err(fs::TryLockError::WouldBlock) => {
+            let holder = fs::read_to_string(&path).unwrap_or_default();
+            let holder = holder.lines().next().unwrap_or("another process");
+            Ok(Err(format!("it is in use by {holder}. Stop that, and repeat this command")))
+        }
+        Err(fs::TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
+    })?;
+    Ok(Some(file))
 }
 
-/// The processes for which `matches` accepts the command line and the cell's home.
-fn processes(cell: &CellDir, matches: fn(&[u8], &Path) -> bool) -> anyhow::Result<Vec<Pid>> {
+/// The daemons of this cell, whatever the binary's file name. Guests are not among them.
+fn daemons(cell: &CellDir) -> anyhow::Result<Vec<Pid>> {
+    processes(cell, |_| true)
+}
+
+/// The daemons of this cell whose command line `matches` accepts.
+fn processes(cell: &CellDir, matches: fn(&[u8]) -> bool) -> anyhow::Result<Vec<Pid>> {
     let Ok(home) = cell.dir().canonicalize() else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").context("cannot list processes")? {
@@ -150,27 +171,49 @@ fn processes(cell: &CellDir, matches: fn(&[u8], &Path) -> bool) -> anyhow::Resul
         let Some(pid) = number.and_then(Pid::from_raw) else { continue };
         // A process that has just exited has no command line.
         let command = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        if matches(&command, &home) {
+        if is_daemon(&command) && matches(&command) && (names_home(&command, &home) || locks_home(&entry.path(), &home))
+        {
             found.push(pid);
         }
     }
     Ok(found)
 }
 
-fn is_daemon_of(command: &[u8], home: &Path) -> bool {
-    let mut words = command.split(|byte| *byte == 0).map(|word| Path::new(OsStr::from_bytes(word)));
-    let is_named = words.next().and_then(Path::file_name) == Some(OsStr::new("mainstay"));
-    let is_daemon =
-        words.next().is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == Path::new(name)));
-    let words: Vec<&Path> = words.collect();
-    // Another program could have the same verb and directory, but not this option too.
-    let has_option = words.windows(2).any(|pair| pair == [Path::new("--home"), home]);
-    is_daemon && (has_option || (is_named && words.contains(&home)))
+fn words(command: &[u8]) -> impl Iterator<Item = &OsStr> {
+    command.split(|byte| *byte == 0).map(OsStr::from_bytes)
+}
+
+fn is_daemon(command: &[u8]) -> bool {
+    words(command).nth(1).is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == *name))
 }
 
 /// Whether this is an agent started by `mainstay dev`; only those are restarted.
-fn is_agent_of(command: &[u8], home: &Path) -> bool {
-    is_daemon_of(command, home) && command.split(|byte| *byte == 0).any(|word| word == b"--until-input-ends")
+fn is_dev_agent(command: &[u8]) -> bool {
+    words(command).any(|word| word == "--until-input-ends")
+}
+
+/// Whether the command line names `home`. This also finds daemons that hold no lock: some roles, and all while starting.
+fn names_home(command: &[u8], home: &Path) -> bool {
+    let words: Vec<&Path> = words(command).map(Path::new).collect();
+    let is_named = words.first().and_then(|program| program.file_name()) == Some(OsStr::new("mainstay"));
+    let is_joined_option =
+        |word: &&Path| word.to_str().and_then(|word| word.strip_prefix("--home=")).map(Path::new) == Some(home);
+    // Another program could have the same verb and directory, but hardly this option too.
+    words.windows(2).any(|pair| pair == [Path::new("--home"), home])
+        || words.iter().any(is_joined_option)
+        || (is_named && words.contains(&home))
+}
+
+/// Whether the process with this directory in `/proc` has a lock file in `home` open. This finds daemons that got their
+/// home as a relative path, through a link, or from the environment.
+fn locks_home(process: &Path, home: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    fs::read_dir(process.join("fd")).into_iter().flatten().flatten().any(|descriptor| {
+        let file = fs::read_link(descriptor.path()).unwrap_or_default();
+        let is_lock = file.starts_with(home) && file.as_os_str().as_bytes().ends_with(b".lock");
+        // In another mount namespace, the same path may name another file.
+        is_lock && identity(&file).is_some_and(|here| identity(&descriptor.path()) == Some(here))
+    })
 }
 
 #[cfg(test)]
@@ -187,15 +230,13 @@ mod tests {
     #[test]
     fn only_daemons_of_this_home_are_found() {
         let check = |command: &str, expected: bool| {
-            assert_eq!(
-                is_daemon_of(command.replace(' ', "\0").as_bytes(), Path::new("/var/cell")),
-                expected,
-                "{command}"
-            );
+            let line = command.replace(' ', "\0").into_bytes();
+            assert_eq!(is_daemon(&line) && names_home(&line, Path::new("/var/cell")), expected, "{command}");
         };
         check("target/release/mainstay dev --home /var/cell", true);
         check("/opt/mainstay agent --home /var/cell/ --driver qemu", true);
         check("/opt/mainstay-0.2.0-amd64 dev --home /var/cell", true);
+        check("/opt/mainstay-0.2.0-amd64 serve --home=/var/cell/", true);
         check("hugo serve /var/cell", false);
         check("mainstay dev --home /var/cell2", false);
         check("mainstay status --home /var/cell", false);

@@ -1,0 +1,43 @@
+//! `mainstay down --purge` never deletes a store that is in use.
+
+use std::fs::{self, File};
+use std::os::unix::fs::symlink;
+
+use cell_tests::{Cell, Process, command};
+
+#[test]
+fn purge_stops_a_renamed_daemon_that_reached_its_home_through_a_link() {
+    let mut cell = Cell::just_ready(1);
+    cell.stop();
+    cell.wait_agents_exit();
+    let (program, link) = (cell.dir().join("cloud-0.2"), cell.dir().join("link"));
+    symlink(command().get_program(), &program).unwrap();
+    symlink(cell.home(), &link).unwrap();
+    let (home, listen) = (format!("--home={}", link.display()), cell.url().replace("https://", ""));
+    let arguments = ["dev", &home, "--driver", "fake", "--nodes", "1", "--listen", &listen].map(str::to_owned);
+    let mut daemon = Process::start_other(&program, &arguments, &cell.log("renamed"));
+    daemon.ready();
+
+    let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
+    assert!(succeeded && output.contains(&format!("process {}\n", daemon.id())), "{output}");
+    assert!(!cell.home().exists());
+}
+
+#[test]
+fn purge_refuses_while_another_process_holds_the_store() {
+    let mut cell = Cell::just_ready(1);
+    cell.stop();
+    let path = cell.path("store/cell.db.lock");
+    let lock = File::open(&path).unwrap();
+    lock.lock().unwrap();
+    let holder = format!("process {}", std::process::id());
+    fs::write(&path, format!("{holder}\n")).unwrap();
+
+    let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
+    assert!(!succeeded && output.contains(&format!("in use by {holder}")), "{output}");
+    assert!(cell.path("store/cell.db").exists());
+
+    lock.unlock().unwrap();
+    let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
+    assert!(succeeded && !cell.home().exists(), "{output}");
+}
