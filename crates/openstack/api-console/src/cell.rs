@@ -6,6 +6,7 @@
 mod audit_entries;
 pub(crate) mod bundle;
 mod download;
+mod limit;
 mod nodes;
 mod schedules;
 mod scope;

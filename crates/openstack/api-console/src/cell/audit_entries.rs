@@ -20,12 +20,10 @@ use tokio::sync::Semaphore;
 use world::Wall;
 
 use super::scope::Scope;
-use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, RPC_TIMEOUT, channel, download, response_of};
+use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, RPC_TIMEOUT, channel, download, limit, response_of};
 use crate::Console;
 use crate::error::ConsoleError;
 
-const LIMIT_DEFAULT: u32 = 50;
-const LIMIT_MAX: u32 = 1000;
 /// The entries that an export fetches in one call, and in all. A browser holds the file in memory.
 const EXPORT_PAGE: u32 = 2000;
 const EXPORT_MAX: u32 = 100_000;
@@ -131,18 +129,13 @@ fn micros(text: &str, now: Wall, end: RangeEnd) -> Result<Option<u64>, ConsoleEr
     Ok(Some(time.as_micros()))
 }
 
-fn check_limit(limit: u32, max: u32) -> Result<u32, ConsoleError> {
-    let invalid = || ConsoleError::bad_request(format!("The limit must be 1 to {max}."));
-    (1..=max).contains(&limit).then_some(limit).ok_or_else(invalid)
-}
-
 async fn list(
     State(console): Cell,
     Extension(tenant_queries): Extension<Arc<Semaphore>>,
     scope: Scope,
     Query(query): Query<LogQuery>,
 ) -> JsonResult<Value> {
-    let limit = check_limit(query.limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MAX)?;
+    let limit = limit::of_page(query.limit)?;
     let mut pager = Pager::new(console, tenant_queries, scope, &query)?;
     let entries = pager.next_page(limit).await?;
     Ok(Json(json!({ "entries": entries, "next_marker": pager.marker, "warnings": pager.warnings })))
@@ -177,7 +170,7 @@ async fn export(
     scope: Scope,
     Query(query): Query<LogQuery>,
 ) -> Result<Response, ConsoleError> {
-    let limit = check_limit(query.limit.unwrap_or(EXPORT_MAX), EXPORT_MAX)?;
+    let limit = limit::at_most(query.limit.unwrap_or(EXPORT_MAX), EXPORT_MAX)?;
     let name = format!("audit-log-{}.jsonl", download::time_in_name(console.world.wall()));
     let pager = Pager::new(console, tenant_queries, scope, &query)?;
     let (first, rest) = Box::pin(next_lines((pager, limit))).await?;

@@ -13,12 +13,9 @@ use store::{DecodeError, Reader};
 use world::Wall;
 
 use super::scope::Scope;
-use super::{Cell, JsonResult};
+use super::{Cell, JsonResult, limit};
 use crate::Console;
 use crate::error::ConsoleError;
-
-const LIMIT_DEFAULT: usize = 50;
-const LIMIT_MAX: usize = 1000;
 
 pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new().route("/schedules", get(list))
@@ -53,7 +50,7 @@ struct ScheduleQuery {
     #[serde(default)]
     sort: NameOrder,
     marker: Option<String>,
-    limit: Option<usize>,
+    limit: Option<u32>,
 }
 
 impl ScheduleQuery {
@@ -84,10 +81,7 @@ impl ScheduleQuery {
 }
 
 async fn list(State(console): Cell, scope: Scope, Query(query): Query<ScheduleQuery>) -> JsonResult<Value> {
-    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
-    if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(ConsoleError::bad_request(format!("The limit must be 1 to {LIMIT_MAX}.")));
-    }
+    let limit = limit::of_page(query.limit)? as usize;
     let requested = query.project.trim();
     let project = scope.tenant(requested)?.or(Some(requested).filter(|project| !project.is_empty()));
     let failed = |reason: String| scope.error("The list of schedules", rpc::Error::not_now(reason));

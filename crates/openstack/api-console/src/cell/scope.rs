@@ -52,3 +52,16 @@ impl Scope {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_operators_get_the_cause_of_an_outage() {
+        let shown = |scope: Scope| scope.error("The report", rpc::Error::not_now("10.0.0.7:5001 is down")).1;
+        assert!(shown(Scope::Cell).contains("10.0.0.7"));
+        let to_tenant = shown(Scope::Project("shop".to_owned()));
+        assert!(to_tenant.starts_with("The report is unavailable") && !to_tenant.contains("10.0.0.7"), "{to_tenant}");
+    }
+}

@@ -15,14 +15,14 @@ use proto::usage::v1::usage_service_client::UsageServiceClient;
 use proto::usage::v1::{ProjectUsage, ReportUsageRequest, ReportUsageResponse};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use usage::Month;
 use usage::export::{figures, to_csv, to_json};
 use usage::report::DAMAGE_GAP;
 use world::Mono;
 
 use super::scope::Scope;
-use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, channel_until, download, response_until};
+use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, channel_until, download, limit, response_until};
 use crate::Console;
 use crate::error::ConsoleError;
 
@@ -31,8 +31,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A report is reused for this multiple of the time that it took, which bounds the load that one month can cause.
 const REUSE_FACTOR: u32 = 20;
 const MONTHS_CACHED_MAX: usize = 4;
-const LIMIT_DEFAULT: usize = 50;
-const LIMIT_MAX: usize = 1000;
 
 pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
@@ -56,6 +54,14 @@ struct CachedReport {
 }
 
 impl ReportCache {
+    async fn lock(&self, scope: &Scope) -> (Option<MutexGuard<'_, ()>>, MutexGuard<'_, Vec<CachedReport>>) {
+        let turn = match scope {
+            Scope::Cell => None,
+            Scope::Project(_) => Some(self.tenants.lock().await),
+        };
+        (turn, self.reports.lock().await)
+    }
+
     async fn get(
         &self,
         console: &Console,
@@ -64,14 +70,7 @@ impl ReportCache {
     ) -> Result<Arc<ReportUsageResponse>, rpc::Error> {
         let (world, arrived) = (&console.world, console.world.now());
         let deadline = arrived + REPORT_TIMEOUT;
-        let locks = async {
-            let turn = match scope {
-                Scope::Cell => None,
-                Scope::Project(_) => Some(self.tenants.lock().await),
-            };
-            (turn, self.reports.lock().await)
-        };
-        let waited = world.timeout_at(deadline, locks).await;
+        let waited = world.timeout_at(deadline, self.lock(scope)).await;
         let (_turn, mut cached) = waited.map_err(|_| rpc::Error::not_now("other usage reports are running"))?;
         cached.retain(|it| it.expires >= arrived);
         if let Some(found) = cached.iter().find(|it| it.month == month) {
@@ -109,7 +108,7 @@ struct UsageQuery {
     sort_key: String,
     sort_dir: Direction,
     offset: usize,
-    limit: Option<usize>,
+    limit: Option<u32>,
 }
 
 /// The month of `query`, and its report with the projects that the query selects, in its order.
@@ -161,10 +160,7 @@ async fn list(
     scope: Scope,
     Query(query): Query<UsageQuery>,
 ) -> JsonResult<Value> {
-    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
-    if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(ConsoleError::bad_request(format!("The limit must be 1 to {LIMIT_MAX}.")));
-    }
+    let limit = limit::of_page(query.limit)? as usize;
     let (month, mut report) = selected(&console, &cache, &scope, &query).await?;
     let mut totals = BTreeMap::from(figures(&ProjectUsage::default()));
     for (name, figure) in report.projects.iter().flat_map(figures) {
@@ -190,4 +186,23 @@ async fn export(
     let (month, report) = selected(&console, &cache, &scope, &query).await?;
     let text = to_csv(month, &report).map_err(ConsoleError::unavailable)?;
     Ok(download::file(&format!("usage-{month}.csv"), "text/csv; charset=utf-8", Body::from(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn operator_passes_waiting_tenants() {
+        let (cache, tenant, operator) = (ReportCache::default(), Scope::Project("shop".to_owned()), Scope::Cell);
+        let running = cache.lock(&tenant).now_or_never().unwrap();
+        let (mut earlier, mut later) = (Box::pin(cache.lock(&tenant)), Box::pin(cache.lock(&operator)));
+        assert!(earlier.as_mut().now_or_never().is_none() && later.as_mut().now_or_never().is_none());
+        drop(running);
+        assert!(earlier.as_mut().now_or_never().is_none(), "the tenant waits for the operator");
+        assert!(later.now_or_never().is_some());
+        assert!(earlier.now_or_never().is_some());
+    }
 }

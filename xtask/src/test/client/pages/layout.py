@@ -49,6 +49,10 @@ def hostile(cloud: Cloud, me: Person) -> None:
 
 
 def hostile_tasks(cloud: Cloud, me: Person, server: str) -> None:
+    me.open("/project")
+    me.sees_row("right&amp;")
+    (roles,) = me.column("Roles", "Members")
+    assert "$(id)right" in roles and "\u202e" not in roles, "a role's name would reverse those after it"
     me.open(f"/servers/{server}/console")
     me.types_into_the_server(PRINTED)
     me.presses("Log")

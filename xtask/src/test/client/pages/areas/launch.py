@@ -8,6 +8,16 @@ from person import Person
 
 NETWORK = "/network/v2.0"
 KINDS = ("networks", "subnets", "routers", "floatingips", "security-groups")
+# Records, at each creation of a floating IP, whether the browser would ask before it closes the tab.
+WATCH_CLOSING = """
+const send = window.fetch;
+window.asks = () => !dispatchEvent(new Event("beforeunload", { cancelable: true }));
+window.asked = [];
+window.fetch = (path, request) => {
+  if (request?.method === "POST" && path.includes("/floatingips")) asked.push(asks());
+  return send(path, request);
+};
+"""
 
 
 def owned(api: Api, kind: str) -> list[Json]:
@@ -80,9 +90,11 @@ def first_server(cloud: Cloud, me: Person) -> None:
     me.fills(
         {"Image": "tiny", "Network": "New network", "Network name": "back", "Floating IP": "New address from public"}
     )
+    me.script(WATCH_CLOSING)
     me.presses("Create 2 servers")
     for name in ("pair-1", "pair-2"):
         me.sees_row(name, "Active", "203.0.113.")
+    assert me.script("return [asked, asks()]") == [[True, True], False]
     assert counts(api) == expected | {"networks": 2, "subnets": 2, "servers": 3, "floatingips": 3}, counts(api)
     assert len({it["cidr"] for it in owned(api, "subnets")}) == 2
 
