@@ -80,7 +80,8 @@ impl Records {
 
     /// Counters under any of these prefixes that are not zero.
     pub fn nonzero_counters(&self, prefixes: &[&str]) -> BTreeMap<&str, i64> {
-        let of = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix)) && !key.starts_with(GENERATIONS);
+        let counts_changes = |key: &str| key.starts_with(GENERATIONS) || placement::is_change_counter(&key.into());
+        let of = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix)) && !counts_changes(key);
         self.counters
             .iter()
             .filter(|(key, value)| of(key) && **value != 0)
