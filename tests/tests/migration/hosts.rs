@@ -52,6 +52,12 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     assert_eq!(it.host(), n2.name());
     it.assert_same_boot(&report);
     rig.power_off(&n1);
+    // Until the cell notices the outage, the node still counts as up.
+    until("the node is down", SETTLED_WITHIN, || {
+        let nodes = rig.operator(&control, &["node", "list"])?;
+        let is_down = nodes.as_array().into_iter().flatten().any(|node| node["up"] == false);
+        if is_down { Ok(()) } else { Err(nodes.to_string()) }
+    });
     rig.power_on(&n1);
     rig.all_nodes_up(&control);
     through(&rig, &["node", "undrain", &n1.name(), "--back"]);
