@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use cell_tests::{Cell, Process, command};
 
 #[test]
-fn purge_stops_a_renamed_daemon_that_reached_its_home_through_a_link() {
+fn purge_stops_a_renamed_daemon_with_a_linked_home() {
     let mut cell = Cell::just_ready(1);
     cell.stop();
     cell.wait_agents_exit();
