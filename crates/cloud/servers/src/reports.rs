@@ -16,7 +16,7 @@ use world::{Wall, World};
 
 use crate::action::Action;
 use crate::fence::Fence;
-use crate::migration::{BY_STALE_COPY, Migration};
+use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
 use crate::server::{Server, ServerId, Stall, VmState};
 use crate::{location, password};
 
@@ -180,6 +180,8 @@ fn plan(reader: &Reader<'_>, world: &World, node: &str, id: ServerId, report: &G
     let is_known = has_claim || report.state() == GuestState::Absent;
     let open_migration = Migration::open(reader, id).map_err(|error| error.to_string())?;
     if let Some((migration, revision)) = open_migration.filter(|(it, _)| it.other_node() == Some(node))
+        // While a migration awaits confirmation, its source runs nothing: the report is a late one.
+        && migration.stage != MigrationStage::Finished
         && !report.cause.is_empty()
         && report.run > migration.ended_run
     {
@@ -282,7 +284,7 @@ mod tests {
     use store::Txn;
 
     use super::*;
-    use crate::migration::{MigrationStage, MigrationType};
+    use crate::migration::MigrationType;
 
     #[test]
     fn returning_node_learns_of_a_racing_evacuation() {
@@ -311,6 +313,41 @@ mod tests {
             let (left, reported) =
                 futures_util::future::join(view.store().commit(leaves), records.running_elsewhere("n1", &has)).await;
             assert_eq!((left.is_ok(), reported), (true, Ok(vec![evacuation.server.guest()])));
+        });
+    }
+
+    #[test]
+    fn source_of_a_migration_is_heard_only_during_a_revert() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+            let id = bytes::Bytes::from(vec![1; 16]);
+            let mut server = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
+            server.id = id.clone();
+            server.set_state(stored::VmState::Active);
+            let server = Server { node: Some("n2".into()), ..Server::from_stored(server).unwrap() };
+            let (state, cause) = (GuestState::Stopped.into(), "killed".to_owned());
+            let reports = [GuestReport { guest: id.clone(), state, run: 1, cause, ..<_>::default() }];
+            for (stage, expected) in [(MigrationStage::Finished, 0), (MigrationStage::Reverting, 1)] {
+                let migration = Migration::from_stored(stored::Migration {
+                    id: id.clone(),
+                    server: id.clone(),
+                    project: "p".into(),
+                    kind: MigrationType::Resize.as_str().into(),
+                    status: stage.as_str().into(),
+                    source: "n1".into(),
+                    destination: "n2".into(),
+                    ..stored::Migration::default()
+                })
+                .unwrap();
+                let mut txn = Txn::new();
+                txn.put(server.key(), server.encode());
+                txn.put(migration.key(), migration.encode());
+                view.store().commit(txn).await.unwrap();
+                record(&world, &view, "n1", &reports).await.unwrap();
+                let open = view.read(|reader| Migration::open(reader, server.id)).await.unwrap().unwrap();
+                assert_eq!(open.map(|(it, _)| it.ended_run), Some(expected));
+            }
         });
     }
 
