@@ -21,7 +21,7 @@ watch() {
     while sleep 1; do
         now=
         for disk in /sys/block/vd[c-z]; do
-            [ -e "$disk" ] && now="$now ${disk##*/}:$(($(cat "$disk/size") / 2097152))"
+            read -r sectors < "$disk/size" && now="$now ${disk##*/}:$((sectors / 2097152))"
         done
         [ "$now" = "$before" ] && continue
         before=$now
@@ -29,7 +29,7 @@ watch() {
         for disk in $now; do
             word=$(head -c 4 "/dev/${disk%:*}" | tr -d '\000')
             line="$line $disk:$word"
-            [ -z "$word" ] && printf kept > "/dev/${disk%:*}"
+            [ -z "$word" ] && [ -b "/dev/${disk%:*}" ] && printf kept > "/dev/${disk%:*}"
         done
         sync
         echo "$line." > /dev/ttyS0
