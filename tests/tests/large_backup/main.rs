@@ -31,6 +31,8 @@ impl Site {
     fn start() -> Site {
         let mut cell = Cell::of_guests_on(0);
         cell.run();
+        // On a busy machine, a test outlasts the default.
+        cell.operator(&["config", "set", "identity.token_hours", "24"]);
         let note = std::fs::read(cell.path("run/control-main.json")).expect("the control process runs");
         let note: Value = serde_json::from_slice(&note).expect("it is JSON");
         let (home, bootstrap) = (cell.home().display().to_string(), note["endpoint"].as_str().expect("an endpoint"));
