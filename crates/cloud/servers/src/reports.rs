@@ -320,7 +320,6 @@ mod tests {
     fn source_of_a_migration_is_heard_only_during_a_revert() {
         world_sim::run(async {
             let world = world_sim::world();
-            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
             let id = bytes::Bytes::from(vec![1; 16]);
             let mut server = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
             server.id = id.clone();
@@ -340,9 +339,9 @@ mod tests {
                     ..stored::Migration::default()
                 })
                 .unwrap();
+                let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
                 let mut txn = Txn::new();
-                txn.put(server.key(), server.encode());
-                txn.put(migration.key(), migration.encode());
+                txn.create(server.key(), server.encode()).create(migration.key(), migration.encode());
                 view.store().commit(txn).await.unwrap();
                 record(&world, &view, "n1", &reports).await.unwrap();
                 let open = view.read(|reader| Migration::open(reader, server.id)).await.unwrap().unwrap();
