@@ -29,7 +29,9 @@ chgrp kvm /dev/kvm /dev/vhost-net
 chmod 660 /dev/kvm /dev/vhost-net
 chmod 666 /dev/net/tun
 ip link set lo up
-/payload/program \"$@\"
+# QEMU's `cpu_clear_ignne` rewrites CPU 0's AMD-V flags from any CPU's thread, without a lock. A guest on CPU 0 can
+# lose its nested paging that way, and overwrite the host's memory.
+taskset --cpu-list 1-3 /payload/program \"$@\"
 ",
 };
 
