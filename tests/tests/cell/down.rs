@@ -35,9 +35,9 @@ fn purge_refuses_while_another_process_holds_the_store() {
 
     let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
     assert!(!succeeded && output.contains(&format!("in use by {holder}")), "{output}");
-    assert!(cell.path("store/cell.db").exists());
+    assert!(cell.path("store/cell.db").exists() && !output.contains("guests and networks"), "{output}");
 
     lock.unlock().unwrap();
     let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
-    assert!(succeeded && !cell.home().exists(), "{output}");
+    assert!(succeeded && output.contains("guests and networks") && !cell.home().exists(), "{output}");
 }

@@ -23,6 +23,7 @@ mod rows;
 mod schema;
 
 pub use error::OpenError;
+pub use lock::Lock;
 pub use open::{NoObserver, Observer, Settings, open, open_at, open_with};
 
 #[cfg(test)]

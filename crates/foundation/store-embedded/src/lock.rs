@@ -1,7 +1,7 @@
 //! One process per store: a lock that the kernel releases when its holder dies.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read, Seek, Write};
+use std::io::{ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::OpenError;
 
 /// Held while the store is open; released on drop.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub struct Lock {
     _file: File,
 }
 
@@ -22,22 +22,40 @@ impl Lock {
         // Not truncated: until the lock is ours, the file describes another holder.
         let mut file =
             options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(failed)?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::Error(source)) => return Err(failed(source)),
-            Err(TryLockError::WouldBlock) => {
-                let mut holder = String::new();
-                // The text is only informational, so a read error is ignored.
-                let _unreadable = file.read_to_string(&mut holder);
-                let holder = if holder.trim().is_empty() { "unknown" } else { holder.trim() }.to_owned();
-                return Err(OpenError::InUse { store: store.to_path_buf(), lock: path, holder });
-            }
-        }
+        try_lock(&mut file, store)?;
         file.set_len(0).map_err(failed)?;
         file.rewind().map_err(failed)?;
         writeln!(file, "process {}", std::process::id()).map_err(failed)?;
         Ok(Lock { _file: file })
     }
+
+    /// Keeps other processes from opening the store at `store`. Writes nothing, so it works on a full disk. Returns
+    /// `None` if the store was never opened.
+    ///
+    /// # Errors
+    /// [`OpenError::InUse`] if the store is open.
+    pub fn acquire_existing(store: &Path) -> Result<Option<Lock>, OpenError> {
+        let path = path_of(store);
+        let mut file = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(|source| OpenError::Io { path, source })?,
+        };
+        try_lock(&mut file, store)?;
+        Ok(Some(Lock { _file: file }))
+    }
+}
+
+fn try_lock(file: &mut File, store: &Path) -> Result<(), OpenError> {
+    file.try_lock().map_err(|error| match error {
+        TryLockError::Error(source) => OpenError::Io { path: path_of(store), source },
+        TryLockError::WouldBlock => {
+            let mut holder = String::new();
+            // The text is only informational, so a read error is ignored.
+            let _unreadable = file.read_to_string(&mut holder);
+            let holder = if holder.trim().is_empty() { "unknown" } else { holder.trim() }.to_owned();
+            OpenError::InUse { store: store.to_path_buf(), lock: path_of(store), holder }
+        }
+    })
 }
 
 fn path_of(store: &Path) -> PathBuf {

@@ -1,5 +1,7 @@
 //! `mainstay down`: removes everything that a cell has set up on this machine.
 
+mod purge;
+
 use std::fs;
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -12,6 +14,7 @@ use rustix::process::geteuid;
 use steps::Stages;
 use world::os::OsHost;
 
+use self::purge::Purge;
 use super::args::{Down, Output};
 use super::stdout;
 use super::up::bridge::Bridge;
@@ -43,14 +46,16 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
     }
     let mut stages = Stages::new();
     stages.run("processes", || daemons::stop(&cell))?;
+    // A purge that is refused leaves the guests running.
+    let purge = args.purge.then(|| Purge::prepare(&cell)).transpose()?;
     if cell.dir().join("cell.json").exists() {
         stages.run("guests and networks", || {
             guests(cell.dir(), None)?;
             networks(cell.dir())
         })?;
     }
-    if args.purge {
-        stages.run("home", || daemons::purge(&cell))?;
+    if let Some(purge) = purge {
+        stages.run("home", || purge.run())?;
     }
     Ok(())
 }

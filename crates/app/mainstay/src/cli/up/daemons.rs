@@ -14,14 +14,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use steps::wait_for;
 
 use super::cell_dir::CellDir;
-use crate::cli::{store_location, this_program};
+use crate::cli::this_program;
 use crate::process::tiny_image;
 
 /// A cell is ready within seconds, whether it is new or large and reopened.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-const UNLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How much of the log is shown when the daemon does not come up.
 const LOG_SHOWN_LINES: usize = 30;
 
@@ -124,36 +123,6 @@ pub fn restart_agents(cell: &CellDir) -> anyhow::Result<()> {
         let still = processes(cell, is_dev_agent)?.iter().any(|pid| old.contains(pid));
         Ok(if still { Err("not all of them have exited".to_owned()) } else { Ok(()) })
     })
-}
-
-/// Removes the directory, if it looks like a cell's and no process has its store open.
-pub fn purge(cell: &CellDir) -> anyhow::Result<()> {
-    let looks_like_a_cell = cell.openrc().exists() || cell.up().exists();
-    if !looks_like_a_cell {
-        bail!("{} does not look like a cell's directory, so it is left alone", cell.dir().display());
-    }
-    let _lock = lock_store(cell)?;
-    fs::remove_dir_all(cell.dir()).with_context(|| format!("cannot remove {}", cell.dir().display()))
-}
-
-/// Takes the lock of the embedded store, if the cell has one.
-fn lock_store(cell: &CellDir) -> anyhow::Result<Option<fs::File>> {
-    let path = store_location::file(cell.dir()).with_extension("db.lock");
-    let file = match fs::File::open(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
-    };
-    // The kernel releases the lock of a stopped daemon only after it has freed its memory.
-    wait_for("the store to be closed", UNLOCK_TIMEOUT, || match file.try_lock() {
-        Ok(()) => Ok(Ok(())),
-        Err(fs::TryLockError::WouldBlock) => {
-            let holder = fs::read_to_string(&path).unwrap_or_default();
-            let holder = holder.lines().next().unwrap_or("another process");
-            Ok(Err(format!("it is in use by {holder}. Stop that, and repeat this command")))
-        }
-        Err(fs::TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
-    })?;
-    Ok(Some(file))
 }
 
 /// The daemons of this cell, whatever the binary's file name. Guests are not among them.
