@@ -18,12 +18,15 @@ fn dedicated_guest_gets_cpus_and_pages_of_both_cells() {
     let (id, address) = site::boot(&mut guests, "pinned", &more);
 
     assert_eq!(shell(&format!("cat {PAGES}/free_hugepages")), "36\n36", "128 MiB from each cell");
-    let threads = format!("/proc/{}/task/*/status", guests.machine.process(&id));
-    let allowed = shell(&format!("sed -n 's/^Cpus_allowed_list:\\s*//p' {threads}"));
-    for cpu in ["1", "3"] {
-        assert_eq!(allowed.lines().filter(|line| *line == cpu).count(), 1, "threads on CPU {cpu}: {allowed}");
-    }
     assert_eq!(guests.ssh_output(&address, "cat /sys/devices/system/node/node*/cpulist"), "0\n1");
+    let files = format!("/proc/{}/task/*/status", guests.machine.process(&id));
+    let threads = shell(&format!("sed -n 's/^\\(Name\\|Cpus_allowed_list\\):\\s*//p' {files} | paste - -"));
+    // KVM's own worker inherits the CPU of the vCPU that runs first.
+    let of_qemu = threads.lines().filter(|line| !line.starts_with("kvm-nx-lpage"));
+    let cpus = of_qemu.filter_map(|line| line.rsplit('\t').next());
+    let mut pinned: Vec<&str> = cpus.filter(|cpus| *cpus != "0,2").collect();
+    pinned.sort_unstable();
+    assert_eq!(pinned, ["1", "3"], "the CPUs of its threads:\n{threads}");
     assert_eq!(site::try_boot(&mut guests, "second", &more)["status"], "ERROR", "no dedicated CPU is left");
 
     guests.end_empty();
