@@ -14,6 +14,7 @@
 //! guests/<id>/nvram.fd       its UEFI variables
 //! guests/<id>/firmware/      with a TPM or Secure Boot: its encrypted variables and TPM state
 //! guests/<id>/pinning.json   its dedicated CPUs
+//! guests/<id>/affinity.json  with NUMA nodes: the host CPUs of each vCPU
 //! guests/<id>/quiesce.json   its recent quiesces, and whether one may have left it frozen or paused
 //! guests/<id>/lock           locked by each of its processes
 //! guests/<id>/monitor        its QMP socket

@@ -1,6 +1,7 @@
 //! Helpers of this crate's tests.
 
 mod fixtures;
+mod real_guest;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,6 +19,7 @@ use crate::share::Share;
 use crate::{Config, Networking};
 
 pub(crate) use fixtures::{network, spec, volume};
+pub(crate) use real_guest::{halting_guest, in_agent};
 
 /// The guests of a driver with user-mode networking and all state below `dir`.
 pub(crate) fn guests(world: &World, dir: &Path) -> Guests {

@@ -58,6 +58,7 @@ impl Guests {
         }
         let record = self.record(&dir, spec).await?;
         self.reserve_cpus(spec, Path::new(crate::dedicated::cells::SYSTEM)).await?;
+        self.record_affinity(spec)?;
         let wanted = hardware::wanted(spec)?;
         let mut recorded = match HardwareRecord::read(&dir)? {
             Some(recorded) => recorded,
@@ -145,7 +146,7 @@ impl Guests {
 
     /// Completes the start of a guest's process: receives, restores or resumes the guest.
     async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<()> {
-        self.pin_vcpus(spec, running).await?;
+        self.pin_vcpus(spec.id, running).await?;
         if let Some(incoming) = spec.incoming_migration() {
             return self.receive(running, spec, incoming).await;
         }

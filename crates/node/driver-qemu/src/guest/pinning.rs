@@ -4,7 +4,8 @@
 //! until the guest is reconfigured or removed. The agents of a host choose under one lock, after reading all these files.
 //!
 //! QEMU's sandbox denies `sched_setaffinity`, so affinities are set from outside and cannot be escaped. The process
-//! inherits that of its emulator threads, and starts paused until its vCPU threads have theirs.
+//! inherits that of its emulator threads, and starts paused until its vCPU threads have theirs. Those are in its
+//! `affinity.json`, for the agent that adopts a process that is still paused.
 
 #[cfg(test)]
 mod tests;
@@ -13,8 +14,8 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use driver::GuestSpec;
 use driver::numa::CpuSet;
+use driver::{GuestId, GuestSpec};
 use qemu::commands::QueryCpusFast;
 use qemu::{Context, Result, Running, failed, files, io_error, qmp_error, refused};
 use rustix::process::Pid;
@@ -28,6 +29,11 @@ use crate::layout::GuestDir;
 
 /// The name of a guest's [`Pinning`].
 pub(crate) const RECORD: &str = "pinning.json";
+/// The name of a guest's [`VcpuAffinity`].
+const AFFINITY_RECORD: &str = "affinity.json";
+
+/// The host CPUs of each vCPU, in the latest start of a guest with NUMA nodes.
+type VcpuAffinity = BTreeMap<u32, Vec<u32>>;
 
 /// A guest's dedicated CPUs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,21 +173,31 @@ impl Guests {
         Ok((Path::new("taskset"), [prefix, argv].concat()))
     }
 
-    /// Pins the vCPU threads of a guest with NUMA nodes. Idempotent.
-    pub(crate) async fn pin_vcpus(&self, spec: &GuestSpec, running: &Running) -> Result<()> {
-        if spec.assignment.numa_nodes.is_empty() {
-            return Ok(());
+    /// Records the CPUs of each vCPU of a guest that is about to start.
+    pub(crate) fn record_affinity(&self, spec: &GuestSpec) -> Result<()> {
+        let record = self.layout.guest(spec.id).join(AFFINITY_RECORD);
+        let vcpus = self.affinity(spec)?.into_iter().flat_map(|affinity| affinity.vcpus);
+        let vcpus: VcpuAffinity = vcpus.map(|(vcpu, cpus)| (vcpu, cpus.iter().collect())).collect();
+        if vcpus.is_empty() {
+            return files::remove_synced(&record);
         }
-        let Some(affinity) = self.affinity(spec)? else { return Ok(()) };
+        files::write(&record, &vcpus).context("cannot record the CPUs of the guest's vCPUs")
+    }
+
+    /// Pins the vCPU threads of a guest with NUMA nodes. Idempotent.
+    pub(crate) async fn pin_vcpus(&self, guest: GuestId, running: &Running) -> Result<()> {
+        let record = self.layout.guest(guest).join(AFFINITY_RECORD);
+        let Some(vcpus) = files::read::<VcpuAffinity>(&record)? else { return Ok(()) };
         let reported =
             running.execute(QueryCpusFast).await.map_err(|error| qmp_error("cannot list the vCPUs", error))?;
         let threads = threads(running.pid()).context("cannot list the guest's threads")?;
-        for (vcpu, cpus) in &affinity.vcpus {
+        for (vcpu, cpus) in vcpus {
+            let cpus: CpuSet = cpus.into_iter().collect();
             // QEMU is not trusted to name only its own threads.
-            let thread = reported.iter().find(|it| it.cpu_index == *vcpu).map(|it| it.thread_id);
+            let thread = reported.iter().find(|it| it.cpu_index == vcpu).map(|it| it.thread_id);
             let thread =
                 thread.and_then(|id| threads.get(&id)).ok_or_else(|| failed!("QEMU has no thread for vCPU {vcpu}"))?;
-            sched_setaffinity(Some(*thread), &mask(cpus))
+            sched_setaffinity(Some(*thread), &mask(&cpus))
                 .map_err(|error| io_error(&format!("cannot pin vCPU {vcpu} to the CPUs {cpus}"), &error.into()))?;
         }
         Ok(())

@@ -30,13 +30,14 @@ impl Guests {
         Ok(spec)
     }
 
-    /// Resumes a guest that was started paused, once ownership of its volumes is confirmed.
+    /// Resumes a guest that was started paused, once its vCPUs are pinned and ownership of its volumes is confirmed.
     pub(crate) async fn resume_after_confirm(&self, guest: GuestId, running: &Running) -> Result<()> {
         let cannot = |error| qmp_error("cannot start the guest's vCPUs", error);
         let _lock = running.plugging.lock().await;
         if running.state().await.map_err(cannot)? != RunState::Prelaunch {
             return Ok(());
         }
+        self.pin_vcpus(guest, running).await?;
         self.confirm_all(guest, running).await?;
         running.execute(Cont).await.map_err(cannot).map(drop)
     }

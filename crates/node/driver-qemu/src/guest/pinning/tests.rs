@@ -2,15 +2,20 @@
 
 use std::num::NonZeroU32;
 use std::path::Path;
+use std::time::Duration;
 
 use driver::numa::{CpuSet, NumaNode, PAGES_2M_MB, PCPU};
-use driver::{GuestId, GuestSpec, PartClaim};
+use driver::{GuestId, GuestSpec, PartClaim, Run};
+use qemu::Running;
+use qemu::commands::{Command, QueryCpusFast, RunState, Stop};
+use rustix::process::Pid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
-use super::{Affinity, Pinning, RECORD};
+use super::{Affinity, Pinning, RECORD, mask, threads};
 use crate::dedicated::{backing, cells};
 use crate::guest::argv::argv;
 use crate::share::Share;
-use crate::tests_support;
+use crate::tests_support::{self, halting_guest, in_agent, rerun_in_namespaces};
 
 fn cpus(text: &str) -> CpuSet {
     text.parse().unwrap()
@@ -135,4 +140,58 @@ async fn agents_of_one_host_never_share_a_cpu() {
 
 fn recorded(file: &Path) -> Vec<u32> {
     qemu::files::read::<Pinning>(file).unwrap().unwrap().nodes.concat()
+}
+
+/// Returns a paused QEMU to the state in which it started.
+#[derive(serde::Serialize)]
+struct SystemReset {}
+
+impl Command for SystemReset {
+    const NAME: &'static str = "system_reset";
+    type Reply = serde_json::Value;
+}
+
+async fn vcpu_thread(running: &Running) -> Option<Pid> {
+    let id = running.execute(QueryCpusFast).await.unwrap()[0].thread_id;
+    Some(threads(running.pid()).unwrap()[&id])
+}
+
+/// Waits until the guest's state is another, and returns that.
+async fn state_after(running: &Running, state: RunState) -> RunState {
+    loop {
+        match running.state().await.unwrap() {
+            same if same == state => running.world.sleep(Duration::from_millis(20)).await,
+            other => return other,
+        }
+    }
+}
+
+#[test]
+fn adopted_guest_is_pinned_before_it_runs() {
+    let name = "guest::pinning::tests::adopted_guest_is_pinned_before_it_runs";
+    if rerun_in_namespaces(name, "--mount", "mount -t tmpfs none /mnt") {
+        return;
+    }
+    let (home, (halting, disk)) = (Path::new("/mnt"), halting_guest());
+    let spec = GuestSpec { image: halting.image, nics: Vec::new(), ..guest(&[(0, "0", 0)]) };
+    let mut pinned = None;
+    in_agent(home, async |guests| {
+        guests.prepare(&spec, &disk).await.unwrap();
+        guests.run(&spec, Run(1)).await.unwrap();
+        let running = guests.tracked(spec.id).unwrap();
+        let thread = vcpu_thread(&running).await;
+        let before = *pinned.insert(sched_getaffinity(thread).unwrap());
+        assert!(before.count() > 1, "the test needs two CPUs");
+        // As if this agent had crashed right after it started the process.
+        let first = (0..).find(|cpu| before.is_set(*cpu as usize));
+        sched_setaffinity(thread, &mask(&first.into_iter().collect())).unwrap();
+        running.execute(Stop).await.unwrap();
+        running.execute(SystemReset {}).await.unwrap();
+        state_after(&running, RunState::Paused).await;
+    });
+    in_agent(home, async |guests| {
+        let running = guests.find_running(spec.id).await.unwrap().unwrap();
+        assert_eq!(state_after(&running, RunState::Prelaunch).await, RunState::Other, "it runs");
+        assert_eq!(sched_getaffinity(vcpu_thread(&running).await).ok(), pinned);
+    });
 }
