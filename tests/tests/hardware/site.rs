@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 /// A nested guest needs about a minute to boot.
 pub(crate) const WITHIN: Duration = Duration::from_secs(200);
+/// With Secure Boot it needs five minutes on an idle machine, and more than ten on a busy one.
+const CONSOLE_WITHIN: Duration = Duration::from_secs(600);
 
 /// A cell whose nodes use KVM. It does not run yet.
 pub(crate) fn cell(nodes: usize) -> Cell {
@@ -33,7 +35,7 @@ pub(crate) fn image(guests: &Guests, name: &str, properties: &Value) -> String {
 
 /// Waits until `find` returns something for a server's console log.
 pub(crate) fn console<T>(guests: &Guests, id: &str, find: impl Fn(&str) -> Option<T>) -> T {
-    until("the console shows the line", WITHIN, || {
+    until("the console shows the line", CONSOLE_WITHIN, || {
         let path = format!("/compute/v2.1/servers/{id}/action");
         let log = guests.admin.post(&path, &json!({ "os-getConsoleOutput": {} })).is(200).text("/output");
         find(&log).ok_or(log)
