@@ -15,6 +15,7 @@
 mod branch;
 pub mod coverage;
 mod outcome;
+mod passed;
 pub mod report;
 pub mod script;
 pub mod trial;
@@ -26,6 +27,7 @@ use crate::exec::points::{Boundary, Failure};
 use crate::rng::Rng;
 
 use outcome::Outcome;
+pub use passed::PassedCases;
 pub use report::{ScriptResult, Table};
 pub use script::{
     Change, Data, DedicatedCase, DeviceCase, NfsCase, RelocationCase, RootDiskCase, Script, ServerBackupCase,

@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 
-use crate::run;
+use crate::{paths, run};
 
 /// An optimised profile that builds faster than release, for runs that take minutes.
 pub(crate) const PROFILE: &str = "profiling";
@@ -37,10 +37,14 @@ pub(crate) fn fresh() -> anyhow::Result<()> {
     optimised("sim", &["--seeds".into(), seeds.into()])
 }
 
-/// Sweeps every boundary of every workflow, and pairs sampled with this commit's seed.
+/// Sweeps every boundary of every workflow, and pairs sampled with this commit's seed. Resumes an interrupted run.
 pub(crate) fn sweep() -> anyhow::Result<()> {
     let (pairs, seed) = (PAIRS.to_string(), of_commit().to_string());
-    optimised("sweep", &["--pairs".into(), pairs.into(), "--seed".into(), seed.into()])
+    let passed = paths::target().join("passed-cases");
+    optimised(
+        "sweep",
+        &["--pairs".into(), pairs.into(), "--seed".into(), seed.into(), "--resume".into(), passed.into()],
+    )
 }
 
 /// A number derived from the commit hash; 1 if there is no commit.

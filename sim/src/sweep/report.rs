@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::outcome::Outcome;
 use super::trial::{self, Injection, Trial};
 use super::{Extent, Runs, Script, branch};
 
 /// The result of sweeping one script.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptResult {
     /// The script.
     pub script: Script,

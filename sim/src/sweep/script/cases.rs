@@ -6,7 +6,8 @@ use super::{
 };
 
 /// A case to sweep.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub enum Script {
     /// A server is created.
     Boot,
@@ -313,5 +314,30 @@ impl Script {
             Script::DeletePort => "delete-port",
             Script::DeleteDuringDeletePort => "delete-during-delete-port",
         }
+    }
+}
+
+impl From<Script> for String {
+    fn from(script: Script) -> String {
+        script.name().to_owned()
+    }
+}
+
+impl TryFrom<String> for Script {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Script, String> {
+        name.parse()
+    }
+}
+
+impl std::str::FromStr for Script {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Script, String> {
+        Script::all().find(|script| script.name() == name).ok_or_else(|| {
+            let names: Vec<&str> = Script::all().map(Script::name).collect();
+            format!("there is no such case; there are {}", names.join(", "))
+        })
     }
 }
