@@ -124,6 +124,22 @@ fn balancer_scripts_reach_their_results() {
     }
 }
 
+/// The cleanup is the script's last operation. It can finish before its first commit is resent.
+#[test]
+fn balancer_cleanup_begins_once_if_responses_are_lost() {
+    let script = Script::Balancer(crate::sweep::script::BalancerCase::DeleteAfterHostLoss);
+    for seed in 1..=4 {
+        let points = trial::run(script, seed, &[]).points;
+        let begun = points.iter().rposition(|it| it.detail == "audit/entry lb/stale w/busy w/work").unwrap();
+        let sent = |it: &trial::Point| it.boundary == Boundary::CallSent && it.detail == "Commit";
+        let at = points[..begun].iter().rposition(sent).unwrap();
+        let fault = FaultKind::Fail(Failure::DoneUnacknowledged, 6);
+        let trial = trial::run(script, seed, &[Injection { at, fault }]);
+        assert!(trial.injected);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "seed {seed}");
+    }
+}
+
 /// The suite `sweep` injects faults into them.
 #[test]
 fn trunk_and_port_scripts_reach_their_results() {

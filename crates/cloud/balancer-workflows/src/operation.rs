@@ -13,6 +13,8 @@ use proto::balancer::state::v1::BalancerOperation;
 use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 
+use crate::stale::StaleInstance;
+
 /// Places a load balancer if it has no node, and sends it to its node.
 pub const APPLY: &str = "balancer.apply";
 /// The same on another node.
@@ -117,7 +119,11 @@ pub(crate) fn begin_repair(
     owners: &Owners,
     (id, intent): (BalancerId, Intent),
 ) -> Result<(), BalancerError> {
-    if intent != Intent::Cleanup {
+    if intent == Intent::Cleanup {
+        let Some((stale, revision)) = StaleInstance::of(reader, id)?.pop() else { return Ok(()) };
+        // Rewritten, so that a retry after a lost response fails even if the operation has finished by then.
+        txn.replace(stale.key(), revision, stale.encode());
+    } else {
         let Some((mut balancer, revision)) = reader.get::<Balancer>(&id)?.filter(|(it, _)| !it.deleting) else {
             return Ok(());
         };
