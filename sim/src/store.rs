@@ -21,7 +21,7 @@ use store::core::{Core, Pending};
 use store::engine::{AppendError, Journal};
 use store::{Batch, Entry, Key, Record, Revision};
 
-pub use operations::Operations;
+pub use operations::{Operations, WorkflowId};
 
 use crate::audit_trail::AuditTrail;
 use crate::epochs::StoreEpochs;
@@ -174,9 +174,9 @@ impl StoreDisk {
         !self.inside.lock().tail.is_empty()
     }
 
-    /// The operations seen so far.
-    pub fn operations(&self) -> Operations {
-        self.inside.lock().operations.clone()
+    /// The operations seen since the previous call.
+    pub fn take_operations(&self) -> Operations {
+        std::mem::take(&mut self.inside.lock().operations)
     }
 
     /// Commits that crashes have lost so far.

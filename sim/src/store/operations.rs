@@ -6,17 +6,20 @@ use coordinator::record::Event;
 use coordinator::{JournalEntry, Operation};
 use store::{Batch, Record};
 
+/// The kind and the version of a workflow.
+pub type WorkflowId = (String, u32);
+
 /// The operations seen so far.
 #[derive(Clone, Debug, Default)]
 pub struct Operations {
-    by_operation: BTreeMap<String, String>,
-    /// Steps that were undone, as kind and step.
-    pub undone: BTreeSet<(String, usize)>,
+    by_operation: BTreeMap<String, WorkflowId>,
+    /// Steps that were undone, as workflow and position.
+    pub undone: BTreeSet<(WorkflowId, usize)>,
 }
 
 impl Operations {
-    /// The kinds of operation that ran.
-    pub fn kinds(&self) -> BTreeSet<String> {
+    /// The workflows that ran.
+    pub fn workflows(&self) -> BTreeSet<WorkflowId> {
         self.by_operation.values().cloned().collect()
     }
 
@@ -27,13 +30,13 @@ impl Operations {
             if key.starts_with(Operation::TABLE)
                 && let Ok((operation, _)) = Operation::decode_entry(entry)
             {
-                self.by_operation.insert(operation.id.to_string(), operation.kind);
+                self.by_operation.insert(operation.id.to_string(), (operation.kind, operation.version));
             } else if let Some(rest) = key.strip_prefix(JournalEntry::TABLE)
                 && let Ok((line, _)) = JournalEntry::decode_entry(entry)
                 && line.event == Event::Undone
-                && let Some(kind) = rest.split('/').next().and_then(|operation| self.by_operation.get(operation))
+                && let Some(workflow) = rest.split('/').next().and_then(|operation| self.by_operation.get(operation))
             {
-                self.undone.insert((kind.clone(), line.step));
+                self.undone.insert((workflow.clone(), line.step));
             }
         }
     }

@@ -1,21 +1,25 @@
 //! Coverage gaps of a complete sweep.
 
 use super::{ScriptResult, script};
+use crate::store::WorkflowId;
 
-/// Workflows that never ran, and steps whose undo never ran.
+/// Workflows that never ran under faults, and steps whose undo never ran. Versions with the same steps count as one.
 pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
     let mut gaps = Vec::new();
-    for workflow in script::workflows() {
-        let kind = workflow.kind;
-        if !lines.iter().any(|line| line.kinds.contains(kind)) {
-            gaps.push(format!("not covered: the workflow {kind} (no script triggers it)"));
+    let workflows = script::workflows();
+    for workflow in &workflows {
+        let steps = workflow.step_names();
+        let equal = workflows.iter().filter(|other| other.kind == workflow.kind && other.step_names() == steps);
+        let ids: Vec<WorkflowId> = equal.map(|other| (other.kind.to_owned(), other.version)).collect();
+        let title = format!("version {} of {}", workflow.version, workflow.kind);
+        if !lines.iter().flat_map(|line| &line.workflows).any(|id| ids.contains(id)) {
+            gaps.push(format!("not covered: {title} (no script triggers it)"));
         }
         // The last step finishes the operation in its own commit, so it is never undone.
-        let steps = workflow.step_names();
         for (number, name) in steps.iter().enumerate().take(workflow.no_return.min(steps.len() - 1)) {
-            let is_undone = lines.iter().any(|line| line.undone_steps.contains(&(kind.to_owned(), number)));
-            if workflow.has_undo(number) && !is_undone {
-                gaps.push(format!("not covered: the undo of the step {name:?} of {kind}"));
+            let mut undone = lines.iter().flat_map(|line| &line.undone_steps);
+            if workflow.has_undo(number) && !undone.any(|(id, step)| *step == number && ids.contains(id)) {
+                gaps.push(format!("not covered: the undo of the step {name:?} in {title}"));
             }
         }
     }
@@ -40,8 +44,26 @@ mod tests {
 
     #[test]
     fn undo_scripts_reach_their_undo() {
-        let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with("volume.move"));
+        let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with("version 1 of volume.move"));
         assert!(has_gap(gaps(&[])) && !has_gap(gaps_after(Script::MigrateToFullDisk)));
+    }
+
+    fn is_swept(script: Script, workflow: &str) -> bool {
+        !gaps_after(script).contains(&format!("not covered: {workflow} (no script triggers it)"))
+    }
+
+    #[test]
+    fn versions_with_other_steps_need_their_own_script() {
+        for (script, swept) in [(Script::BackUpDuringUpgrade, [true, false]), (Script::BackUp, [false, true])] {
+            let versions = ["version 1 of volume.backup", "version 2 of volume.backup"];
+            assert_eq!(versions.map(|version| is_swept(script, version)), swept, "{}", script.name());
+        }
+    }
+
+    #[test]
+    fn workflow_of_the_preparation_is_not_covered() {
+        let boot = "version 4 of server.boot";
+        assert!(is_swept(Script::Boot, boot) && !is_swept(Script::Stop, boot));
     }
 
     #[test]
@@ -50,7 +72,7 @@ mod tests {
         let points = trial::run(script, 1, &[]).points;
         let at = points.iter().position(|it| it.boundary == Boundary::CallSent && it.detail == "Perform").unwrap();
         let lost = trial::run(script, 1, &[Injection { at, fault: FaultKind::Fail(Failure::NotDone, 1) }]);
-        assert!(lost.undone.contains(&("volume.copy".to_owned(), 0)), "{:?}", lost.undone);
+        assert!(lost.undone.contains(&(("volume.copy".to_owned(), 1), 0)), "{:?}", lost.undone);
         assert_eq!((lost.violations, lost.stuck), (Vec::new(), Vec::new()));
     }
 }

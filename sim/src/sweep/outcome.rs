@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::FAILURES_LASTING;
 use super::trial::{FaultKind, Injection, Trial};
+use crate::store::WorkflowId;
 
 /// The summary of a [`Trial`].
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +22,8 @@ pub(super) struct Outcome {
     pub violations: Vec<String>,
     pub recovery_effects: usize,
     pub recovery_nanos: u64,
-    pub kinds: BTreeSet<String>,
-    pub undone: BTreeSet<(String, usize)>,
+    pub workflows: BTreeSet<WorkflowId>,
+    pub undone: BTreeSet<(WorkflowId, usize)>,
     pub fingerprint: u64,
 }
 
@@ -42,7 +43,7 @@ impl Outcome {
             violations: trial.violations.clone(),
             recovery_effects: trial.recovery_effects,
             recovery_nanos: trial.recovery_nanos,
-            kinds: trial.kinds.clone(),
+            workflows: trial.workflows.clone(),
             undone: trial.undone.clone(),
             fingerprint: trial.fingerprint,
         }

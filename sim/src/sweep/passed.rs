@@ -57,8 +57,8 @@ mod tests {
     fn result() -> ScriptResult {
         let mut result = ScriptResult::new(Script::Boot, EXTENT.seed, &Trial::default());
         result.runs = 901;
-        result.kinds.insert("server.create".to_owned());
-        result.undone_steps.insert(("server.create".to_owned(), 1));
+        result.workflows.insert(("server.boot".to_owned(), 1));
+        result.undone_steps.insert((("server.boot".to_owned(), 1), 0));
         result
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::outcome::Outcome;
 use super::trial::{self, Injection, Trial};
 use super::{Extent, Runs, Script, branch};
+use crate::store::WorkflowId;
 
 /// The result of sweeping one script.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,10 +36,10 @@ pub struct ScriptResult {
     pub worst_effects: usize,
     /// The longest simulated time from a crash until all operations finished, in nanoseconds.
     pub worst_nanos: u64,
-    /// Kinds of operation that ran.
-    pub kinds: BTreeSet<String>,
+    /// Workflows that ran after the preparation.
+    pub workflows: BTreeSet<WorkflowId>,
     /// Steps that were undone.
-    pub undone_steps: BTreeSet<(String, usize)>,
+    pub undone_steps: BTreeSet<(WorkflowId, usize)>,
     /// Violations, each with the command that reproduces it.
     pub findings: Vec<String>,
     seed: u64,
@@ -62,7 +63,7 @@ impl ScriptResult {
             stuck: 0,
             worst_effects: 0,
             worst_nanos: 0,
-            kinds: BTreeSet::new(),
+            workflows: BTreeSet::new(),
             undone_steps: BTreeSet::new(),
             findings: Vec::new(),
             seed,
@@ -94,7 +95,7 @@ impl ScriptResult {
         self.missed += usize::from(!trial.injected);
         self.leaked += usize::from(!trial.violations.is_empty());
         self.stuck += usize::from(!trial.stuck.is_empty());
-        self.kinds.extend(trial.kinds.iter().cloned());
+        self.workflows.extend(trial.workflows.iter().cloned());
         self.undone_steps.extend(trial.undone.iter().cloned());
         let wrong = trial.violations.iter().map(|text| format!("wrong: {text}"));
         let stuck = trial.stuck.iter().map(|text| format!("left: {text}"));

@@ -211,6 +211,7 @@ impl Script {
             | Script::CloneDetached
             | Script::Upload
             | Script::BackUp
+            | Script::BackUpDuringUpgrade
             | Script::Restore
             | Script::DeleteDuringDetach => {
                 create(cell, oracle, "it").await;
@@ -240,7 +241,7 @@ impl Script {
                     let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
                 // The backup is incremental, so it needs an earlier one.
-                if matches!(self, Script::Restore | Script::BackUp) {
+                if matches!(self, Script::Restore | Script::BackUp | Script::BackUpDuringUpgrade) {
                     disks::ask(cell, oracle, VolumeAction::BackUp).await;
                     let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
@@ -327,7 +328,7 @@ impl Script {
             Script::Upload | Script::UploadUnallocated if !has_own_image(cell) => {
                 Some("the volume was not uploaded".to_owned())
             }
-            Script::BackUp if !disks::has_expected_result(cell, VolumeAction::BackUp) => {
+            Script::BackUp | Script::BackUpDuringUpgrade if !disks::has_expected_result(cell, VolumeAction::BackUp) => {
                 Some("there is no backup".to_owned())
             }
             Script::Restore if !disks::has_expected_result(cell, VolumeAction::Restore) => {
@@ -347,6 +348,7 @@ impl Script {
             | Script::CloneDetached
             | Script::Upload
             | Script::BackUp
+            | Script::BackUpDuringUpgrade
             | Script::Restore
             | Script::Plug
             | Script::Unplug
@@ -455,7 +457,7 @@ impl Script {
             Script::Upload | Script::UploadUnallocated => disks::upload(cell).await,
             Script::Revert => disks::ask(cell, oracle, VolumeAction::Revert).await,
             Script::ForceDetach => disks::ask(cell, oracle, VolumeAction::ForceDetach).await,
-            Script::BackUp => disks::ask(cell, oracle, VolumeAction::BackUp).await,
+            Script::BackUp | Script::BackUpDuringUpgrade => disks::ask(cell, oracle, VolumeAction::BackUp).await,
             Script::Restore => disks::ask(cell, oracle, VolumeAction::Restore).await,
             Script::DeleteDuringCopy => {
                 disks::ask(cell, oracle, VolumeAction::Snapshot).await;

@@ -15,12 +15,13 @@ use crate::exec::points::{Boundary, Failure, Hook};
 use crate::exec::{Exec, Limits, Process};
 use crate::net::LATE_NANOS;
 use crate::run::text_of;
+use crate::store::WorkflowId;
 
 /// One node on each of two machines; each control role has a process of its own, so that every hop is a boundary.
 const fn size(script: Script, coordinators: usize) -> Size {
     let control = Shape::Apart { apis: 1, coordinators, instances: 1 };
-    // The first version of the restore workflow runs only before `upgrade finish`, where signatures are optional.
-    let upgraded = !matches!(script, Script::Restore);
+    // The first versions of backup and restore run only before `upgrade finish`, where signatures are optional.
+    let upgraded = !matches!(script, Script::BackUpDuringUpgrade | Script::Restore);
     let large = matches!(script, Script::Wide(_));
     Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded, large }
 }
@@ -181,10 +182,10 @@ pub struct Trial {
     pub recovery_effects: usize,
     /// Simulated nanoseconds from the last fault (for a pause, its end) until all operations finished.
     pub recovery_nanos: u64,
-    /// Kinds of operation that ran.
-    pub kinds: BTreeSet<String>,
-    /// Steps that were undone, as kind and step.
-    pub undone: BTreeSet<(String, usize)>,
+    /// Workflows that ran after the script's preparation.
+    pub workflows: BTreeSet<WorkflowId>,
+    /// Their steps that were undone, as workflow and position.
+    pub undone: BTreeSet<(WorkflowId, usize)>,
     /// The event log.
     pub lines: Vec<String>,
     /// A hash of the order and the times at which tasks ran.
@@ -255,8 +256,8 @@ fn run_in(script: Script, size: Size, others: usize, seed: u64, progress: Progre
     trial.recovery_effects = progress.points.len().saturating_sub(progress.last.1);
     trial.injected = progress.injected == progress.plan.len();
     trial.points = progress.points;
-    let operations = cell.store.operations();
-    (trial.kinds, trial.undone) = (operations.kinds(), operations.undone);
+    let operations = cell.store.take_operations();
+    (trial.workflows, trial.undone) = (operations.workflows(), operations.undone);
     trial.violations.extend(cell.violations());
     (trial.lines, trial.fingerprint) = (exec.lines(), exec.fingerprint());
     cell.end();
@@ -290,6 +291,7 @@ async fn play(
     }
     world.sleep(SETTLING).await;
 
+    let _no_faults_reach_the_preparation = cell.store.take_operations();
     cell.exec.note("sweep", "begin", script.name());
     cell.exec.set_hook(Some(hook(&cell, &progress, &oracle)));
     script.execute(&cell, &oracle).await;

@@ -112,6 +112,8 @@ pub enum Script {
     ForceDetach,
     /// The volume of a running server is backed up.
     BackUp,
+    /// The same before `upgrade finish`, with the first version of the workflow.
+    BackUpDuringUpgrade,
     /// A detached volume is restored from its backup.
     Restore,
     /// A NIC is attached.
@@ -176,7 +178,7 @@ impl Script {
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
-    const PLAIN: [Script; 58] = [
+    const PLAIN: [Script; 59] = [
         Script::Boot,
         Script::BootWithoutCapacity,
         Script::Delete,
@@ -228,6 +230,7 @@ impl Script {
         Script::Revert,
         Script::ForceDetach,
         Script::BackUp,
+        Script::BackUpDuringUpgrade,
         Script::Restore,
         Script::Plug,
         Script::Unplug,
@@ -306,6 +309,7 @@ impl Script {
             Script::Revert => "revert",
             Script::ForceDetach => "cut-off",
             Script::BackUp => "back-up",
+            Script::BackUpDuringUpgrade => "back-up-during-upgrade",
             Script::Restore => "restore",
             Script::Plug => "plug",
             Script::Unplug => "unplug",
