@@ -12,6 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{Process, free_port, signal};
+use crate::range_lock::RangeLock;
 use crate::wait::retry_connect;
 use crate::{Client, Machine, RawEndpoint, SmallDisk, binary, records, until};
 
@@ -40,6 +41,8 @@ pub struct Cell {
     port: u16,
     nodes: usize,
     real: bool,
+    /// Only real guests need one. It is released after their routes are removed.
+    range: Option<RangeLock>,
     options: Vec<String>,
     environment: Vec<(String, OsString)>,
 }
@@ -87,7 +90,8 @@ impl Cell {
         let open = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(dir.path(), open).expect("the directory is ours");
         let (options, environment) = (Vec::new(), Vec::new());
-        Cell { dev: None, disks: BTreeMap::new(), dir, port: free_port(), nodes, real, options, environment }
+        let (disks, port) = (BTreeMap::new(), free_port());
+        Cell { dev: None, disks, dir, port, nodes, real, range: None, options, environment }
     }
 
     /// Replaces the extra arguments passed to `mainstay dev` on later starts.
@@ -165,6 +169,14 @@ impl Cell {
         let line = dev.ready();
         assert_eq!(line, format!("ready {}", self.url()), "the ready line");
         self.dev = Some(dev);
+        if self.real && self.range.is_none() {
+            self.range = Some(RangeLock::of_running(&self.admin()));
+        }
+    }
+
+    /// Waits until no other cell uses the address range of a home that was copied into this cell's directory.
+    pub(crate) fn lock_stored_range(&mut self) {
+        self.range = Some(RangeLock::of_stopped(&self.records()));
     }
 
     /// Waits until all nodes of `mainstay dev` are connected.

@@ -28,6 +28,7 @@ mod node_check;
 pub mod numbered_records;
 mod process;
 mod process_set;
+mod range_lock;
 mod raw;
 pub mod records;
 pub mod released;

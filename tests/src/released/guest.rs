@@ -24,6 +24,7 @@ impl ReleasedHome {
     pub fn unpack_guest(&self) -> Cell {
         let mut cell = Cell::of_guests();
         unpack(&self.dir.join(HOME), &cell);
+        cell.lock_stored_range();
         keep_boot(&mut cell);
         cell
     }
