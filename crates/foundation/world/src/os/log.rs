@@ -28,6 +28,9 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// The zeros that extend a log of at least [`PADDED_BYTES_MIN`], unless a single append is nearly as large.
 const PADDING_BYTES: usize = 512 * 1024;
 const PADDED_BYTES_MIN: u64 = 1024 * 1024;
+/// The zeros are written a page at a time. Linux caches a larger write in large folios, and then accounts each small
+/// append to the process as a write of the whole folio.
+const PAGE_BYTES: usize = 4096;
 /// The logs may contain secrets: commands carry the data that users pass to their guests.
 pub(super) const OWNERS_ONLY: u32 = 0o600;
 
@@ -217,7 +220,8 @@ impl Writer {
         if end > self.padded_bytes && start >= PADDED_BYTES_MIN && frames.len() < PADDING_BYTES / 4 {
             self.padded_bytes = end + PADDING_BYTES as u64;
             // On a nearly full disk, the remaining space is left to the appends.
-            if self.file.write_all_at(&vec![0; PADDING_BYTES], end).is_err() {
+            let mut pages = (end..self.padded_bytes).step_by(PAGE_BYTES);
+            if pages.try_for_each(|at| self.file.write_all_at(&[0; PAGE_BYTES], at)).is_err() {
                 self.truncate_to(end)?;
             }
         }
@@ -287,6 +291,22 @@ pub(super) fn sync_dir(dir: &Path) -> std::io::Result<()> {
 mod tests {
     use super::*;
 
+    /// The writer of an empty log in `dir`.
+    fn writer(dir: &Path) -> Writer {
+        std::fs::create_dir_all(dir).unwrap();
+        let path = dir.join("wal");
+        Writer {
+            file: File::create(&path).unwrap(),
+            path,
+            dir: dir.to_path_buf(),
+            name: "wal".into(),
+            bytes: Arc::default(),
+            padded_bytes: 0,
+            counts: Arc::default(),
+            broken: None,
+        }
+    }
+
     #[test]
     fn refused_append_leaves_no_gap() {
         let framed = |record: &'static str| {
@@ -295,26 +315,32 @@ mod tests {
             out
         };
         let dir = std::env::temp_dir().join(format!("mainstay-log-full-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        let path = dir.join("wal");
-        let mut writer = Writer {
-            file: File::create(&path).unwrap(),
-            path: path.clone(),
-            dir: dir.clone(),
-            name: "wal".into(),
-            bytes: Arc::default(),
-            padded_bytes: 0,
-            counts: Arc::default(),
-            broken: None,
-        };
+        let mut writer = writer(&dir);
         writer.append(&framed("one")).unwrap();
         // The part of the next frame that a full disk accepted.
         writer.file.write_all_at(&framed("refused")[..10], framed("one").len() as u64).unwrap();
         writer.truncate_to(framed("one").len() as u64).unwrap();
         writer.append(&framed("two")).unwrap();
-        let (records, _) = parse(&std::fs::read(&path).unwrap());
+        let (records, _) = parse(&std::fs::read(&writer.path).unwrap());
         assert_eq!(records, [Bytes::from_static(b"one"), Bytes::from_static(b"two")]);
         std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn small_append_to_a_padded_log_dirties_few_pages() {
+        const APPENDS: usize = 300;
+        let dirtied_bytes = || -> usize {
+            let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+            io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
+        };
+        let dir = std::env::temp_dir().join(format!("mainstay-log-pages-{}", std::process::id()));
+        let mut writer = writer(&dir);
+        writer.append(&vec![1; PADDED_BYTES_MIN as usize]).unwrap();
+        let before = dirtied_bytes();
+        (0..APPENDS).for_each(|_| writer.append(&[1; 1500]).unwrap());
+        let each = (dirtied_bytes() - before) / APPENDS;
+        std::fs::remove_dir_all(&dir).unwrap();
+        assert!(each < 8 * PAGE_BYTES, "{each} bytes for each append");
     }
 
     #[tokio::test]
