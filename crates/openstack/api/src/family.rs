@@ -8,7 +8,6 @@ use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use api_admission::Admission;
@@ -19,8 +18,8 @@ use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::header::{ALLOW, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
+use http::header::ALLOW;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use tower::{Layer, Service, ServiceExt};
 
 use crate::cors::{self, Origins};
@@ -110,7 +109,6 @@ impl Family {
         let route = matched.as_ref().map_or("", MatchedPath::as_str);
         let cx = RequestCx::new(&self.scope, version, &request, route);
         request.extensions_mut().insert(cx.clone());
-        let with_body = request.version() < Version::HTTP_2 && has_body(request.headers());
         let method = request.method().clone();
         if method == Method::DELETE || (!method.is_safe() && request.body().is_end_stream()) {
             audit::note_digest(&cx.origin, &cx.head, &[]);
@@ -145,10 +143,6 @@ impl Family {
         let mut response = self.finish(&cx, version, response);
         if let Some(origin) = origin {
             cors::allow_origin(response.headers_mut(), origin);
-        }
-        if with_body && !cx.body_read.load(Ordering::Relaxed) {
-            // The rest of the body is never read, so the connection cannot be reused.
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if let Some(log) = &cx.audit {
             audit::report(log, &cx.origin, response.status());
@@ -220,9 +214,4 @@ impl Family {
         }
         headers.insert(REQUEST_ID, id);
     }
-}
-
-/// Whether a request has a body.
-fn has_body(headers: &HeaderMap) -> bool {
-    headers.contains_key(TRANSFER_ENCODING) || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0")
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use driver::PostOutcome;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::body::{Body, Incoming};
+use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -80,7 +80,15 @@ fn release(per_tap: &mut BTreeMap<u32, usize>, mark: u32) {
 pub(crate) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, mark: u32, current: Arc<CurrentAnswers>) -> u32 {
     let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
         let current = Arc::clone(&current);
-        async move { Ok::<_, Infallible>(respond(&current, mark, request).await) }
+        async move {
+            let has_body = !request.body().is_end_stream();
+            let mut response = respond(&current, mark, request).await;
+            // After an unread body the HTTP library would close the connection unannounced. Bodies are rare here.
+            if has_body {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())

@@ -1,6 +1,6 @@
 //! DHCP, router advertisements and metadata, and their identification of guests by tap.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, SocketAddrV6, TcpListener, UdpSocket};
 use std::sync::Arc;
 
@@ -145,6 +145,10 @@ fn metadata_identifies_guest_by_tap_not_address() {
         http(a.connect(METADATA, 80).unwrap(), &format!("{head}\r\n\r\n{body}")).unwrap().0
     };
     assert_eq!(post("/", ""), 405);
+    let (mut unread, mut response) = (a.connect(METADATA, 80).unwrap(), String::new());
+    unread.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n").unwrap();
+    unread.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 405 ") && response.contains("connection: close\r\n"), "{response}");
     let password = "/openstack/2013-04-04/password";
     assert_eq!(post(password, "secret"), 503, "no watcher is registered");
     let password_store: Arc<dyn Watcher> = Arc::new(PasswordStore::default());

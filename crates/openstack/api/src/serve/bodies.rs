@@ -68,7 +68,7 @@ impl Drop for Meter {
     }
 }
 
-/// A request body that fails when it falls below the minimum rate.
+/// A request body that fails when it falls below the minimum rate, and records whether it was read to its end.
 pub(super) struct RequestBody {
     inner: Incoming,
     meter: Meter,
@@ -78,6 +78,7 @@ pub(super) struct RequestBody {
 
 impl RequestBody {
     pub(super) fn new(inner: Incoming, exchange: &Arc<Exchange>) -> RequestBody {
+        exchange.has_unread_body.store(true, Ordering::Relaxed);
         let meter = Meter { exchange: Arc::clone(exchange), is_response: false, transfer: None };
         RequestBody { inner, meter, timer: None }
     }
@@ -92,6 +93,9 @@ impl HttpBody for RequestBody {
         if let Poll::Ready(frame) = Pin::new(&mut this.inner).poll_frame(cx) {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
             this.meter.advance(data.map_or(0, Bytes::len));
+            if frame.is_none() || this.inner.is_end_stream() {
+                this.meter.exchange.has_unread_body.store(false, Ordering::Relaxed);
+            }
             return Poll::Ready(frame.map(|frame| frame.map_err(BoxError::from)));
         }
         let deadline = this.meter.wait();

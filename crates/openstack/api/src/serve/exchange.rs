@@ -72,6 +72,8 @@ pub(super) struct Exchange {
     pub(super) connection: Arc<Connection>,
     /// Whether the request's body fell below the minimum rate.
     pub(super) is_too_slow: AtomicBool,
+    /// Whether the request has a body that has not been read to its end.
+    pub(super) has_unread_body: AtomicBool,
     /// The account of the authenticated caller.
     account: OnceLock<Arc<Account>>,
     /// The index of the estimate that this request updates.
@@ -89,6 +91,7 @@ impl Exchange {
             resources: Arc::clone(resources),
             connection: Arc::clone(connection),
             is_too_slow: AtomicBool::new(false),
+            has_unread_body: AtomicBool::new(false),
             account: OnceLock::new(),
             estimate: OnceLock::new(),
             is_offloaded: AtomicBool::new(false),

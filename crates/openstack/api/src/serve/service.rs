@@ -61,15 +61,18 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         let handler = (self.router)(request).map(|Ok(response)| response);
         Box::pin(async move {
             let mut response = exchange.run(handler).await;
-            if let Some((upgrade, refused)) = upgrade.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) {
+            let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if let Some((upgrade, refused)) = upgrade.filter(|_| !is_upgrade) {
                 refused.record(upgrade);
             }
             // A handler cannot distinguish a slow body from a broken one.
             if exchange.is_too_slow.load(Ordering::Relaxed) && response.status() == StatusCode::BAD_REQUEST {
                 response = (StatusCode::REQUEST_TIMEOUT, too_slow()).into_response();
-                if is_http1 {
-                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                }
+            }
+            // The HTTP library closes the connection if the rest of the body has not arrived, but decides that after it
+            // has sent the response's head. Without this header, the client would reuse the connection.
+            if is_http1 && !is_upgrade && exchange.has_unread_body.load(Ordering::Relaxed) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             // The socket's buffer takes a small response at once.
             let is_small = response.body().size_hint().exact().is_some_and(|bytes| bytes <= CHUNK_BYTES as u64);

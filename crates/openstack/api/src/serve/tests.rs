@@ -160,6 +160,32 @@ async fn refused_upgrade_ends_with_close_notify() {
 }
 
 #[tokio::test]
+async fn response_to_an_unread_body_announces_the_close() {
+    let server = server(Limits::default()).await;
+    // `/client` belongs to no API family, like the console's routes.
+    for request in ["GET /client", "POST /client", "GET /fine", "GET /closed", "POST /unknown"] {
+        for framing in ["content-length: 2", "transfer-encoding: chunked"] {
+            let response = server.send(format!("{request} HTTP/1.1\r\nhost: x\r\n{framing}\r\n\r\n").as_bytes()).await;
+            assert!(response.contains("connection: close\r\n"), "{request}, {framing}: {response}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn connection_is_reused_after_a_complete_or_absent_body() {
+    let server = server(Limits::default()).await;
+    let post = "POST /echo HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n";
+    let requests = [
+        format!("{post}content-length: 2\r\n\r\n{{}}"),
+        format!("{post}transfer-encoding: chunked\r\n\r\n2\r\n{{}}\r\n0\r\n\r\n"),
+        "GET /client HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n".to_owned(),
+        "GET /fine HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n".to_owned(),
+    ];
+    let responses = server.send(requests.concat().as_bytes()).await;
+    assert_eq!(responses.matches("HTTP/1.1 200 ").count(), requests.len(), "{responses}");
+}
+
+#[tokio::test]
 async fn only_a_trusted_proxy_names_the_client() {
     let server = server(Limits::default()).await;
     let request = b"GET /client HTTP/1.1\r\nhost: x\r\nx-forwarded-for: 203.0.113.7\r\nconnection: close\r\n\r\n";
