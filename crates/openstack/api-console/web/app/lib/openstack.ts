@@ -79,6 +79,10 @@ export interface Network extends NamedResource {
   mtu: number;
   status: string;
   "router:external": boolean;
+  /** Only administrators get the provider attributes. */
+  "provider:network_type"?: string;
+  "provider:physical_network"?: string | null;
+  "provider:segmentation_id"?: number | null;
   created_at: string;
 }
 

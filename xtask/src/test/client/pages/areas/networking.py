@@ -152,6 +152,44 @@ def routers(cloud: Cloud, me: Person) -> None:
     assert not listed(api, "ports")
 
 
+def external_networks(cloud: Cloud, me: Person) -> None:
+    """A router is down while its gateway's network has no physical network. Operators see that cause."""
+    api, unconnected = cloud.tenant("ebba", "edges"), cloud.external()
+    network, subnet = network_with_subnet(api, "inside", "10.3.0.0/24")
+    router = api.create(f"{NET}/routers", name="edge", external_gateway_info={"network_id": unconnected})
+    api("PUT", f"{NET}/routers/{router}/add_router_interface", {"subnet_id": subnet})
+    server = api.server("web", networks=[{"uuid": network}])
+    api.reaches(server, "ACTIVE")
+    me.logs_in("ebba")
+    me.open(f"/routers/{router}")
+    me.sees("No node has confirmed this router")
+
+    cloud.operator("config", "set", "network.physnets", "physnet1:br-ex")
+    me.logs_in_as_operator()
+    me.open(f"/routers/{router}")
+    me.sees("The gateway's network public has no physical network")
+    me.picture("router-without-physical-network")
+    me.presses("public")
+    me.sees("This external network has no physical network")
+    me.picture("network-without-physical-network")
+    provider = {"Type": "External", "Physical network": "physnet1", "VLAN": "1207"}
+    me.does("New network", {"Name": "uplink", **provider, "Subnet CIDR": "198.51.100.0/24"})
+    [uplink] = listed(cloud.admin, "networks?name=uplink")
+    me.open(f"/networks/{uplink['id']}")
+    me.sees("physnet1", "1207")
+    me.sees_no("has no physical network")
+    me.open(f"/routers/{router}")
+    me.does("Change gateway", {"External network": "uplink"})
+    until("an active router", lambda: listed(api, "routers")[0]["status"] == "ACTIVE", 30)
+    me.sees("uplink", "Active")
+    me.sees_no("has no physical network")
+
+    # The other parts expect a single external network.
+    api("PUT", f"{NET}/routers/{router}", {"router": {"external_gateway_info": None}})
+    cloud.admin("DELETE", f"{NET}/networks/{uplink['id']}")
+    api("DELETE", f"/compute/v2.1/servers/{server}")
+
+
 def floating_ips(cloud: Cloud, me: Person) -> None:
     api = cloud.tenant("flo", "afloat")
     cloud.external()
@@ -293,6 +331,7 @@ def topology(cloud: Cloud, me: Person) -> None:
 PARTS = {
     "networks": networks,
     "routers": routers,
+    "external-networks": external_networks,
     "floating-ips": floating_ips,
     "security-groups": security_groups,
     "topology": topology,

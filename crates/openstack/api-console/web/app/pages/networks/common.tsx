@@ -2,7 +2,7 @@
 
 import type { Kind } from "../../lib/kinds";
 import { listResources } from "../../lib/lists";
-import type { Port } from "../../lib/openstack";
+import type { Network, Port } from "../../lib/openstack";
 import { isOperator, me } from "../../lib/session";
 import type { Column } from "../../parts/table";
 import { Name, State } from "../../parts/values";
@@ -16,6 +16,8 @@ export const isOwn = (row: { project_id: string }) => isOperator() || row.projec
 
 /** Nodes confirm a status outside the store, so the change stream does not report it, and pages poll. */
 export const isDown = ({ status }: { status: string }) => status === "DOWN";
+
+export const lacksPhysicalNetwork = (it: Network) => it["router:external"] && it["provider:physical_network"] === null;
 
 /** The router interfaces that pass an API filter. */
 export const interfacesOf = (filter: { network_id: string | string[] } | { device_id: string | string[] }) =>

@@ -127,7 +127,7 @@ export const newNetwork = (): Job => ({
       name: "physnet",
       label: "Physical network",
       optional: true,
-      hint: "A name in network.physnets.",
+      hint: "A name in network.physnets. Without one, the network carries no external traffic. It cannot be changed.",
       when: isExternal,
     },
     {

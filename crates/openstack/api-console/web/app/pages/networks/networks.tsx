@@ -15,7 +15,7 @@ import { List, ListPage, LocalList } from "../../parts/list";
 import { Facts, Redirect, Section } from "../../parts/page";
 import { deletion } from "../../parts/standard-jobs";
 import { Ago, Name } from "../../parts/values";
-import { Addresses, interfacesOf, isOwn, PORT_COLUMNS, ROWS_MAX } from "./common";
+import { Addresses, interfacesOf, isOwn, lacksPhysicalNetwork, PORT_COLUMNS, ROWS_MAX } from "./common";
 import { networkJobs, newNetwork, newSubnet, subnetJobs } from "./network-jobs";
 import { CHECK_REACHABILITY } from "./reach";
 import { inSubnet } from "./router-jobs";
@@ -95,10 +95,19 @@ export function NetworkPage({ id }: RouteProps) {
     <Detail<Row> kind="network" id={id} loaded={loaded} jobs={jobsOf}>
       {(network) => (
         <>
+          {lacksPhysicalNetwork(network) && (
+            <p class="note warn">
+              This external network has no physical network, so its routers and floating IPs carry no external traffic.
+              Create a network that has one, and set it as the routers' gateway.{" "}
+              <JobButton job={isOperator() && newNetwork()} />
+            </p>
+          )}
           <Section title="Details">
             <Facts
               facts={{
                 Type: networkType(network),
+                "Physical network": network["provider:physical_network"],
+                VLAN: network["provider:network_type"] === "vlan" && network["provider:segmentation_id"],
                 MTU: network.mtu,
                 Project: isOperator() && <Name kind="project" id={network.project_id} />,
                 Created: <Ago at={network.created_at} />,

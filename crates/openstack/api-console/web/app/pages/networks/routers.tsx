@@ -1,7 +1,7 @@
 // Routers, and one router with its interfaces and static routes.
 
 import { usePolling } from "../../lib/load";
-import type { Port, Route, Router } from "../../lib/openstack";
+import type { Network, Port, Route, Router } from "../../lib/openstack";
 import type { RouteProps } from "../../lib/sections";
 import { isOperator } from "../../lib/session";
 import { CREATED, nameColumn, projectColumn, relatedColumn, STATUS } from "../../parts/columns";
@@ -9,7 +9,7 @@ import { Detail, useResource } from "../../parts/detail";
 import { List, ListPage, LocalList } from "../../parts/list";
 import { Facts, Section } from "../../parts/page";
 import { Ago, Name } from "../../parts/values";
-import { Addresses, INTERFACE, isDown, PORT_COLUMNS } from "./common";
+import { Addresses, INTERFACE, isDown, lacksPhysicalNetwork, PORT_COLUMNS } from "./common";
 import { addInterface, addRoute, disconnection, newRouter, removeRoute, routerJobs } from "./router-jobs";
 
 const Gateway = ({ router: { external_gateway_info: it } }: { router: Router }) =>
@@ -36,6 +36,21 @@ export const Routers = () => (
   />
 );
 
+function DownReason({ router }: { router: Router }) {
+  const { value: gateway } = useResource<Network>("network", router.external_gateway_info?.network_id);
+  return gateway && lacksPhysicalNetwork(gateway) ? (
+    <p class="note warn">
+      The gateway's network <Gateway router={router} /> has no physical network, so this router has no external
+      connectivity. Set a gateway on a network that has one.
+    </p>
+  ) : (
+    <p class="note warn">
+      No node has confirmed this router yet. If that persists, an operator must check the nodes and their external
+      connectivity.
+    </p>
+  );
+}
+
 export function RouterPage({ id }: RouteProps) {
   const loaded = useResource<Router>("router", id);
   usePolling(loaded, loaded.value && isDown(loaded.value) ? id : "");
@@ -43,12 +58,7 @@ export function RouterPage({ id }: RouteProps) {
     <Detail<Router> kind="router" id={id} loaded={loaded} jobs={routerJobs}>
       {(router) => (
         <>
-          {isDown(router) && (
-            <p class="note warn">
-              No node has confirmed this router yet. If that persists, an operator must check the nodes and their
-              external connectivity.
-            </p>
-          )}
+          {isDown(router) && <DownReason router={router} />}
           <Section title="Details">
             <Facts
               facts={{
