@@ -5,7 +5,7 @@
 //! the acknowledged resources, and the running release's own audit must be clean. [`fence`] then finishes the upgrade
 //! and checks that the previous release is locked out.
 //!
-//! Durations are printed and never asserted. Packages and real guests are tested by the target `installed`.
+//! Durations are printed and never asserted. Packages and real guests are tested by the suite `installed`.
 
 mod deployment;
 mod fence;

@@ -1,6 +1,6 @@
 //! `cargo xtask cell`: builds the binary and the rig tool, and runs the latter as root.
 
-#[path = "../../tests/src/bin/cell/args.rs"]
+#[path = "../../tests/src/bin/cell-lab/cell/args.rs"]
 mod args;
 
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Whole cells from outside: real processes of the binary, the fake driver, the public API over HTTPS.
+//! Whole cells from outside: real processes of the binary, mostly with the fake driver, and the public API over HTTPS.
 
 mod admission;
 mod audit;
@@ -23,6 +23,7 @@ mod events;
 mod every_role_apart;
 mod every_route;
 mod full_backup;
+mod guests;
 mod idempotency;
 mod image_imports;
 mod images_apart;

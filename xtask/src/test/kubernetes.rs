@@ -1,4 +1,4 @@
-//! Provides Kubernetes' programs to the test in `tests/tests/networks/kubernetes.rs`.
+//! Provides Kubernetes' programs to the test in `tests/tests/suites/networks/kubernetes.rs`.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
 //! The upgrade test with Debian packages: hosts with systemd, real guests, and the commands of `docs/upgrade.md`.
 //!
-//! This module builds the two packages and the hosts' root file system. The test is `tests/tests/installed/upgrade.rs`.
+//! This module builds the two packages and the hosts' root file system. The test is `tests/tests/suites/installed/upgrade.rs`.
 
 use std::path::Path;
 

@@ -1,0 +1,16 @@
+//! Migration and reconfiguration of real guests. Each keeps a counter in memory, on its root disk and on a volume, and
+//! reports on its console whether they agree.
+
+mod changes;
+mod check;
+mod convergence;
+mod drain;
+mod hosts;
+mod local_disks;
+mod pauses;
+mod refusals;
+mod sparse;
+mod steering;
+mod storm;
+mod tpm;
+mod witness;

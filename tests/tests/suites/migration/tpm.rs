@@ -1,0 +1,74 @@
+//! A guest with a TPM and Secure Boot.
+
+use std::time::Duration;
+
+use cell_tests::secure_boot::{self, Kernel};
+use cell_tests::{Cell, Client, base64, tpm, until};
+use serde_json::{Value, json};
+
+use super::witness::Witness;
+
+/// Allows for emulated firmware on a busy machine.
+const REPORTED_WITHIN: Duration = Duration::from_secs(300);
+
+/// GRUB needs more memory than the smallest flavor has.
+fn flavor(admin: &Client) -> Value {
+    let body = json!({ "flavor": { "name": "uefi", "vcpus": 1, "ram": 256, "disk": 1 } });
+    admin.post("/compute/v2.1/flavors", &body).is(200).text("/flavor/id").into()
+}
+
+#[test]
+fn sealed_secret_follows_its_server() {
+    let mut cell = Cell::of_guests_on(2);
+    cell.run();
+    cell.nodes_up(2);
+    let admin = cell.admin();
+    let properties = json!({ "os_secure_boot": "required", "hw_tpm_version": "2.0", "hw_tpm_model": "tpm-crb" });
+    let image = secure_boot::upload(&admin, Kernel::Signed, &properties);
+    let user_data = base64(tpm::user_data("disk-key").as_bytes());
+    let more = [("imageRef", json!(image)), ("flavorRef", flavor(&admin)), ("user_data", json!(user_data))];
+    let it = Witness::start(&admin, "it", &more);
+    let console = || it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
+    let unseals = || {
+        let before = tpm::last_report(&console()).map(str::to_owned);
+        let report = until("the guest reports again", REPORTED_WITHIN, || {
+            let log = console();
+            let report = tpm::last_report(&log).map(str::to_owned);
+            report.filter(|report| before.as_ref() != Some(report)).ok_or(log)
+        });
+        assert!(report.starts_with("disk-key "), "{report}");
+    };
+    unseals();
+    assert!(console().contains(secure_boot::ENABLED));
+
+    it.run_action(
+        &json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } }),
+        "ACTIVE",
+    );
+    unseals();
+    it.run_action(&json!({ "suspend": null }), "SUSPENDED");
+    it.run_action(&json!({ "resume": null }), "ACTIVE");
+    unseals();
+    it.run_action(&json!({ "migrate": null }), "VERIFY_RESIZE");
+    it.run_action(&json!({ "confirmResize": null }), "ACTIVE");
+    unseals();
+
+    admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
+    admin.vanishes(&it.id);
+    cell.audits_clean(Duration::from_secs(60));
+}
+
+#[test]
+fn secure_boot_rejects_an_unsigned_kernel() {
+    let mut cell = Cell::of_guests();
+    cell.run();
+    cell.nodes_up(1);
+    let admin = cell.admin();
+    let image = secure_boot::upload(&admin, Kernel::Unsigned, &json!({ "os_secure_boot": "required" }));
+    let it = Witness::start(&admin, "it", &[("imageRef", json!(image)), ("flavorRef", flavor(&admin))]);
+    let log = until("GRUB gives up", REPORTED_WITHIN, || {
+        let log = it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
+        if log.contains(secure_boot::REJECTED) { Ok(log) } else { Err(log) }
+    });
+    assert!(log.contains("bad shim"), "{log}");
+}
