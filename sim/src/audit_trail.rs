@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use audit_log::{Entry, Recorder, StoredEntry};
 use coordinator::Operation;
-use origin::{Actor, ActorType, Origin};
 use parking_lot::Mutex;
 use servers::Server;
 use store::{Batch, CommitError, Key, Op, Precondition, Record, Revision, Store, Txn};
@@ -17,6 +16,7 @@ use store_format::Mark;
 use volumes::VolumeRecord;
 use world::World;
 use world::ids::uuid::Uuid;
+use world::origin::{Actor, ActorType, Origin};
 
 const TABLES: [&str; 3] = [Server::TABLE, VolumeRecord::TABLE, Operation::TABLE];
 
@@ -130,7 +130,7 @@ impl store::double::Double for Witness {
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        if let Some(origin) = origin::current().filter(|origin| !origin.is_background()) {
+        if let Some(origin) = world::origin::current().filter(|origin| !origin.is_background()) {
             let is_new = |key: &Key| txn.preconditions.contains(&Precondition::Absent(key.clone()));
             let keys = txn.ops.iter().filter(|op| matches!(op, Op::Put(..))).map(Op::key);
             let created = keys.filter(|key| TABLES.iter().any(|table| is_in(key, table)) && is_new(key));

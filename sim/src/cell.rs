@@ -571,7 +571,7 @@ impl Cell {
             return Answer::Down;
         };
         let process = control.process;
-        let request = origin::scope(self.store.audit_trail().next_origin(), request(control));
+        let request = world::origin::scope(self.store.audit_trail().next_origin(), request(control));
         let (reply, answer) = tokio::sync::oneshot::channel();
         self.exec.spawn(process, Box::pin(async move { drop(reply.send(request.await)) }));
         let Ok(value) = answer.await else {

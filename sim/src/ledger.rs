@@ -38,7 +38,7 @@ impl Ledger {
         if self.first.is_some() || !batch.revision.as_u64().is_multiple_of(self.stride) {
             return;
         }
-        let findings = self.state.read(audit::balance);
+        let findings = self.state.read(records::audit::balance);
         if let Some(found) = findings.first() {
             let text = format!("at revision {} the accounts do not balance: {found}", batch.revision);
             self.exec.note("ledger", "WRONG", &text);

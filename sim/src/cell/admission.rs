@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api_admission::Admission;
 use async_trait::async_trait;
-use backlog::Backlog;
+use dispatch::backlog::Backlog;
 use store::View;
 use world::World;
 

@@ -3,14 +3,14 @@
 //! The ledger's check at every commit must also hold for the state that a new process would read. A leftover on a node,
 //! whether a tap, a network or a guest, would never be cleaned up.
 
-use audit::{Finding, FindingKind};
+use records::audit::{Finding, FindingKind};
 
 use super::Scene;
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
-    let mut complaints: Vec<String> = audit::balance(scene.reader).iter().map(ToString::to_string).collect();
+    let mut complaints: Vec<String> = records::audit::balance(scene.reader).iter().map(ToString::to_string).collect();
     for node in scene.guests.keys() {
-        match audit::compare(scene.reader, node, &scene.machine.inventory(node)) {
+        match records::audit::compare(scene.reader, node, &scene.machine.inventory(node)) {
             Ok(compared) => {
                 let lost = &scene.files.damage.volumes;
                 let is_lost = |it: &&Finding| {

@@ -127,7 +127,7 @@ impl Clients {
         let answer = self.cell.ask(move |control| {
             Box::pin(async move {
                 // The client closes its connection when it gives up, and the API then drops the request.
-                let served = origin::scope(origin, Box::pin(request.serve(&control)));
+                let served = world::origin::scope(origin, Box::pin(request.serve(&control)));
                 control.ring.world().timeout(patience, served).await.unwrap_or(Outcome::Unknown)
             })
         });

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use proto::release::Format;
 use serde_json::{Value, json};
-use store_copy::backup::Reader;
+use store_admin::copy::backup::Reader;
 
 use super::deployment::{Deployment, Release, Role, stdout};
 use super::inventory::PREFIX;

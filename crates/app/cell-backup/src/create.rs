@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use store::Generation;
-use store_copy::backup::{Reader, Writer};
+use store_admin::copy::backup::{Reader, Writer};
 
 use crate::files::{self, EncryptedFiles};
 use crate::inventory::{self, Inventory};

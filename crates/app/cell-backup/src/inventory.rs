@@ -12,7 +12,7 @@ use members::Member;
 use pki::Role;
 use serde::{Deserialize, Serialize};
 use store::{Entry, Key, Record};
-use store_copy::backup::{BackupError, Header, Reader};
+use store_admin::copy::backup::{BackupError, Header, Reader};
 use volumes::{ResourceKind, VolumeRecord};
 
 use crate::text::count;

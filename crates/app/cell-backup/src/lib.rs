@@ -16,7 +16,7 @@
 //! - [`inventory`]: the resources in a backup of the store. [`files`]: keys and settings, as encrypted archives.
 //! - [`schedule`]: the outcome of scheduled backups, for the status.
 //!
-//! Out of scope: calls to the cell, which [`create::Source`] makes, and filling a store (`store-copy`).
+//! Out of scope: calls to the cell, which [`create::Source`] makes, and filling a store (`store_admin::copy`).
 
 pub mod create;
 pub mod destination;

@@ -307,7 +307,9 @@ impl Home {
     pub fn bootstrap(&self) -> anyhow::Result<Bootstrap> {
         let file = self.dir.join("bootstrap.json");
         let text = match fs::read(&file) {
-            Ok(bytes) => text_file::decode(&bytes).with_context(|| format!("cannot read {}", file.display()))?,
+            Ok(bytes) => {
+                config::text_file::decode(&bytes).with_context(|| format!("cannot read {}", file.display()))?
+            }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Bootstrap::default()),
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
         };

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
 use telemetry::metrics::{Metric, Metrics, Sample, table};
+use telemetry::problems::{Problem, ProblemKind};
 use world::{BoxFuture, Mono, World};
 
 /// A survey is reused for this long, and longer for each node: 11 s with 5,000 nodes.

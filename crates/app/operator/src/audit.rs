@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use audit::{Comparison, Finding};
 use driver::{FoundGuest, GuestId, Inventory, NetworkId, ObservedState, PortId, Run, VolumeId};
 use futures_util::{StreamExt, stream};
 use proto::agent::v1 as agent;
 use proto::operator::v1 as wire;
+use records::audit::{Comparison, Finding};
 use store::{DecodeError, Reader, Record};
 use tonic::Status;
 use world::ids::uuid::Uuid;
@@ -95,19 +95,20 @@ async fn look(context: &Context) -> Result<AuditPass, Status> {
         }
     }
     let read = context.view.read_skipping_unreadable(|reader| {
-        let accounts = audit::accounts(reader);
-        let compared =
-            reported.iter().map(|(node, inventory)| Ok((node.clone(), audit::compare(reader, node, inventory)?)));
-        let pools = pools
+        let accounts = records::audit::accounts(reader);
+        let compared = reported
             .iter()
-            .map(|(pool, reported)| Ok((format!("pool {pool}"), audit::compare_pool(reader, pool, reported)?)));
+            .map(|(node, inventory)| Ok((node.clone(), records::audit::compare(reader, node, inventory)?)));
+        let pools = pools.iter().map(|(pool, reported)| {
+            Ok((format!("pool {pool}"), records::audit::compare_pool(reader, pool, reported)?))
+        });
         let nodes = compared.chain(pools).collect::<Result<BTreeMap<_, _>, DecodeError>>();
         AuditPass {
             revision: reader.revision().as_u64(),
             entries: accounts.iter().map(|account| account.entries.len()).sum(),
             accounts: accounts.len(),
-            balance: audit::balance(reader),
-            reservations: audit::incomplete_reservations(reader),
+            balance: records::audit::balance(reader),
+            reservations: records::audit::incomplete_reservations(reader),
             // An unreadable record is a finding of the balance check, and the nodes are then not compared.
             nodes: nodes.unwrap_or_default(),
             silent: BTreeMap::new(),

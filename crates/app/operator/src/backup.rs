@@ -8,7 +8,7 @@ use futures_util::{Stream, stream};
 use proto::operator::v1 as wire;
 use store::port::Snapshot;
 use store::{Entry, Key};
-use store_copy::backup::{Header, Writer};
+use store_admin::copy::backup::{Header, Writer};
 use tonic::Status;
 
 use crate::context::{Context, unavailable};

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use audit::content::{describe_volume, findings, users_of};
-use audit::{Finding, FindingKind};
 use futures_util::future::join_all;
 use images::verify::{self, Health};
 use images::{Sha256, UnderReplicatedBlob};
 use pki::Role;
 use placement::Node;
-use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
+use records::audit::content::{describe_volume, findings, users_of};
+use records::audit::{Finding, FindingKind};
 use store::Reader;
 use telemetry::Cx;
+use telemetry::problems::{Problem, ProblemKind};
 use tonic::Status;
 use volumes::volume::BY_HOST;
 

@@ -35,7 +35,7 @@ pub struct Context {
     /// The view of the store.
     pub view: Arc<View>,
     /// The size of the store, and its limits.
-    pub space: Arc<store_space::Monitor>,
+    pub space: Arc<store_admin::space::Monitor>,
     /// The recent spans of this process.
     pub ring: Arc<Ring>,
     /// Channels to other processes.

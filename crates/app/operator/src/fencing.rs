@@ -15,9 +15,9 @@ use migration::{Migrations, NODE_FENCE, on_node};
 use names::{Directory, Status};
 use pki::Role;
 use placement::Node;
-use problems::ProblemKind;
 use servers::Fence;
 use store::View;
+use telemetry::problems::ProblemKind;
 use telemetry::{Cx, Ring};
 use world::Wall;
 
@@ -60,9 +60,9 @@ impl FencePrograms {
                     }
                     tracing::warn!(node, "fencing an unreachable node");
                     let cx = Cx::root(&ring, None, self.world.now() + POLL_INTERVAL);
-                    let origin = origin::Origin::background("fence", format!("the node {node} is unreachable"));
+                    let origin = world::origin::Origin::background("fence", format!("the node {node} is unreachable"));
                     let fence = migrations.fence(&cx, node, None, (false, CONCURRENT_EVACUATIONS));
-                    if let Err(error) = origin::scope(origin, fence).await {
+                    if let Err(error) = world::origin::scope(origin, fence).await {
                         tracing::warn!(node, %error, "the fence request failed; retrying");
                     }
                 }

@@ -15,6 +15,7 @@ mod context;
 mod events;
 mod fencing;
 mod inventory;
+pub mod key_rotation;
 mod load;
 mod load_balancers;
 mod lookup;

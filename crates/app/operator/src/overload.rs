@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use identity::record::{Domain, Project, User};
-use problems::Problem;
 use proto::health::v1 as health;
 use proto::operator::v1 as wire;
 use store::Reader;
 use store::tally::OwnerKind;
-use store_space::Assessment;
+use store_admin::space::Assessment;
+use telemetry::problems::Problem;
 use world::Wall;
 
 /// The most pairs of a client and a limit in the status.
@@ -73,7 +73,7 @@ pub(crate) fn store_size(reader: &Reader<'_>, store: &Assessment) -> wire::Store
         let owners = reader.tally().into_iter().flat_map(|tally| tally.largest(kind, count));
         let sizes = owners.map(|(owner, usage)| {
             let (name, domain) = names(reader, label, &owner.id).unwrap_or_default();
-            let (records, bytes) = (usage.records, store_space::size_of(usage));
+            let (records, bytes) = (usage.records, store_admin::space::size_of(usage));
             wire::OwnerSize { kind: label.to_owned(), id: owner.id, name, domain, records, bytes }
         });
         sizes.collect::<Vec<_>>()

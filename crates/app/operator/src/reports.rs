@@ -9,8 +9,8 @@ use std::sync::Arc;
 use names::Listing;
 use parking_lot::Mutex;
 use pki::Role;
-use problems::{CertificatePurpose, ProblemKind, printable};
 use proto::health::v1 as health;
+use telemetry::problems::{CertificatePurpose, ProblemKind, printable};
 use world::{Mono, Wall};
 
 /// The most problems in an agent's report, and the most characters in each of its texts.

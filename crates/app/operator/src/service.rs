@@ -68,7 +68,7 @@ impl OperatorService for Operator {
         let wire::RetryWorkRequest { id: name_or_id, own } = request.into_inner();
         let operation =
             self.0.view.read(|reader| operations::find(reader, &name_or_id)).await.map_err(unavailable)??;
-        origin::acts_on(&operation.subject);
+        world::origin::acts_on(&operation.subject);
         if let Some(mut owner) = operations::other_owner(&self.0, &operation.owner).filter(|_| !own) {
             let response = owner.retry_work(wire::RetryWorkRequest { id: operation.id.to_string(), own: true }).await?;
             return Ok(Response::new(response.into_inner()));
@@ -160,7 +160,7 @@ impl OperatorService for Operator {
     type BackupStream = backup::Chunks;
 
     async fn backup(&self, _: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        origin::acts_on("backup of the store");
+        world::origin::acts_on("backup of the store");
         backup::stream(&self.0).await.map(Response::new)
     }
 

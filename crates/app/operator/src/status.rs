@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use futures_util::future::{OptionFuture, join5};
 use pki::Role;
-use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
 use store::{Record, Staleness};
+use telemetry::problems::{Problem, ProblemKind};
 
 use crate::context::{Context, Detail, Operator};
 use crate::{content, operations, overload};
@@ -166,7 +166,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     Findings { survey, processes, operations, stale, store }
 }
 
-fn rank(problem: &Problem) -> (problems::Severity, ProblemKind, &str) {
+fn rank(problem: &Problem) -> (telemetry::problems::Severity, ProblemKind, &str) {
     (problem.kind.severity(), problem.kind, &problem.subject)
 }
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use problems::printable;
 use serde_json::{Value, json};
+use telemetry::problems::printable;
 
 use crate::evidence::RecordedOperation;
 

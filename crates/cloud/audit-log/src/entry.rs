@@ -2,12 +2,12 @@
 
 use std::fmt::{self, Display};
 
-use origin::Origin;
 use prost::Message;
 use prost::bytes::Bytes;
 use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
 use store::{About, Key, Record, RecordLimit, WrittenBy};
 use world::World;
+use world::origin::Origin;
 
 /// The maximum length of a name or id in an entry. Clients choose many of them, some without authentication.
 const TEXT_BYTES_MAX: usize = 255;
@@ -105,12 +105,12 @@ impl Author {
     }
 }
 
-pub(crate) fn stored_actor(actor: &origin::Actor) -> Actor {
+pub(crate) fn stored_actor(actor: &world::origin::Actor) -> Actor {
     let actor_type = match actor.actor_type {
-        origin::ActorType::Anonymous => ActorType::Unspecified,
-        origin::ActorType::User => ActorType::User,
-        origin::ActorType::Operator => ActorType::Operator,
-        origin::ActorType::Process => ActorType::Process,
+        world::origin::ActorType::Anonymous => ActorType::Unspecified,
+        world::origin::ActorType::User => ActorType::User,
+        world::origin::ActorType::Operator => ActorType::Operator,
+        world::origin::ActorType::Process => ActorType::Process,
     };
     Actor {
         r#type: actor_type.into(),

@@ -1,7 +1,7 @@
 //! Writes the entries of the audit log into the store.
 //!
 //! - [`Recorder`]: a store wrapper that adds an entry to each commit of a request, so that the two are atomic. It reads the
-//!   request from [`origin::current`], so no handler can omit it.
+//!   request from [`world::origin::current`], so no handler can omit it.
 //! - `resources`, `tables`: the resources that a transaction changes.
 //! - [`AuditLog`]: entries without a change in the store. Logins, sessions and refusals pass through `limiter`.
 //! - [`StoredEntry`]: the table in which entries wait to be archived.

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use origin::Origin;
 use parking_lot::Mutex;
 use proto::audit::state::v1::{Entry, Outcome, Resource};
 use proto::release::Format;
 use store::{DecideError, Record, View};
+use world::origin::Origin;
 
 use crate::entry::{Author, StoredEntry, resource, stored_actor};
 use crate::limiter::Limiter;
@@ -56,14 +56,14 @@ impl AuditLog {
     /// Durably records that the current request changes `resources` outside the store. Call it before the change, so that a
     /// crash cannot leave the change without an entry.
     pub async fn record(&self, resources: Vec<Resource>) -> Result<(), DecideError> {
-        let origin = origin::current().unwrap_or_else(|| Origin::background("change", ""));
+        let origin = world::origin::current().unwrap_or_else(|| Origin::background("change", ""));
         let entry = self.0.author.stamp(Entry { resources, ..self.0.author.entry_for(&origin, Outcome::Success) });
         self.write(&[entry]).await?;
         origin.logged.lock().has_entry = true;
         Ok(())
     }
 
-    /// Reports the end of a request that is a login, was refused, or [acts on](origin::acts_on) a subject. `reason`
+    /// Reports the end of a request that is a login, was refused, or [acts on](world::origin::acts_on) a subject. `reason`
     /// applies unless the login has its own.
     pub fn report(&self, origin: &Origin, outcome: Outcome, reason: &str) {
         let mut event = Entry { reason: reason.to_owned(), ..self.0.author.entry_for(origin, outcome) };

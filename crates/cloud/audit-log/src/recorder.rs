@@ -9,7 +9,6 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
-use origin::{LoggedEntries, Origin, Resources};
 use parking_lot::Mutex;
 use planted::Bug;
 use proto::audit::state::v1::{Entry, Outcome, Resource, Usage};
@@ -21,6 +20,7 @@ use store::{
 };
 use store_format::Mark;
 use world::World;
+use world::origin::{LoggedEntries, Origin, Resources};
 
 use crate::entry::Author;
 use crate::log::AuditLog;
@@ -189,7 +189,7 @@ impl Store for Recorder {
         if self.level_after(&txn).await? < Format::V3 {
             return self.store.commit(txn).await;
         }
-        let origin = origin::current();
+        let origin = world::origin::current();
         let Some((entry, recorded)) = self.draft(&txn, origin.as_deref()).await? else {
             return self.store.commit(txn).await;
         };

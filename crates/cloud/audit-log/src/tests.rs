@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use origin::Origin;
 use prost::Message;
 use proto::compute::state::v1::Server;
 use proto::identity::state::v1::{Grant, Project, Role, User};
@@ -15,6 +14,7 @@ use store::double::{ForgetfulStore, LostAnswer};
 use store::port::LIMITS;
 use store::{CommitError, DecideError, Key, Reader, RecordLimit, Revision, Store, Table, Txn, View, WrittenBy};
 use store_format::Guard;
+use world::origin::Origin;
 
 use crate::limiter::{EVENTS_MAX, EVENTS_PER_SOURCE_MAX, SOURCES_MAX};
 use crate::log::WINDOW;
@@ -121,14 +121,18 @@ fn server(name: &str) -> Option<Vec<u8>> {
 }
 
 fn request() -> Arc<Origin> {
-    let actor = origin::Actor { actor_type: origin::ActorType::User, name: "alice".into(), ..origin::Actor::default() };
+    let actor = world::origin::Actor {
+        actor_type: world::origin::ActorType::User,
+        name: "alice".into(),
+        ..origin::Actor::default()
+    };
     let (request_id, client) = ("req-1".to_owned(), Some(Ipv4Addr::new(192, 0, 2, 7).into()));
     Arc::new(Origin { request_id, client, action: "POST /x".into(), actor: OnceLock::from(actor), ..Origin::default() })
 }
 
 fn failed_login(user: &str, address: u32) -> Origin {
-    let actor = origin::Actor { name: user.to_owned(), ..origin::Actor::default() };
-    let login = origin::Login { action: "login", actor, refusal: "wrong password" };
+    let actor = world::origin::Actor { name: user.to_owned(), ..origin::Actor::default() };
+    let login = world::origin::Login { action: "login", actor, refusal: "wrong password" };
     Origin { client: Some(Ipv4Addr::from(address).into()), login: Some(login).into(), ..Origin::default() }
 }
 
@@ -142,7 +146,7 @@ fn deletion_names_actor_address_and_resource() {
         let cell = Cell::new().await;
         cell.write(&[("srv/server/1", server("web"))]).await;
         assert_eq!(cell.entries().await, [], "a commit without an origin has no entry");
-        origin::scope(request(), cell.write(&[("srv/server/1", None)])).await;
+        world::origin::scope(request(), cell.write(&[("srv/server/1", None)])).await;
         assert_eq!(cell.changes().await, ["server web deleted"]);
         let entry = cell.entries().await.remove(0);
         let actor = entry.actor.as_ref().unwrap();
@@ -163,7 +167,7 @@ fn unknown_outcomes_leave_exactly_one_entry() {
                 cell.write(&[("srv/server/1", server("web"))]).await;
                 cell.write(&[("srv/server/1", server("finished"))]).await;
             };
-            origin::scope(request(), two_commits).await;
+            world::origin::scope(request(), two_commits).await;
             assert_eq!(cell.changes().await, ["server web created"]);
         }
     });
@@ -175,8 +179,8 @@ fn refused_commit_leaves_no_entry() {
         let cell = Cell::new().await;
         let (origin, mut stale) = (request(), Txn::new());
         stale.replace(Key::from("srv/server/1"), Revision::from_u64(1), server("stale").unwrap());
-        origin::scope(Arc::clone(&origin), cell.view.store().commit(stale)).await.unwrap_err();
-        origin::scope(origin, cell.write(&[("srv/server/1", server("web"))])).await;
+        world::origin::scope(Arc::clone(&origin), cell.view.store().commit(stale)).await.unwrap_err();
+        world::origin::scope(origin, cell.write(&[("srv/server/1", server("web"))])).await;
         assert_eq!(cell.changes().await, ["server web created"]);
     });
 }
@@ -192,7 +196,7 @@ fn later_commits_record_only_new_changes() {
             cell.write(&[("some-claim/1", Some(Vec::new()))]).await;
             cell.write(&[("srv/server/2", None)]).await;
         };
-        origin::scope(request(), commits).await;
+        world::origin::scope(request(), commits).await;
         assert_eq!(cell.changes().await, ["server one created", "server two created", "server two deleted"]);
     });
 }
@@ -203,7 +207,7 @@ fn full_transaction_carries_its_entry() {
         let cell = Cell::new().await;
         let keys: Vec<_> = (0..LIMITS.operations / 2).map(|number| format!("srv/server/{number}")).collect();
         let records: Vec<_> = keys.iter().map(|key| (key.as_str(), server(&"é".repeat(4000)))).collect();
-        origin::scope(request(), cell.write(&records)).await;
+        world::origin::scope(request(), cell.write(&records)).await;
         let entries = cell.entries().await;
         assert_eq!((entries.len(), entries[0].resources.len()), (1, keys.len()));
         assert_eq!(entries[0].resources[0].name, "é".repeat(127));
@@ -219,8 +223,8 @@ fn identity_changes_are_described_without_secrets() {
         let role = stored(Role { name: "admin".into(), ..Role::default() });
         cell.write(&[("user/u", user("secret-1")), ("project/p", project), ("role/r", role)]).await;
         let grant = Grant { user_id: "u".into(), project_id: "p".into(), role_id: "r".into(), ..Grant::default() };
-        origin::scope(request(), cell.write(&[("grant/user/u/project/p/r", stored(grant))])).await;
-        origin::scope(request(), cell.write(&[("user/u", user("secret-2"))])).await;
+        world::origin::scope(request(), cell.write(&[("grant/user/u/project/p/r", stored(grant))])).await;
+        world::origin::scope(request(), cell.write(&[("user/u", user("secret-2"))])).await;
         let granted =
             "role assignment role admin for user bob on project demo created; user bob; project demo; role admin";
         assert_eq!(cell.changes().await, [granted, "user bob password changed"]);
@@ -238,7 +242,7 @@ fn background_work_records_only_operations_and_usage() {
             cell.write(&[("w/work/7", stored(operation))]).await;
             cell.write(&[("srv/server/billed", server("billed"))]).await;
         };
-        origin::scope(Origin::background("node.drain", "maintenance"), commits).await;
+        world::origin::scope(Origin::background("node.drain", "maintenance"), commits).await;
         assert_eq!(cell.changes().await, ["server web", ""]);
         let entries = cell.entries().await;
         assert_eq!((&entries[0].operation[..], &*entries[0].reason), (&[7; 16][..], "maintenance"));
@@ -252,14 +256,14 @@ fn entries_begin_with_the_end_of_the_upgrade() {
     world_sim::run(async {
         let store = memory();
         let (cell, other) = (Cell::over(Arc::clone(&store)).await, Cell::over(store).await);
-        origin::scope(request(), cell.write(&[("srv/server/billed", server("old"))])).await;
+        world::origin::scope(request(), cell.write(&[("srv/server/billed", server("old"))])).await;
         cell.log.record(vec![resource("key", "1", "")]).await.unwrap();
         cell.log.report(&failed_login("eve", 1), Outcome::Denied, "");
         cell.log.flush().await;
         assert_eq!(cell.entries().await, []);
-        origin::scope(request(), other.finish_upgrade()).await;
-        origin::scope(request(), cell.write(&[("srv/server/1", server("new"))])).await;
-        origin::scope(request(), cell.log.record(vec![resource("key", "1", "CA")])).await.unwrap();
+        world::origin::scope(request(), other.finish_upgrade()).await;
+        world::origin::scope(request(), cell.write(&[("srv/server/1", server("new"))])).await;
+        world::origin::scope(request(), cell.log.record(vec![resource("key", "1", "CA")])).await.unwrap();
         assert_eq!(cell.changes().await, ["", "server new created", "key CA"]);
     });
 }

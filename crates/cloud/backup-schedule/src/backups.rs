@@ -67,7 +67,7 @@ impl Source {
     }
 
     pub(crate) fn policy(&self) -> Option<&str> {
-        backup_policy::text_in(match self {
+        volumes::backup_policy::text_in(match self {
             Source::Server(server, _) => &server.metadata,
             Source::Volume(volume, _) => &volume.metadata,
         })

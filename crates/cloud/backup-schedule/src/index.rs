@@ -88,7 +88,7 @@ struct Policy {
 
 impl Policy {
     fn in_metadata(subject: Subject, project: &ProjectId, metadata: &BTreeMap<String, String>) -> Option<Policy> {
-        Some(Policy { subject, project: project.clone(), text: backup_policy::text_in(metadata)?.to_owned() })
+        Some(Policy { subject, project: project.clone(), text: volumes::backup_policy::text_in(metadata)?.to_owned() })
     }
 
     fn of_server(bytes: &Bytes) -> Option<Policy> {
@@ -109,7 +109,7 @@ impl Policy {
 
 /// Most resources have no policy, and are not decoded.
 fn decode_with_policy<R: Record>(bytes: &Bytes) -> Option<R> {
-    let key = backup_policy::KEY.as_bytes();
+    let key = volumes::backup_policy::KEY.as_bytes();
     let has_key = bytes.windows(key.len()).any(|window| window[0] == key[0] && window == key);
     if has_key { R::decode(bytes).ok() } else { None }
 }

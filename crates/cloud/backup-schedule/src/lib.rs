@@ -1,4 +1,4 @@
-//! Runs the backup policies of servers and volumes (`backup-policy`).
+//! Runs the backup policies of servers and volumes (`volumes::backup_policy`).
 //!
 //! Each resource with a policy has a [`Schedule`] record with its next due time and its backups. The owner's metadata is
 //! never written. The commit that accepts a backup also advances the record, and has it as a precondition. So all

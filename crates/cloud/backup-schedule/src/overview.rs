@@ -1,8 +1,8 @@
 //! The resources that have a policy, with their next and last backup, for the console.
 
 use auth::ProjectId;
-use list_index::{Column, Marker, Search, SortOrder, summaries, summary_term};
 use servers::Server;
+use store::list_index::{Column, Marker, Search, SortOrder, summaries, summary_term};
 use store::{DecodeError, Index, Reader, Record};
 use volumes::VolumeRecord;
 use world::Wall;
@@ -59,10 +59,10 @@ pub struct OverviewQuery<'a> {
 pub(crate) fn indexes() -> [Index; 2] {
     [
         Index::of::<Server>(SERVERS, |it, terms| {
-            terms.extend(backup_policy::text_in(&it.metadata).map(|_| term(&it.project, &it.name)));
+            terms.extend(volumes::backup_policy::text_in(&it.metadata).map(|_| term(&it.project, &it.name)));
         }),
         Index::of::<VolumeRecord>(VOLUMES, |it, terms| {
-            let policy = it.as_volume().and_then(|_| backup_policy::text_in(&it.metadata));
+            let policy = it.as_volume().and_then(|_| volumes::backup_policy::text_in(&it.metadata));
             terms.extend(policy.map(|_| term(&it.project, &it.name)));
         }),
     ]

@@ -10,13 +10,13 @@ use std::time::Duration;
 use coordinator::{Operation, OperationId, rendezvous};
 use dispatch::Owners;
 use images::Image;
-use origin::{Actor, ActorType, Origin};
 use proto::release::Format;
 use servers::{AcceptError, Server, ServerRecords};
 use store::{Reader, Record, View};
 use store_format::Mark;
 use telemetry::{Cx, Ring};
 use volumes::{VolumeRecord, Volumes};
+use world::origin::{Actor, ActorType, Origin};
 use world::{Mono, Wall, World};
 
 use crate::backups::{self, BackupState, Source};
@@ -187,7 +187,7 @@ impl Reconciler {
         let cx = Cx::root(&self.ring, Some(origin.request_id.as_str().into()), deadline).about(&subject.uuid());
         let step = StepContext { cx: &cx, owners: &self.owners, volumes: &self.volumes, abandoned };
         let decided = self.view.decide_until(deadline, |reader, txn| step.decide(reader, subject, txn));
-        let Some(revision) = origin::scope(origin, decided).await?.revision else { return Ok(false) };
+        let Some(revision) = world::origin::scope(origin, decided).await?.revision else { return Ok(false) };
         self.view.reach(revision).await?;
         Ok(true)
     }

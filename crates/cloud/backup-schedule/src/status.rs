@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use backup_policy::PERIOD_MAX;
-use problems::{Problem, ProblemKind};
 use store::Reader;
+use telemetry::problems::{Problem, ProblemKind};
+use volumes::backup_policy::PERIOD_MAX;
 use world::Wall;
 
 use crate::backups::time_text;

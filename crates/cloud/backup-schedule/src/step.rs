@@ -1,13 +1,13 @@
 //! The next commit of one schedule. Every commit writes the schedule's record, and has its revision as a precondition.
 
 use auth::ProjectId;
-use backup_policy::{Policy, PolicyError};
 use dispatch::Owners;
 use identity::record::Project;
 use servers::AcceptError;
 use store::{DecodeError, Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::Volumes;
+use volumes::backup_policy::{Policy, PolicyError};
 use world::Wall;
 
 use crate::backups::{self, BackupState, Source};
@@ -26,7 +26,7 @@ pub(crate) struct StepContext<'a> {
 /// The policy as it runs: the operator may have raised the minimum interval since it was set.
 pub(crate) fn effective_policy(reader: &Reader<'_>, text: &str) -> Result<Policy, PolicyError> {
     let policy: Policy = text.parse()?;
-    Ok(Policy { timetable: policy.timetable.at_least(backup_policy::interval_min(reader)), ..policy })
+    Ok(Policy { timetable: policy.timetable.at_least(volumes::backup_policy::interval_min(reader)), ..policy })
 }
 
 /// Whether a project exists. Servers and volumes outlive their project.

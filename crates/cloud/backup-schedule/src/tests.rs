@@ -64,7 +64,7 @@ impl Cell {
             txn.create(project.key(), project.encode());
         }
         let limits = quota::Limits { project: "blue".into(), limits: [("backups".to_owned(), backups_max)].into() };
-        let metadata = BTreeMap::from([(backup_policy::KEY.to_owned(), policy.to_owned())]);
+        let metadata = BTreeMap::from([(volumes::backup_policy::KEY.to_owned(), policy.to_owned())]);
         let volume = VolumeRecord::from_stored(stored::Volume { metadata, ..record(id) }).unwrap();
         txn.create(limits.key(), limits.encode()).create(volume.key(), volume.encode());
         store.commit(txn).await.unwrap();
@@ -175,7 +175,7 @@ fn nothing_is_written_between_backups_or_to_metadata() {
         cell.world.sleep(HOUR * 23).await;
         assert_eq!(cell.view.revision(), revision);
         let volume = cell.all::<VolumeRecord>().into_iter().find(|it| it.id == cell.volume).unwrap();
-        assert_eq!(volume.metadata, BTreeMap::from([(backup_policy::KEY.to_owned(), "daily".to_owned())]));
+        assert_eq!(volume.metadata, BTreeMap::from([(volumes::backup_policy::KEY.to_owned(), "daily".to_owned())]));
         let schedule = cell.schedule();
         assert_eq!(Schedule::decode(&schedule.encode()), Ok(schedule));
     });

@@ -20,12 +20,12 @@ use coordinator::{OperationId, rendezvous};
 use dispatch::Owners;
 use futures_util::future::{join_all, select};
 use names::Status;
-use origin::Origin;
 use pki::Role;
 use placement::Node;
 use servers::fence::Fence;
 use store::{Reader, Record, Revision, Txn, View};
 use telemetry::{Cx, Ring};
+use world::origin::Origin;
 use world::{Mono, World};
 
 use self::repair::{Evidence, Inspector, Repair};
@@ -217,7 +217,7 @@ impl Reconciler {
             Ok(())
         };
         let origin = Origin::background("load balancer repair", repair.reason);
-        match origin::scope(origin, self.view.decide_until(cx.deadline(), decide)).await {
+        match world::origin::scope(origin, self.view.decide_until(cx.deadline(), decide)).await {
             Ok(outcome) if outcome.revision.is_none() => {}
             Ok(_) => tracing::info!(balancer = %id, reason = repair.reason, "repairing a load balancer"),
             Err(error) => tracing::info!(balancer = %id, %error, "cannot repair a load balancer yet; retrying"),

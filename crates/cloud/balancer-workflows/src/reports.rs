@@ -14,7 +14,6 @@ use dispatch::Owners;
 use futures_util::future::join_all;
 use node_spec::BalancerHealth;
 use node_spec::balancer::MEMBERS_MAX;
-use origin::Origin;
 use parking_lot::Mutex;
 use proto::agent::v1::BalancerReport;
 use proto::coordinator::v1::balancer_report_service_server::{BalancerReportService, BalancerReportServiceServer};
@@ -25,6 +24,7 @@ use telemetry::{Cx, Ring};
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 use world::ids::uuid::Uuid;
+use world::origin::Origin;
 
 use crate::operation::{self, Intent};
 
@@ -234,7 +234,7 @@ impl Reports {
             Ok(())
         };
         let origin = Origin::background("load balancer report", format!("the node of load balancer {id} has reported"));
-        match origin::scope(origin, self.view.decide_until(cx.deadline(), decide)).await {
+        match world::origin::scope(origin, self.view.decide_until(cx.deadline(), decide)).await {
             Ok(outcome) => outcome.revision.is_some(),
             Err(error) => {
                 tracing::debug!(balancer = %id, %error, "cannot store the report on a load balancer; retrying");

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use list_index::{Column, Marker, Search, SortOrder, Summary, summaries, summary_term};
 use networks::{ProjectId, Requester};
+use store::list_index::{Column, Marker, Search, SortOrder, Summary, summaries, summary_term};
 use store::{DecodeError, Index, Key, Reader, Terms};
 use world::Wall;
 use world::ids::uuid::Uuid;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use columns::{Mark, Row};
+use scheduler_core::columns::{Mark, Row};
 
 use crate::answer::CandidateSet;
 use crate::forest::Forest;

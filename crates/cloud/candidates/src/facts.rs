@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use columns::{Mark, Number};
 use placement::{Inventory, ProviderId};
+use scheduler_core::columns::{Mark, Number};
 use world::ids::uuid::Uuid;
 
 /// The trait of providers that share their inventory with the trees in their aggregates.

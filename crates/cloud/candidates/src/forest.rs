@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use columns::{Columns, Mark, Number, Row};
 use placement::provider::USED;
 use placement::{Provider, ProviderId};
+use scheduler_core::columns::{Columns, Mark, Number, Row};
 use store::{Derived, Entry, Key, Record};
 use world::ids::uuid::Uuid;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use columns::{Mark, Number, RowFilter};
+use scheduler_core::columns::{Mark, Number, RowFilter};
 use world::ids::uuid::Uuid;
 
 use crate::facts::Facts;

@@ -10,7 +10,7 @@ mod subtree;
 
 use std::sync::Arc;
 
-use columns::Number;
+use scheduler_core::columns::Number;
 
 use crate::plan::{Demand, Plan};
 use crate::sharing::ProviderLocation;

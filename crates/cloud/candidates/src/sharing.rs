@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use columns::Mark;
+use scheduler_core::columns::Mark;
 
 use crate::tree::Tree;
 

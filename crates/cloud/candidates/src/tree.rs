@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use columns::{Mark, Number};
+use scheduler_core::columns::{Mark, Number};
 
 use crate::facts::{ClassInventory, Facts};
 

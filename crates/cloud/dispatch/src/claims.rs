@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use coordinator::NewOperation;
-use origin::{ActorType, Origin};
 use signing::operation::OperationClaims;
 use world::Wall;
+use world::origin::{ActorType, Origin};
 
 /// The claims for `operation`, which may also act on the resources in `related`.
 pub(crate) fn of(operation: &NewOperation, related: Vec<Bytes>, origin: Option<&Origin>, now: Wall) -> OperationClaims {

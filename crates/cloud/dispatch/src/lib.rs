@@ -4,12 +4,14 @@
 //! - `claims`: the statement that an operation's signature covers.
 //! - `command`: signs a step's command, sends it under the operation's fencing token, and classifies the outcome.
 //! - `quiesce`: the same for freezing and releasing a guest.
+//! - [`backlog`]: counts unfinished operations by project.
 //!
 //! Other crates neither build a `coordinator::NewOperation` nor call the agent's `Perform`, so a rule for all operations
 //! or all commands belongs here.
 //!
 //! Out of scope: the meaning of an operation or a command; running operations (`coordinator`); node sessions (`nodes`).
 
+pub mod backlog;
 mod claims;
 mod command;
 mod operation;

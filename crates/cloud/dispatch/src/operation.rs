@@ -129,7 +129,7 @@ impl OperationRequest {
             NewOperation { id, kind, version, subject, input, budget, owner, incarnation, generation, signature: None };
         let (period, same_period) = period::current(reader);
         if let Some(signer) = signer {
-            let claims = claims::of(&operation, related, origin::current().as_deref(), cx.world().wall());
+            let claims = claims::of(&operation, related, world::origin::current().as_deref(), cx.world().wall());
             signer.enter_period(period);
             operation.signature = Some(Arc::new(signing::operation::sign(signer, &claims)));
         }
@@ -204,11 +204,13 @@ mod tests {
             let signer = signing::simulated::signer(&world, "spiffe://c/api/one".parse().unwrap());
             let owners = Owners::new(|| vec!["one".to_owned()]).signed_by(&signer);
             let cx = Cx::root(&telemetry::Ring::new(&world, "test"), None, world.now() + FOREVER);
-            let actor = origin::Actor { actor_type: origin::ActorType::User, id: "ann".into(), ..<_>::default() };
+            let actor =
+                world::origin::Actor { actor_type: world::origin::ActorType::User, id: "ann".into(), ..<_>::default() };
             let (actor, digest) = (actor.into(), [3; 32].into());
-            let origin = Arc::new(origin::Origin { action: "POST /servers".into(), actor, digest, ..<_>::default() });
+            let origin =
+                Arc::new(world::origin::Origin { action: "POST /servers".into(), actor, digest, ..<_>::default() });
             let assign = |reader: &Reader<'_>| OperationRequest::new(BOOT, "web", &()).assign(&cx, reader, &owners);
-            let assigned = origin::scope(origin, view.read(assign)).await.unwrap().unwrap();
+            let assigned = world::origin::scope(origin, view.read(assign)).await.unwrap().unwrap();
 
             let signed = assigned.operation.signature.clone().unwrap();
             let (claims, _) = signing::operation::verify(&signing::simulated::verifier(), &signed).unwrap();

@@ -111,7 +111,7 @@ impl Passwords {
 
     /// Queues a job. A rejected job is dropped, which closes its caller's channel.
     fn submit(&self, password: &str, task: Task) {
-        let client = Client::at(origin::current().and_then(|origin| origin.client));
+        let client = Client::at(world::origin::current().and_then(|origin| origin.client));
         let jobs = &self.workers.0;
         if let Some(queue) = jobs.queue.lock().as_mut() {
             drop(queue.push(client, Job { password: password.to_owned(), task }));
@@ -202,16 +202,16 @@ mod tests {
     async fn flood_from_one_address_does_not_delay_another() {
         let passwords = Passwords::without_threads();
         let from = |address: &str| {
-            Arc::new(origin::Origin { client: Some(address.parse().unwrap()), ..origin::Origin::default() })
+            Arc::new(world::origin::Origin { client: Some(address.parse().unwrap()), ..origin::Origin::default() })
         };
         let submit =
             |password: &str| passwords.submit(password, Task::Verify { hash: None, done: oneshot::channel().0 });
-        origin::scope(from("192.0.2.1"), async {
+        world::origin::scope(from("192.0.2.1"), async {
             (0..QUEUE_JOBS_MAX).for_each(|_| submit("guess"));
             assert_eq!(passwords.verify("guess", None).await, Err(Busy));
         })
         .await;
-        origin::scope(from("192.0.2.2"), async { submit("right") }).await;
+        world::origin::scope(from("192.0.2.2"), async { submit("right") }).await;
         let served = [(); 3].map(|()| passwords.workers.0.next().unwrap().password);
         assert_eq!(served, ["guess", "right", "guess"]);
     }

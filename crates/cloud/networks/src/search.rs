@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use list_index::{Column, Search, Summary, id_in, summaries, summary_term};
 use node_spec::GuestId;
+use store::list_index::{Column, Search, Summary, id_in, summaries, summary_term};
 use store::{Index, Key, KeyRange, Reader, Terms};
 use world::Wall;
 

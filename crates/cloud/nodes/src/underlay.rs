@@ -9,8 +9,8 @@ use networks::network::MTU_MAX;
 use node_spec::underlay::SIMULATED_ADDRESS;
 use pki::Role;
 use placement::Node;
-use problems::{Problem, ProblemKind};
 use store::{DecodeError, Reader};
+use telemetry::problems::{Problem, ProblemKind};
 
 use endpoints::WIREGUARD_BYTES;
 pub(crate) use endpoints::{Endpoints, UnderlayMode, mode};

@@ -1,11 +1,14 @@
 //! Everything that a cell stores: the tables of all crates, and the indexes that a view of the whole cell needs.
 //!
-//! Each record declares its table's metadata ([`store::Record::ABOUT`]); this crate only collects it, so that limits,
-//! events, audits and etcd permissions cover every table. A tidy check ensures that no crate with tables is missing.
+//! Each record declares its table's metadata ([`store::Record::ABOUT`]); this crate collects it, so that [`limits`],
+//! [`events`], the [`audit`] and etcd permissions cover every table. Tidy checks that no crate with tables is missing.
 
+pub mod audit;
+pub mod events;
 mod format;
 #[cfg(test)]
 mod limit_tests;
+pub mod limits;
 #[cfg(test)]
 mod unreadable_tests;
 

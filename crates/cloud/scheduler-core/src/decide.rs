@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use columns::Row;
+use crate::columns::Row;
 
 use crate::hosts::{HostNo, Hosts};
 use crate::mix;

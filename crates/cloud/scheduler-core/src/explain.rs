@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use columns::Mark;
+use crate::columns::Mark;
 use ipnet::IpNet;
 
 use crate::groups::RequestGroup;

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use columns::{Columns, Mark, Number, Row};
+use crate::columns::{Columns, Mark, Number, Row};
 use ipnet::IpNet;
 
 use crate::input::{Absence, Aggregate, Id, Node, Provider, Server};

@@ -18,6 +18,7 @@
 //!
 //! Deliberately absent: the store, time, random numbers, messages; and claims, which check everything again.
 
+pub mod columns;
 pub mod decide;
 pub mod explain;
 pub mod groups;

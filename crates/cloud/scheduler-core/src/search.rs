@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use columns::{Mark, Row, RowFilter};
+use crate::columns::{Mark, Row, RowFilter};
 use ipnet::IpNet;
 
 use crate::groups::RequestGroup;

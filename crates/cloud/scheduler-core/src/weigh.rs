@@ -1,6 +1,6 @@
 //! The scores of the weighers.
 
-use columns::{Mark, Row};
+use crate::columns::{Mark, Row};
 
 use crate::hosts::{Hosts, MAIN, image_id};
 use crate::policy::{Policy, Weigher};

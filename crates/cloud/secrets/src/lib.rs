@@ -4,7 +4,7 @@
 //! - [`SecretsKeys`]: the record that names the key that encrypts. Without it, that is the [initial key](INITIAL_KEY).
 //! - [`Vault`]: encrypts and decrypts. Each encrypted secret names its key ([`key_id`]).
 //!
-//! Out of scope: the distribution of keys, and the order of a rotation's steps (`key-rotation`).
+//! Out of scope: the distribution of keys, and the order of a rotation's steps (`operator::key_rotation`).
 
 mod envelope;
 mod keyring;

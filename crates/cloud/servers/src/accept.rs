@@ -21,7 +21,7 @@ pub(crate) mod update;
 use std::sync::Arc;
 
 use auth::Caller;
-use backlog::Backlog;
+use dispatch::backlog::Backlog;
 use dispatch::{AssignedOperation, OperationRequest, Owners};
 use proto::compute::state::v1::ServerOperation;
 use store::{CommitHook, Hookable, Reader, Record, Txn, View, Writer};

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn backlog_paces_boots() {
-        assert_eq!(backlog::PACED_KIND, BOOT);
+        assert_eq!(dispatch::backlog::PACED_KIND, BOOT);
     }
 
     #[test]

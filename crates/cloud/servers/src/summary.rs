@@ -1,6 +1,6 @@
 //! The [summaries](list_index) of existing servers, by which long lists are sorted and searched.
 
-use list_index::{Column, summary_term};
+use store::list_index::{Column, summary_term};
 
 use crate::server::Server;
 

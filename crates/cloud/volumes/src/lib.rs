@@ -19,6 +19,7 @@ mod admin;
 pub mod allocation;
 pub mod attachment;
 mod backup_history;
+pub mod backup_policy;
 mod change;
 mod charge;
 pub mod check;

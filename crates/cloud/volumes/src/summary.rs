@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
-use list_index::{Column, Summary, id_in, summary_term};
+use store::list_index::{Column, Summary, id_in, summary_term};
 use store::{Index, KeyRange, Reader, Record, Terms};
 
 use crate::attachment::{Attachment, Phase};

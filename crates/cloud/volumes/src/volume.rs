@@ -266,8 +266,8 @@ impl VolumeRecord {
 
     /// The metadata of `backup`'s volume. The backup policy stays this volume's own.
     fn restored_metadata(&self, backup: &Backup) -> BTreeMap<String, String> {
-        let restored = backup.volume_metadata.iter().filter(|(key, _)| *key != backup_policy::KEY);
-        let items = restored.chain(self.metadata.get_key_value(backup_policy::KEY));
+        let restored = backup.volume_metadata.iter().filter(|(key, _)| *key != crate::backup_policy::KEY);
+        let items = restored.chain(self.metadata.get_key_value(crate::backup_policy::KEY));
         items.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 

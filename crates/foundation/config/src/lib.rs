@@ -28,6 +28,7 @@ pub mod scope;
 pub mod settings;
 pub mod source;
 pub mod stored;
+pub mod text_file;
 pub mod value;
 pub mod wire;
 

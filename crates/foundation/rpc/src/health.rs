@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use problems::{CertificatePurpose, ProblemKind};
 use proto::health::v1 as wire;
 use proto::health::v1::health_service_server::{HealthService, HealthServiceServer};
+use telemetry::problems::{CertificatePurpose, ProblemKind};
 use tonic::{Request, Response, Status};
 use world::{Mono, Wall, World};
 

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use http::{HeaderValue, Request};
-use origin::{Actor, ActorType, Origin};
 use pki::{Identity, Role};
 use telemetry::Cx;
+use world::origin::{Actor, ActorType, Origin};
 
 /// The methods by which a process has another one commit an operator's change. They carry the operator's origin. Their callers
 /// can write audit log entries themselves, so the header gives them no new power.
@@ -26,7 +26,7 @@ const HEADER_BYTES_MAX: usize = 512;
 /// Adds the current origin to an outgoing call, if that forwards an operator's change.
 pub(crate) fn forward<B>(request: &mut Request<B>) {
     if FORWARDED.contains(&request.uri().path())
-        && let Some(origin) = origin::current()
+        && let Some(origin) = world::origin::current()
         && let Some(actor) = origin.actor.get().filter(|actor| actor.actor_type == ActorType::Operator)
     {
         let address = origin.client.map(|address| address.to_string()).unwrap_or_default();
@@ -106,7 +106,7 @@ mod tests {
         let (request_id, action) = ("7f".to_owned(), "POST /console/cell/drain".to_owned());
         let sent = Arc::new(Origin { request_id, action, client, actor: operator.clone().into(), ..Origin::default() });
         let mut request = Request::post(FORWARDED[0]).body(()).unwrap();
-        origin::scope(Arc::clone(&sent), async { forward(&mut request) }).await;
+        world::origin::scope(Arc::clone(&sent), async { forward(&mut request) }).await;
         let received = forwarded(&request).unwrap();
         assert_eq!((received.actor.get(), received.client), (Some(&operator), client));
         assert_eq!((&received.action, &received.request_id), (&sent.action, &sent.request_id));

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use http::{HeaderMap, Request, Response};
-use origin::Origin;
 use pki::{Identity, Role};
 use proto::release::Format;
 use telemetry::metrics::{Counter, Gauge, Histogram, Metrics, table};
@@ -18,6 +17,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower_service::Service;
 use world::BoxFuture;
+use world::origin::Origin;
 
 use crate::admission::{Admission, Rejection};
 use crate::body::{end_with, hold_until_end};
@@ -76,7 +76,7 @@ struct Guard {
 pub enum AuditedCall {
     /// The authorization table or the service has denied it.
     Denied,
-    /// It has succeeded, and [acted on](origin::acts_on) a subject.
+    /// It has succeeded, and [acted on](world::origin::acts_on) a subject.
     Succeeded,
 }
 
@@ -235,7 +235,7 @@ impl Server {
         let start = world.now();
         let origin = caller.scope_of(&request, name, &cx).map(Arc::new);
         let call = pin!(match &origin {
-            Some(origin) => Either::Left(origin::scope(Arc::clone(origin), routes.call(request))),
+            Some(origin) => Either::Left(world::origin::scope(Arc::clone(origin), routes.call(request))),
             None => Either::Right(routes.call(request)),
         });
         let response = match world.timeout_at(deadline, call).await {

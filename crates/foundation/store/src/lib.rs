@@ -24,6 +24,7 @@ mod dictionary;
 pub mod double;
 pub mod engine;
 pub mod heads;
+pub mod list_index;
 pub mod memory;
 pub mod port;
 pub mod prefixes;

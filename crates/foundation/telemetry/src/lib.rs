@@ -12,6 +12,7 @@ mod cx;
 pub mod export;
 pub mod metrics;
 mod otlp;
+pub mod problems;
 mod ring;
 pub mod service;
 mod short_text;

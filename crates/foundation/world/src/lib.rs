@@ -13,6 +13,7 @@ mod disk;
 pub mod frames;
 pub mod ids;
 pub mod inputs;
+pub mod origin;
 pub mod os;
 pub mod permits;
 mod time;

@@ -8,9 +8,9 @@ use api::paging::{PAGE_ENTRIES_MAX, Page, ResultPage, next_url, previous_url};
 use api::{Fault, Param, Parameters};
 use balancers::Balancer;
 use balancers::query::VIP_COLUMN;
-use list_index::{Column, Marker, Search, SortOrder, summary_term};
 use serde_json::{Value, json};
 use store::Record;
+use store::list_index::{Column, Marker, Search, SortOrder, summary_term};
 
 use crate::kinds::flag;
 use crate::object::{COMMON, Entry, Object};

@@ -137,7 +137,7 @@ impl Audience {
             Ownership::InKey => self.is_in_key(key),
             // If the parent is deleted too, that change is reported instead.
             Ownership::OfParent(prefixes) => {
-                prefixes.iter().any(|prefix| self.sees_record(reader, prefix, list_index::id_in(key)))
+                prefixes.iter().any(|prefix| self.sees_record(reader, prefix, store::list_index::id_in(key)))
             }
             Ownership::InValue => entry.is_some_and(|it| self.may_see_record(it)),
             Ownership::ByRoles => concerns(reader, key, user, project).unwrap_or(false),

@@ -8,8 +8,8 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{Method, header};
-use origin::ActorType;
 use servers::{ConsoleTicket, ConsoleType};
+use world::origin::ActorType;
 
 use crate::Console;
 
@@ -25,7 +25,7 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
     // Every visit begins with this request, whether or not it has a login.
     let is_probe = route == "/console/session" && request.method() == Method::GET;
     let is_guest_socket = route == "/console" && request.headers().contains_key(header::UPGRADE);
-    let handled = origin::scope(Arc::clone(&origin), async {
+    let handled = world::origin::scope(Arc::clone(&origin), async {
         if is_guest_socket {
             audit::begin_login("console session", Actor { credential: "console ticket".into(), ..Actor::default() });
         }
@@ -61,5 +61,5 @@ pub(crate) fn guest_session(ticket: &ConsoleTicket, requester: Option<&Caller>) 
     if let Some(requester) = requester {
         audit::accept_login(audit::actor_of(requester));
     }
-    origin::acts_on(&ticket.server.to_string());
+    world::origin::acts_on(&ticket.server.to_string());
 }

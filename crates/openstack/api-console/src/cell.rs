@@ -125,7 +125,7 @@ async fn retry(
     Query(request): Query<wire::RetryWorkRequest>,
 ) -> JsonResult<()> {
     tracing::info!(operator, operation = request.id, "an operation is retried from the console");
-    origin::acts_on(&request.id);
+    world::origin::acts_on(&request.id);
     response_of(&console, OperatorServiceClient::new(channel(&console)).retry_work(request)).await?;
     Ok(Json(()))
 }

@@ -84,7 +84,7 @@ impl Subscription {
                         servers.view().peek(|reader| {
                             notification.add_changes(&self.audience, reader, &batch);
                             if may_have_events(&self.audience, &batch) {
-                                let events = event_source::of_batch(reader, &batch, world.wall());
+                                let events = records::events::of_batch(reader, &batch, world.wall());
                                 notification.add_events(&self.audience, events);
                             }
                         });

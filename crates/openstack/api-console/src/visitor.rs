@@ -82,7 +82,7 @@ impl Visitor {
         let caller = console.identity.authenticate(&token).await?;
         api::serve::identify(&caller);
         let operator = console.identity.operator_of(&caller).await.map_err(ConsoleError::unavailable)?;
-        if let Some(origin) = origin::current() {
+        if let Some(origin) = world::origin::current() {
             origin.actor.get_or_init(|| crate::audit::actor_of(&caller, operator.as_deref()));
         }
         Ok(Visitor { token, caller, operator })

@@ -11,8 +11,8 @@ use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
 use identity::index::Term;
 use identity::record::NameOf;
-use list_index::Search;
 use serde_json::{Value, json};
+use store::list_index::Search;
 use store::{DecodeError, Reader, Record};
 
 use crate::params::{get, is_no};

@@ -11,8 +11,8 @@ use api::paging::no_marker;
 use api::{Caller, Fault, Json, Param, Parameters, QueryParams};
 use axum::extract::State;
 use images::{Image, ImageList, Images, SortOrder};
-use list_index::id_in;
 use serde_json::{Value, json};
+use store::list_index::id_in;
 use store::{Key, Reader};
 
 use crate::query::ListQuery;

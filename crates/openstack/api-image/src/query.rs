@@ -6,7 +6,7 @@
 use api::Fault;
 use api::list::{FilterBudget, SEARCH};
 use images::{Image, ImageList, MemberStatus, Part, Project, SortOrder, Viewer, Visibility};
-use list_index::Search;
+use store::list_index::Search;
 
 use crate::field::Field;
 use crate::filter::{Filter, boolean, number, word};

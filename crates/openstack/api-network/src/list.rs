@@ -12,11 +12,11 @@ use std::str::FromStr;
 use api::Fault;
 use api::list::{FILTERS_MAX, List, Order, PageRequest, SEARCH};
 use api::paging::{self, ResultPage, next_url, previous_url};
-use list_index::Search;
 use network_status::Statuses;
 use networks::{Mac, NetError, Networks, OwnedResource, PortId, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 use store::Record;
+use store::list_index::Search;
 
 use crate::fault::fault;
 use crate::resource::{ApiObject, RenderContext, Resource};

@@ -5,7 +5,6 @@ use std::iter::repeat;
 
 use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::{Fault, OneOrMany};
-use list_index::{FEW_RECORDS, id_in};
 use networks::domain::{self, Assignment};
 use networks::keys::{self, PortTerm};
 use networks::plan::Plan;
@@ -17,6 +16,7 @@ use networks::{
 };
 use serde_json::{Value, json};
 use store::Reader;
+use store::list_index::{FEW_RECORDS, id_in};
 
 use crate::edit::Editable;
 use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};

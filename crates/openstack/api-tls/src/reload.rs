@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use problems::ProblemKind;
+use telemetry::problems::ProblemKind;
 use world::Wall;
 
 use crate::files::{CertificateError, CertificateFiles, Content, OperatorCertificate};

@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 
 use audit_log::{AuditLog, Outcome, Resource};
 use http::{Method, StatusCode, Uri};
-pub use origin::Actor;
-use origin::{ActorType, Login, Origin};
 use serde_json::Value;
+pub use world::origin::Actor;
+use world::origin::{ActorType, Login, Origin};
 
 use crate::fault::Fault;
 use crate::request::RequestCx;
@@ -25,7 +25,7 @@ const ACTION_BYTES_MAX: usize = 48;
 /// The origin of `request`, which has matched `route`. A request that the console forwards inherits the client's address,
 /// and the actor if that is an operator.
 pub fn origin_of<B>(request: &http::Request<B>, route: &str, request_id: String) -> Origin {
-    let outer = origin::current();
+    let outer = world::origin::current();
     let client = request.extensions().get::<ClientAddress>().map(|client| client.0);
     let actor = outer.as_ref().and_then(|outer| outer.actor.get());
     let operator = actor.filter(|actor| actor.actor_type == ActorType::Operator).cloned();
@@ -64,7 +64,7 @@ pub fn actor_of(caller: &auth::Caller) -> Actor {
 
 /// Marks the current request as a login, in which the client claims to be `claimed`.
 pub fn begin_login(action: &'static str, claimed: Actor) {
-    if let Some(origin) = origin::current() {
+    if let Some(origin) = world::origin::current() {
         let actor = Actor { actor_type: ActorType::Anonymous, ..claimed };
         *origin.login.lock() = Some(Login { action, actor, refusal: "" });
     }
@@ -81,7 +81,7 @@ pub fn refuse_login(reason: &'static str) {
 }
 
 fn update_login(update: impl FnOnce(&mut Login)) {
-    if let Some(origin) = origin::current()
+    if let Some(origin) = world::origin::current()
         && let Some(login) = origin.login.lock().as_mut()
     {
         update(login);

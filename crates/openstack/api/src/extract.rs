@@ -96,7 +96,7 @@ pub(crate) fn caller_of<'a>(
         let caller = cx.authenticate(token).await?;
         serve::identify(&caller);
         cx.origin.actor.get_or_init(|| crate::audit::actor_of(&caller));
-        cx.origin.api_caller.get_or_init(|| origin::ApiCaller { is_admin: caller.is_admin() });
+        cx.origin.api_caller.get_or_init(|| world::origin::ApiCaller { is_admin: caller.is_admin() });
         let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
         let path = path.strip_prefix(&*cx.root).unwrap_or(path);
         // The internal request that rebuilds a replayed response is exempt, since the client did not send it.

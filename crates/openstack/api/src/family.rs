@@ -129,17 +129,18 @@ impl Family {
             let response = slot.run(&cx.platform.world, &cx.is_slot_released, handler).await;
             Ok::<_, Fault>(slot.respond(&cx, response))
         });
-        let response = match AssertUnwindSafe(origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
-            Ok(Ok(response)) => response,
-            Ok(Err(fault)) => fault.into_response(),
-            Err(panic) => {
-                let message = panic.downcast_ref::<&str>().copied();
-                let message =
-                    message.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("nothing");
-                let fault = Fault::internal(format_args!("{} {method} {route} panicked: {message}", cx.request_id));
-                fault.into_response()
-            }
-        };
+        let response =
+            match AssertUnwindSafe(world::origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
+                Ok(Ok(response)) => response,
+                Ok(Err(fault)) => fault.into_response(),
+                Err(panic) => {
+                    let message = panic.downcast_ref::<&str>().copied();
+                    let message =
+                        message.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("nothing");
+                    let fault = Fault::internal(format_args!("{} {method} {route} panicked: {message}", cx.request_id));
+                    fault.into_response()
+                }
+            };
         let mut response = self.finish(&cx, version, response);
         if let Some(origin) = origin {
             cors::allow_origin(response.headers_mut(), origin);

@@ -2,7 +2,7 @@
 //!
 //! Each resource implements [`List`] to define its source, filters and attributes. A page in the default order, by id,
 //! costs only its own entries: reading starts after the marker and stops when the page is full. Any other order first
-//! reads all matching entries, unless the family selects the page from an index of summaries (crate `list-index`).
+//! reads all matching entries, unless the family selects the page from an index of summaries (`store::list_index`).
 //!
 //! Resources indexed in another order, such as servers by age, are read by their family, which builds pages with
 //! [`fill`].

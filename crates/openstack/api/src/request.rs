@@ -11,10 +11,10 @@ use auth::{AuthError, Caller};
 use axum::extract::{FromRequestParts, Request};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
-use origin::Origin;
 use tokio::sync::Semaphore;
 use world::Mono;
 use world::ids::uuid::fmt::Hyphenated;
+use world::origin::Origin;
 
 use crate::fault::{Dialect, ErrorFormat, Fault};
 use crate::microversion::Microversion;

@@ -63,7 +63,7 @@ impl ScheduleCase {
         let volume = records::<VolumeRecord>(cell).pop().map(|volume| volume.id.to_string()).unwrap_or_default();
         let answer = cell.ask(move |control| {
             Box::pin(async move {
-                let item = || [(backup_policy::KEY.to_owned(), POLICY.to_owned())];
+                let item = || [(volumes::backup_policy::KEY.to_owned(), POLICY.to_owned())];
                 let (cx, caller) = (cx(&control, "req-policy"), caller());
                 match self {
                     ScheduleCase::Volume => {

@@ -22,7 +22,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use store::{Entry, Key, Record, Revision, Value};
-use store_copy::backup::{Header, Writer};
+use store_admin::copy::backup::{Header, Writer};
 
 use crate::create::{BlobStream, BlobUnavailable, Source};
 use crate::destination::{Destination, Location};

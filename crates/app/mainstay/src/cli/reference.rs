@@ -123,7 +123,7 @@ fn events() -> String {
         "# Types of events\n\n{NOTE}[events.md](../events.md) says how to receive events, and what they look like. `data` has these \
          members; one that the resource lacks is null.\n\n| type | when | `data` |\n| --- | --- | --- |\n"
     );
-    for event_source::EventType { name, when, data } in event_source::types() {
+    for records::events::EventType { name, when, data } in records::events::types() {
         let _infallible = writeln!(page, "| `{name}` | {when} | {} |", data.join(", "));
     }
     page

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use bundle::Bundle;
-use problems::printable;
 use prost::Message;
 use proto::agent::recording::v1::NodeReport;
 use replay::{Evidence, FOLDER, RecordedOperation, Regression, Replay, Report};
 use serde_json::json;
+use telemetry::problems::printable;
 
 use super::args::ReplayArgs;
 use super::stdout;

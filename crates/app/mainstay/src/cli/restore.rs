@@ -1,6 +1,6 @@
 //! `mainstay restore` and `mainstay store copy`: the cell continues in another store, with its next generation.
 //!
-//! Both can be killed at any point and run again; `store-copy` documents the intermediate states. A partly filled store
+//! Both can be killed at any point and run again; `store_admin::copy` documents the intermediate states. A partly filled store
 //! cannot start a cell. The generation is recorded in the home before the store is created, so two stores of one home
 //! never have the same generation.
 
@@ -14,7 +14,7 @@ use cell_backup::destination::Location;
 use coordinator::CarryMode;
 use serde_json::json;
 use store::Generation;
-use store_copy::copy::StoreNames;
+use store_admin::copy::copy::StoreNames;
 use store_format::{Mark, State};
 use world::World;
 
@@ -157,7 +157,7 @@ async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation, output: O
     }
     let (target, generation) = to.open_to_fill(world, &key_home, generation).await?;
     let ends = StoreNames { from: from.to_string(), to: to.to_string(), at: world.wall() };
-    let copied = store_copy::copy(&*source.store, &*target.store, &ends, &carry(CarryMode::Copied)).await;
+    let copied = store_admin::copy::copy(&*source.store, &*target.store, &ends, &carry(CarryMode::Copied)).await;
     let copied = copied.with_context(|| format!("the cell was not copied from {from} to {to}"));
     target.close().await;
     source.close().await;
@@ -188,7 +188,7 @@ mod tests {
     use clap::Parser;
     use pki::Role;
     use store::{Entry, Key, Revision, Value};
-    use store_copy::backup::{Header, Writer};
+    use store_admin::copy::backup::{Header, Writer};
     use world::os::OsHost;
 
     use super::*;

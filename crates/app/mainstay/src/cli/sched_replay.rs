@@ -83,7 +83,8 @@ fn trace(args: &Replay) -> anyhow::Result<Trace> {
         return Ok(scheduler_core::replay::generate(&TraceSpec { seed, arrivals, days, load }, &args.cell));
     };
     let unreadable = || format!("cannot read {}", file.display());
-    let text = text_file::decode_or_latin1(&fs::read(file).with_context(unreadable)?).with_context(unreadable)?;
+    let text =
+        config::text_file::decode_or_latin1(&fs::read(file).with_context(unreadable)?).with_context(unreadable)?;
     Trace::parse(&text).with_context(|| format!("{} is not a valid trace", file.display()))
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::Context;
-use problems::Severity;
+use telemetry::problems::Severity;
 
 use super::args::StatusArgs;
 use super::request::Request;

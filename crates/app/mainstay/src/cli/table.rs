@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use problems::printable;
 use proto::operator::v1 as wire;
 use store::{Generation, Revision};
+use telemetry::problems::printable;
 use world::Wall;
 
 use super::colours::Colours;

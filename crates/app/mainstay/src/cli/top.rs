@@ -3,10 +3,10 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use problems::printable;
 use proto::operator::v1::top_service_client::TopServiceClient;
 use proto::operator::v1::{GetTopRequest, GetTopResponse, ResourceUse, TopNode, TopOrder, TopServer};
 use serde_json::{Value, json};
+use telemetry::problems::printable;
 use world::World;
 use world::os::OsHost;
 

@@ -64,7 +64,9 @@ fn unlock_file(dir: &Path) -> PathBuf {
 pub fn stored_keys(dir: &Path) -> anyhow::Result<Vec<UnlockKey>> {
     let file = unlock_file(dir);
     let text = match fs::read(&file) {
-        Ok(bytes) => text_file::decode(&bytes).with_context(|| format!("{} is not an unlock key", file.display()))?,
+        Ok(bytes) => {
+            config::text_file::decode(&bytes).with_context(|| format!("{} is not an unlock key", file.display()))?
+        }
         Err(_) if file == dir.join(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => {
             decrypt_credential(Path::new(ENCRYPTED_CREDENTIAL))?
         }

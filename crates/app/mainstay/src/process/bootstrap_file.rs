@@ -1,6 +1,6 @@
 //! Reports a `bootstrap.json` that has become invalid, before a restart fails on it.
 
-use problems::ProblemKind;
+use telemetry::problems::ProblemKind;
 
 use crate::home::Home;
 

@@ -246,11 +246,11 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let own = base.membership.own.to_string();
     let recorder = audit_log::Recorder::new(world, Arc::clone(&store), &own, records::table_of, usage::changes);
     let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
-    let space = store_space::Monitor::new(world, backend, &base.report);
-    let guarded = store_space::Guard::new(Arc::new(guarded), &space);
+    let space = store_admin::space::Monitor::new(world, backend, &base.report);
+    let guarded = store_admin::space::Guard::new(Arc::new(guarded), &space);
     let view = View::opening(&base.foreground, Arc::new(guarded), records::indexes());
     base.diagnostics.add(Arc::new(bundle::RecordFiles { world: world.clone(), view: Arc::clone(&view) }));
-    let limits = record_limits::RecordLimits::install(world, &view, base.report.clone());
+    let limits = records::limits::RecordLimits::install(world, &view, base.report.clone());
     super::space::enforce(world, &space, &view, &base.settings, &limits);
     if let Some(etcd) = &etcd {
         etcd.attach(&view);
@@ -470,7 +470,8 @@ fn start_scheduler(process: &Process) -> Arc<Scheduler> {
         connector: Some(reach),
     });
     let (reporter, world) = (Arc::clone(&scheduler), world.clone());
-    health.add_problem_source(problems::ProblemKind::PolicyProgramFailing, move || reporter.problems(&world));
+    health
+        .add_problem_source(telemetry::problems::ProblemKind::PolicyProgramFailing, move || reporter.problems(&world));
     scheduler
 }
 

@@ -1,10 +1,10 @@
 //! Registers the certificates of a process with its health report, from which `mainstay status` watches their expiry.
 
-use problems::CertificatePurpose;
 use rpc::Health;
 use rpc::tls::Credentials;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use telemetry::problems::CertificatePurpose;
 use world::Wall;
 
 use crate::home::Home;

@@ -20,8 +20,8 @@ use agent::{Node, OfferOverrides};
 use anyhow::{Context, bail, ensure};
 use driver::pci::DeviceRule;
 use placement::catalog::CatalogKind;
-use problems::ProblemKind;
 use serde::Deserialize;
+use telemetry::problems::ProblemKind;
 use tokio::signal::unix::{SignalKind, signal};
 use world::World;
 
@@ -173,7 +173,7 @@ fn read(path: &Path) -> anyhow::Result<Declarations> {
 }
 
 fn parse(bytes: &[u8]) -> anyhow::Result<Declarations> {
-    let File { adds, withholds, parts, devices } = serde_json::from_str(&text_file::decode(bytes)?)?;
+    let File { adds, withholds, parts, devices } = serde_json::from_str(&config::text_file::decode(bytes)?)?;
     let named = adds.iter().chain(&withholds);
     let of_parts = parts.iter().flat_map(|part| part.traits.iter().chain(part.resources.keys()));
     for name in named.chain(of_parts) {

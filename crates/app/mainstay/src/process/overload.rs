@@ -7,7 +7,7 @@ use proto::health::v1::LimitedClient;
 use rpc::Health;
 use store::View;
 use store::tally::OwnerKind;
-use store_space::{Assessment, Monitor, Quota};
+use store_admin::space::{Assessment, Monitor, Quota};
 use telemetry::metrics::{Metric, Metrics, table};
 use throttle::{Load, Report, Subject, Total};
 use world::World;
@@ -100,6 +100,6 @@ pub fn publish_store_size(monitor: &Arc<Monitor>, view: &Arc<View>, metrics: &Me
     metrics.read(&table::STORE_PROJECTS, move || {
         let largest = view.peek(|reader| reader.tally().map(|tally| tally.largest(OwnerKind::Project, PROJECTS_MAX)));
         let largest = largest.into_iter().flatten();
-        largest.map(|(project, usage)| (vec![project.to_string()], store_space::size_of(usage) as f64)).collect()
+        largest.map(|(project, usage)| (vec![project.to_string()], store_admin::space::size_of(usage) as f64)).collect()
     });
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use coordinator::Coordinator;
-use problems::ProblemKind;
 use rpc::Health;
 use rpc::tls::Credentials;
 use signing::{Refusals, Signatures, Signer, Verifier};
 use telemetry::metrics::Metrics;
+use telemetry::problems::ProblemKind;
 use world::{Wall, World};
 
 use super::certificates::Certificates;

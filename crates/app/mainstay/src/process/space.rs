@@ -10,8 +10,8 @@ use config::{Settings, keys};
 use proto::store::v1::GetDiskSpaceResponse;
 use store::View;
 use store::tally::Usage;
+use store_admin::space::{Backend, Capacity, Disk, Monitor};
 use store_remote::RemoteStore;
-use store_space::{Backend, Capacity, Disk, Monitor};
 use world::World;
 
 pub use etcd::EtcdBackend;
@@ -57,7 +57,7 @@ impl Backend for RemoteBackend {
     }
 }
 
-impl record_limits::SpaceCheck for CreateCheck {
+impl records::limits::SpaceCheck for CreateCheck {
     fn refusal(&self, stored: Usage) -> Option<String> {
         self.0.refuse_create(stored)
     }
@@ -69,7 +69,7 @@ pub fn enforce(
     monitor: &Arc<Monitor>,
     view: &Arc<View>,
     settings: &Arc<Settings>,
-    limits: &record_limits::RecordLimits,
+    limits: &records::limits::RecordLimits,
 ) {
     monitor.attach(view);
     let configured = Arc::clone(monitor);

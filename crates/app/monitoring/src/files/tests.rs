@@ -1,7 +1,7 @@
 //! The shipped rules and dashboard agree with the metrics, the kinds of problems, and the manual.
 
-use problems::{ProblemKind, Severity};
 use telemetry::metrics::{MetricKind, table};
+use telemetry::problems::{ProblemKind, Severity};
 
 use super::*;
 

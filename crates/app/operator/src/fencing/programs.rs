@@ -97,7 +97,7 @@ impl FencePrograms {
             }
             let bytes =
                 std::fs::read(path).map_err(|error| format!("{error}; make it readable for Mainstay's user"))?;
-            FenceFile::parse(&text_file::decode(&bytes).map_err(|error| error.to_string())?)
+            FenceFile::parse(&config::text_file::decode(&bytes).map_err(|error| error.to_string())?)
         };
         read().map_err(|problem| self.in_file(node, &problem))
     }

@@ -9,10 +9,10 @@ use members::Member;
 use names::Status;
 use pki::Role;
 use placement::Node;
-use problems::{AffectedServer, Problem, ProblemKind, SERVERS_NAMED_MAX};
 use proto::health::v1::ServingStatus;
 use servers::{BY_NODE, Fence, Server};
 use store::Reader;
+use telemetry::problems::{AffectedServer, Problem, ProblemKind, SERVERS_NAMED_MAX};
 use volumes::volume::BY_HOST;
 
 use super::processes::Process;

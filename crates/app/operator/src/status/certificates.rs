@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bus::nats::ProbedServer;
-use problems::{CertificatePurpose, Problem, ProblemKind};
 use proto::operator::v1 as wire;
 use store_etcd::MemberReport;
+use telemetry::problems::{CertificatePurpose, Problem, ProblemKind};
 use world::Wall;
 
 use super::processes::Process;

@@ -4,7 +4,7 @@
 //! slow call makes a measurement less sensitive, and never causes a problem.
 
 use pki::Role;
-use problems::{Problem, ProblemKind};
+use telemetry::problems::{Problem, ProblemKind};
 
 use super::processes::Process;
 use crate::reports::ClockOffset;

@@ -1,8 +1,8 @@
 //! The problems of etcd's members, with the number that may still fail. Pure.
 
-use problems::{Problem, ProblemKind};
 use proto::operator::v1 as wire;
 use store_etcd::MemberReport;
+use telemetry::problems::{Problem, ProblemKind};
 
 /// One problem for each member that serves no reads.
 pub(super) fn problems(members: &[MemberReport]) -> Vec<Problem> {

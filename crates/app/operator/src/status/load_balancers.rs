@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use balancers::{Balancer, BalancerId, health, query};
-use problems::{Problem, ProblemKind};
 use store::Reader;
+use telemetry::problems::{Problem, ProblemKind};
 use world::Wall;
 
 use crate::reports::bounded;

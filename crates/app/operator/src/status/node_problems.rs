@@ -2,10 +2,10 @@
 
 use members::Member;
 use pki::Role;
-use problems::{AffectedServer, Problem, ProblemKind};
 use servers::Server;
 use servers::failing_nodes::FailingNode;
 use store::Reader;
+use telemetry::problems::{AffectedServer, Problem, ProblemKind};
 
 use crate::context::Context;
 use crate::nodes::describe_unknown_guest;

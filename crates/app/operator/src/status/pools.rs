@@ -2,8 +2,8 @@
 
 use driver::pool::{PoolReport, display_name};
 use placement::Node;
-use problems::{Problem, ProblemKind};
 use store::Reader;
+use telemetry::problems::{Problem, ProblemKind};
 
 /// The most nodes that one problem names.
 const NODES_NAMED_MAX: usize = 5;

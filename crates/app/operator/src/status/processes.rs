@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use names::Listing;
 use pki::{Identity, Role};
-use problems::Problem;
 use proto::health::v1 as health;
 use proto::health::v1::health_service_client::HealthServiceClient;
 use proto::operator::v1 as wire;
 use telemetry::Cx;
+use telemetry::problems::Problem;
 
 use crate::context::{ANSWER_WAIT_MAX, Context, Detail};
 use crate::reports::{Answer, ClockOffset, Report, SURVEYED_AGENTS_MAX, bounded};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use columns::Number;
+use scheduler_core::columns::Number;
 
 use super::{Search, Steps};
 use crate::sharing::ProviderLocation;

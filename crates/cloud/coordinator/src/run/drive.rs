@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use origin::Origin;
 use planted::Bug;
 use prost::Message;
 use proto::recording::v1 as recorded;
@@ -16,6 +15,7 @@ use recording::{OperationRecording, Tape};
 use signing::Refusal;
 use store::{DecodeError, Reader, Record, Revision};
 use tokio::sync::Notify;
+use world::origin::Origin;
 
 use super::admit::Admission;
 use super::transition::{BACKOFF_FIRST, Continuation, Machine, STALE, trace_of};
@@ -57,7 +57,7 @@ pub(super) async fn drive(
     let origin = Origin::background(&drive.machine.operation.kind, format!("part of operation {id}"));
     loop {
         // Pinned in place: the future is large, and each wrapper would copy it.
-        let advanced = origin::scope(Arc::clone(&origin), pin!(drive.advance())).await;
+        let advanced = world::origin::scope(Arc::clone(&origin), pin!(drive.advance())).await;
         match advanced {
             Ok(true) => return,
             Ok(false) => {}

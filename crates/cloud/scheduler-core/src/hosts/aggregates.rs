@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use columns::Mark;
+use crate::columns::Mark;
 
 use super::specs;
 use crate::input::Id;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use columns::{Columns, Mark};
+use crate::columns::{Columns, Mark};
 
 use crate::input::Id;
 

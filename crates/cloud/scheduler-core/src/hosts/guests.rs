@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use columns::{Columns, Mark};
+use crate::columns::{Columns, Mark};
 
 use crate::input::Id;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use columns::Mark;
+use crate::columns::Mark;
 
 use crate::input::{ClassInventory, Id};
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use columns::{Columns, Mark};
+use crate::columns::{Columns, Mark};
 
 use super::Amounts;
 

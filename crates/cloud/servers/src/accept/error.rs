@@ -64,7 +64,7 @@ pub enum AcceptError {
     Damaged(#[from] DecodeError),
     /// The project or the cell has too many unfinished operations.
     #[error("{}", .0.message)]
-    Backlog(backlog::Refusal),
+    Backlog(dispatch::backlog::Refusal),
     /// A transient failure; the request can be retried.
     #[error("{0}")]
     Busy(String),

@@ -29,7 +29,7 @@ pub(crate) fn check_backup_policy(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), AcceptError> {
-    backup_policy::check_change(reader, before, after).map_err(|error| AcceptError::Invalid(error.to_string()))
+    volumes::backup_policy::check_change(reader, before, after).map_err(|error| AcceptError::Invalid(error.to_string()))
 }
 
 impl Servers {

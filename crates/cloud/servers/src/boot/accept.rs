@@ -175,13 +175,13 @@ impl Servers {
         new: &NewServer,
         count: u32,
         reservation: &str,
-        mut counted: Option<backlog::Reservation>,
+        mut counted: Option<dispatch::backlog::Reservation>,
     ) -> Result<Vec<Server>, AcceptError> {
         let mut created: Vec<Server> = Vec::with_capacity(1);
         for index in 0..count {
             match self.create_one(cx, caller, new, index, reservation).await {
                 Ok(server) => {
-                    counted.iter_mut().for_each(backlog::Reservation::use_one);
+                    counted.iter_mut().for_each(dispatch::backlog::Reservation::use_one);
                     created.push(server);
                 }
                 // A quota that covers `min_count` is enough.

@@ -6,8 +6,8 @@ use ::servers::Flavor;
 use api::list::{List, Order, PageRequest, SEARCH};
 use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
 use axum::extract::State;
-use list_index::Search;
 use serde_json::{Value, json};
+use store::list_index::Search;
 use store::{Reader, Source};
 
 use super::{detailed, named};

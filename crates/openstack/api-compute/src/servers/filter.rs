@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use api::list::FilterBudget;
 use api::time::iso_micro;
 use api::{Caller, Fault, RequestCx};
-use list_index::Search;
 use regex::{Regex, RegexBuilder};
 use servers::list::{Existence, ListEntry};
 use servers::name_filter::{part_bits, pattern_bits};
 use servers::{Server, ServerId};
 use store::Reader;
+use store::list_index::Search;
 use world::Wall;
 
 use super::order::{Field, SortOrder, TimeField};

@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use api::Fault;
 use api::paging::{ResultPage, fill, try_filter};
-use list_index::{Column, Marker, Search, SortOrder, Summary, has_many, summaries};
 use networks::search::{holders, port_addresses};
 use regex::Regex;
 use servers::list::{self, Existence};
 use servers::{Server, summary};
+use store::list_index::{Column, Marker, Search, SortOrder, Summary, has_many, summaries};
 use store::{Reader, Record};
 
 use super::filter::{Filter, ServerQuery};

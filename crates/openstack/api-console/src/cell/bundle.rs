@@ -130,7 +130,7 @@ async fn collect(
         return Err(BundleError::Failed("the collection did not finish".to_owned()).into());
     };
     let BundleDownload { bytes, mut chunks } = result?;
-    origin::acts_on("support bundle");
+    world::origin::acts_on("support bundle");
     let name = format!("mainstay-bundle-{}.tar.gz", download::time_in_name(now));
     let body = Body::from_stream(stream::poll_fn(move |task| chunks.poll_recv(task)));
     let mut response = download::file(&name, "application/gzip", body);

@@ -6,9 +6,9 @@ use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use backup_schedule::{LastBackup, Overview, OverviewQuery, Subject};
-use list_index::Search;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use store::list_index::Search;
 use store::{DecodeError, Reader};
 use world::Wall;
 

@@ -6,9 +6,9 @@ use std::marker::PhantomData;
 use api::Fault;
 use api::list::List;
 use api::paging::{ResultPage, fill, try_filter};
-use list_index::{Column, FEW_RECORDS, Marker, SortOrder, summaries};
 use networks::NetError;
 use networks::search::{self, ADDRESS_COLUMNS};
+use store::list_index::{Column, FEW_RECORDS, Marker, SortOrder, summaries};
 use store::{Key, KeyRange, Reader};
 
 use super::{Query, Source, VisibleList, is_visible, no_marker};

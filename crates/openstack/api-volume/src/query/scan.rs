@@ -3,8 +3,8 @@
 use api::Fault;
 use api::list::{List, PageEntries, PageRequest};
 use api::paging::{fill, try_filter};
-use list_index::{Column, Marker, SortOrder, Summary, has_many, summaries};
 use store::Record;
+use store::list_index::{Column, Marker, SortOrder, Summary, has_many, summaries};
 use volumes::summary::{self, StatusCache};
 use volumes::{ResourceKind, VolumeRecord};
 

@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-use problems::printable;
 use proto::operator::v1 as wire;
 use proto::operator::v1::reach_service_client::ReachServiceClient;
 use rpc::Channel;
 use serde_json::{Value, json};
+use telemetry::problems::printable;
 use tonic::Status;
 
 /// Sends the request and returns the response as text and as JSON.

@@ -4,11 +4,11 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use pki::Role;
-use problems::{ProblemKind, Severity, printable};
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use rpc::Target;
 use serde_json::{Value, json};
+use telemetry::problems::{ProblemKind, Severity, printable};
 use world::{Wall, World};
 
 use crate::cli::client::{Operator, call_error};

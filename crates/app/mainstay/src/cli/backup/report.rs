@@ -5,7 +5,7 @@ use cell_backup::manifest::Snapshot;
 use cell_backup::repository::Repository;
 use cell_backup::text::{count, size, time};
 use serde_json::{Value, json};
-use store_copy::backup::Header;
+use store_admin::copy::backup::Header;
 
 use crate::home::Home;
 

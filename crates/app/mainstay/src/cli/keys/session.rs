@@ -71,7 +71,7 @@ impl KeysService<'_> {
     /// The same, unless the cell's format level permits no rotation.
     pub(super) async fn list_for_rotation(&self) -> anyhow::Result<wire::ListKeysResponse> {
         let listed = self.list().await?;
-        key_rotation::require_format(Format::new(listed.format))?;
+        operator::key_rotation::require_format(Format::new(listed.format))?;
         Ok(listed)
     }
 }

@@ -10,8 +10,8 @@ use cell_backup::inventory::Inventory;
 use coordinator::CarryMode;
 use store::port::Snapshot;
 use store::{Generation, ReadError};
-use store_copy::Source;
-use store_copy::backup::Reader;
+use store_admin::copy::Source;
+use store_admin::copy::backup::Reader;
 use store_format::{Mark, State};
 use world::World;
 
@@ -94,7 +94,7 @@ impl RecordsFile<'_> {
             at: world.wall(),
             format: header.cell_format,
         };
-        let filled = store_copy::fill(self, &*target.store, &arriving, &carry(CarryMode::Restored)).await;
+        let filled = store_admin::copy::fill(self, &*target.store, &arriving, &carry(CarryMode::Restored)).await;
         let filled = filled.with_context(|| format!("the restore of revision {} did not complete", header.revision));
         target.close().await;
         filled.map(|_| generation)

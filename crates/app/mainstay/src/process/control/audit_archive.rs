@@ -25,7 +25,7 @@ pub(super) fn start(base: &Base, view: &Arc<View>, signatures: &Signatures) -> A
         project_ids,
     });
     let reporter = Arc::clone(&archive);
-    base.health.add_problem_source(problems::ProblemKind::AuditLogDegraded, move || reporter.problems());
+    base.health.add_problem_source(telemetry::problems::ProblemKind::AuditLogDegraded, move || reporter.problems());
     archive
 }
 

@@ -1,7 +1,7 @@
 //! Reports failed and overdue backups of this host, once it has run a scheduled one.
 
 use cell_backup::schedule::{BackupProblem, BackupStatus};
-use problems::ProblemKind;
+use telemetry::problems::ProblemKind;
 
 use super::base::Base;
 

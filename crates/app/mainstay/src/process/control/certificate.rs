@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::Context;
 use api_tls::{CertificateFiles, OperatorCertificate, Reloader, ServedCertificate};
 use pki::IssuedCertificate;
-use problems::CertificatePurpose;
+use telemetry::problems::CertificatePurpose;
 
 use super::base::Base;
 use crate::home::write_private;

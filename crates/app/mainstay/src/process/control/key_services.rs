@@ -22,7 +22,7 @@ pub(super) fn add_services(process: &Process, follower: Arc<KeyringFollower>, ro
     if !plan.has(Role::Api) && !plan.has(Role::Coordinator) {
         return routes;
     }
-    routes.add_service(key_rotation::service(key_rotation::Context {
+    routes.add_service(operator::key_rotation::service(operator::key_rotation::Context {
         world: world.clone(),
         view: Arc::clone(&process.view),
         vault: plan.home.vault(),

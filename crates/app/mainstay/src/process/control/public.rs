@@ -80,7 +80,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         public_url: public_url.clone(),
         replays: api::Replays::new(world, view),
     };
-    let backlog = backlog::Backlog::start(world, view, &base.report);
+    let backlog = dispatch::backlog::Backlog::start(world, view, &base.report);
     let admission = admission::start(base, &backlog);
     let volumes = Volumes::new(world, view, &process.owners(), Arc::new(servers::ServerRecords));
     let compute = Arc::new(api_compute::Compute {

@@ -24,7 +24,7 @@ pub(super) fn start(base: &Base, view: &Arc<View>) -> anyhow::Result<Arc<dyn Bus
             LocalBus::start(world, metrics, Signer::new(membership.own.clone(), credentials), nats)
         }
     };
-    event_source::Publisher::start(world, view, &bus);
+    records::events::Publisher::start(world, view, &bus);
     Ok(bus)
 }
 

@@ -7,7 +7,7 @@ use pki::Role;
 use rpc::Target;
 use store::Store;
 use store::engine::Engine;
-use store_space::Backend;
+use store_admin::space::Backend;
 
 use super::base::Base;
 use crate::home::StoredAt;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use problems::ProblemKind;
 use rpc::Health;
 use store::{Reader, View};
 use telemetry::metrics::{Metrics, table};
+use telemetry::problems::ProblemKind;
 
 /// Records that a report names.
 const NAMED_MAX: usize = 5;

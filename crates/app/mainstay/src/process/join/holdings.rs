@@ -1,8 +1,8 @@
 //! The resources that removing a member would lose.
 
-use audit::content::{describe_volume, users_of};
 use members::Holdings;
 use names::Directory;
+use records::audit::content::{describe_volume, users_of};
 use servers::BY_NODE;
 use store::Reader;
 use volumes::VolumeRecord;

@@ -53,7 +53,7 @@ impl KeyringFollower {
         });
         if home.holds_authority() {
             let reporter = Arc::clone(&follower);
-            health.add_problem_source(problems::ProblemKind::SecretsKeysOutdated, move || {
+            health.add_problem_source(telemetry::problems::ProblemKind::SecretsKeysOutdated, move || {
                 reporter.problem.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
             });
             let _timed_out = ring.world().timeout(START_WAIT_MAX, follower.catch_up()).await;

@@ -72,7 +72,7 @@ impl ProcessKeysService for Service {
         &self,
         request: Request<wire::AddUnlockKeyRequest>,
     ) -> Result<Response<wire::AddUnlockKeyResponse>, Status> {
-        key_rotation::require_format(self.settings.format())?;
+        operator::key_rotation::require_format(self.settings.format())?;
         unlock::receive_key(UnlockKey::read(&request.into_inner().key).map_err(rpc::Error::no)?);
         Ok(Response::new(wire::AddUnlockKeyResponse {}))
     }

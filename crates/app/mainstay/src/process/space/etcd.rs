@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use store_admin::space::{Backend, Capacity, Quota};
 use store_etcd::{EtcdSpace, EtcdStore, MemberSpace};
-use store_space::{Backend, Capacity, Quota};
 use world::{Mono, World};
 
 /// etcd's default quota, which is assumed until a member has reported its own.
