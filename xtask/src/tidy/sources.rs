@@ -14,7 +14,13 @@ pub(crate) struct File {
 impl File {
     /// The folder of its crate.
     pub(crate) fn crate_folder(&self) -> &str {
-        self.path.split('/').nth(if self.path.starts_with("crates/") { 2 } else { 0 }).unwrap_or_default()
+        let depth = match self.path.strip_prefix("crates/") {
+            // The cloud layer has groups of crates.
+            Some(path) if path.starts_with("cloud/") => 3,
+            Some(_) => 2,
+            None => 0,
+        };
+        self.path.split('/').nth(depth).unwrap_or_default()
     }
 }
 

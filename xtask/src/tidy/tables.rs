@@ -3,7 +3,7 @@
 use super::sources::Sources;
 
 /// The file with the list.
-const LIST: &str = "crates/cloud/records/src/lib.rs";
+const LIST: &str = "crates/cloud/runtime/records/src/lib.rs";
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let Some(list) = sources.get(LIST) else {

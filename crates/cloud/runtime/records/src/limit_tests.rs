@@ -10,7 +10,7 @@ use store::{OwnerKind, RecordLimit, Table};
 use crate::tables;
 
 fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../..")
 }
 
 /// The type and name of a field of a message in `source`.

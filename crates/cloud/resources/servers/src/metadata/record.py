@@ -3,7 +3,7 @@
 In a separate environment of about 130 packages:
 
     python3 -m venv target/nova && target/nova/bin/pip install nova==34.0.0
-    target/nova/bin/python crates/cloud/servers/src/metadata/record.py
+    target/nova/bin/python crates/cloud/resources/servers/src/metadata/record.py
 
 Subnets are passed to Nova as its network API converts them from a Neutron with DHCP agents.
 """
