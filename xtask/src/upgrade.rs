@@ -12,8 +12,8 @@ use anyhow::bail;
 use crate::revision::{self, build_mainstay, profile_dir};
 use crate::{paths, run};
 
-/// The commit of release 0.1.0.
-const PREVIOUS_RELEASE: &str = "c1c52ec";
+/// The commit of release 0.2.0.
+const PREVIOUS_RELEASE: &str = "7a24ff1";
 const FLIPS: u32 = 10;
 
 /// The options of the command.

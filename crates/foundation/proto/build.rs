@@ -11,8 +11,8 @@ use protox::prost_reflect::DescriptorPool;
 const AS_JSON: [&str; 4] =
     [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1", ".mainstay.upgrade.v1"];
 
-/// The protocols of the previous release, below `proto/`.
-const PREVIOUS_RELEASE: &str = "released/0.1.0.binpb";
+/// The releases in `proto/released` with their format levels, newest first.
+const RELEASES: [(&str, u32); 2] = [("0.2.0", 3), ("0.1.0", 2)];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto");
@@ -22,10 +22,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     files.sort();
     let descriptors = protox::compile(&files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    let previous = DescriptorPool::decode(&*std::fs::read(root.join(PREVIOUS_RELEASE))?)?;
     let current = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
-    let renamed = std::fs::read_to_string(root.join(PREVIOUS_RELEASE).with_extension("renamed"))?;
-    std::fs::write(out.join("additions.rs"), declared::Additions::between(&previous, &current, &renamed).to_rust())?;
+    let mut additions = Vec::new();
+    for (release, format) in RELEASES {
+        let released = DescriptorPool::decode(&*std::fs::read(root.join(format!("released/{release}.binpb")))?)?;
+        let renamed = std::fs::read_to_string(root.join(format!("released/{release}.renamed")))?;
+        additions.push(declared::Additions::between(&released, format, &current, &renamed));
+    }
+    std::fs::write(out.join("additions.rs"), declared::to_rust(&additions))?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
     let as_json = |builder: tonic_prost_build::Builder, package| {

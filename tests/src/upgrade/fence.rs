@@ -48,16 +48,17 @@ pub(super) fn check(run: &mut Run<'_>) {
 
     run.workload.wait_for_steps(STEPS_PER_FLIP);
     if let Some(etcd) = &etcd {
-        etcd.write().expect("the previous release can write to etcd before finish");
+        let is_format_2 = upgrade_status(run.deployment)["format"] == 2;
+        assert_eq!(etcd.write().is_ok(), is_format_2, "whether the etcd user of format 2 can write before finish");
     }
     let records = check_backup(run.deployment);
     passed(&format!("the previous release can read all {records} records of a backup taken before finish"));
     finish_under_load(run, &api);
     passed("finish succeeds under load, and can be repeated");
     if let Some(etcd) = &etcd {
-        let refusal = etcd.write().expect_err("the previous release's etcd certificate can write after finish");
+        let refusal = etcd.write().expect_err("the etcd user of format 2 can write after finish");
         assert!(refusal.contains("permission denied"), "etcd failed for another reason: {refusal}");
-        passed("the previous release's etcd certificate cannot write");
+        passed("the etcd user of format 2 cannot write");
     }
 
     let suspended = run.workload.suspend();
@@ -270,7 +271,7 @@ fn assert_blobs_remain(home: &Path, before: &BTreeSet<PathBuf>) {
     assert!(deleted.is_empty(), "the previous release has deleted blobs after finish: {deleted:?}");
 }
 
-/// The etcd credentials of the previous release's control processes.
+/// The etcd credentials of control processes at format 2. Later releases are fenced by the precondition of their commits.
 struct OldEtcdUser {
     /// A copy, because the current release may replace the files in the home.
     pki: PathBuf,

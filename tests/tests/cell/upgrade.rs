@@ -1,4 +1,4 @@
-//! The format level of new cells, and of a cell that the previous release has written. Two binaries side by side are the subject
+//! The format level of new cells, and of cells that earlier releases have written. Two binaries side by side are the subject
 //! of `cargo xtask upgrade`.
 
 use std::time::Duration;
@@ -18,14 +18,14 @@ fn mark_version(cell: &Cell) -> Option<u8> {
 fn new_cell_starts_at_the_newest_format() {
     let cell = Cell::start(1);
     let status = cell.operator(&["upgrade", "finish"]);
-    assert_eq!((&status["format"], &status["blockers"]), (&json!(3), &json!([])));
-    assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(3), Some(2)));
+    assert_eq!((&status["format"], &status["blockers"]), (&json!(4), &json!([])));
+    assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(4), Some(2)));
     let (succeeded, output) = cell.operator_text(&["upgrade", "finish", "--ignore", "agent/misspelt"]);
     assert!(!succeeded && output.contains("no process agent/misspelt"), "{output}");
 }
 
 #[test]
-fn previous_format_stays_until_finish() {
+fn format_2_stays_until_finish() {
     let mut cell = ReleasedHome::find("c1c52ec").unpack();
     cell.run();
     cell.all_nodes_up();
@@ -46,7 +46,7 @@ fn previous_format_stays_until_finish() {
     assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
     let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
     let processes = status["processes"].as_array().unwrap().iter();
-    assert_eq!(processes.filter(|process| process["enforced_format"] == 3).count(), 3, "{status}");
+    assert_eq!(processes.filter(|process| process["enforced_format"] == 4).count(), 3, "{status}");
     until("the catalog has load balancers", Duration::from_secs(60), || {
         if announced()[0]["name"] == "octavia" { Ok(()) } else { Err(announced().to_string()) }
     });
@@ -54,7 +54,7 @@ fn previous_format_stays_until_finish() {
     assert_eq!(mark_version(&cell), Some(2));
     let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();
     let mut entries = world::frames::parse(&log).0.into_iter().map(|record| agent_core::decode(record).unwrap().1);
-    assert!(entries.any(|entry| matches!(entry, agent_core::Entry::Format(format) if format.number() == 3)));
+    assert!(entries.any(|entry| matches!(entry, agent_core::Entry::Format(format) if format.number() == 4)));
 
     cell.run();
     cell.all_nodes_up();

@@ -1,6 +1,6 @@
-//! The fields and enum values that were added since the previous release, and whether an encoded message uses one.
+//! The fields and enum values that were added since each earlier release, and whether an encoded message uses one.
 //!
-//! The build script compares `proto/` with the descriptors of the previous release. The comment of every addition must declare
+//! The build script compares `proto/` with the descriptors of those releases. The comment of every addition must declare
 //! its format level; a test here fails otherwise.
 
 #[cfg(test)]
@@ -10,7 +10,9 @@ mod tests;
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-/// The part of a message that needs the new format.
+use crate::release::Format;
+
+/// The part of a message that needs a newer format.
 #[derive(Clone, Copy, Debug)]
 pub enum Addition {
     /// The message itself, even if it is empty.
@@ -23,12 +25,14 @@ pub enum Addition {
     Nested(u32, &'static str),
 }
 
-// `ADDITIONS`, by the full name of their message and sorted by it, and `UNDECLARED`.
+// `ADDITIONS` of each level, newest first, sorted by the full name of their message; and `UNDECLARED`.
 include!(concat!(env!("OUT_DIR"), "/additions.rs"));
 
-/// Whether `bytes`, an encoded message of the type `package.name`, need the new format.
-pub fn needs_new_format(package: &str, name: &str, bytes: &[u8]) -> bool {
-    uses_addition(ADDITIONS, &format!("{package}.{name}"), bytes)
+/// The oldest level that allows `bytes`, an encoded message of the type `package.name`.
+pub fn required_format(package: &str, name: &str, bytes: &[u8]) -> Format {
+    let message = format!("{package}.{name}");
+    let newest_used = ADDITIONS.iter().find(|(_, additions)| uses_addition(additions, &message, bytes));
+    newest_used.map_or(Format::V2, |(format, _)| *format)
 }
 
 fn uses_addition(all: &[(&str, Addition)], message: &str, mut bytes: &[u8]) -> bool {

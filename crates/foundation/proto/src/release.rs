@@ -1,7 +1,7 @@
 //! The version of this release, and the format levels that it supports.
 //!
 //! A [`Format`] versions all data that is sent between processes or persisted: records, journals, agent logs, backups
-//! and RPC. A cell has one level. A release supports its own and the previous one, and writes the previous one until
+//! and RPC. A cell has one level. A release runs a cell of its own or any older level, and writes that level until
 //! the operator finishes the upgrade.
 //!
 //! The commit of a build is known only to the binary, so that a commit does not rebuild every crate.
@@ -21,13 +21,15 @@ pub struct Format(u32);
 impl Format {
     /// The level of release 0.1.0. It is also that of every store, log and peer that states none.
     pub const V2: Format = Format(2);
-    /// The first level that stores, logs and peers state.
+    /// The level of release 0.2.0, and the first that stores, logs and peers state.
     pub const V3: Format = Format(3);
+    /// The level of release 0.3.0.
+    pub const V4: Format = Format(4);
 
-    /// The oldest level that this release supports. It changes with releases, so it must not gate a feature.
-    pub const PREVIOUS: Format = Format::V2;
+    /// The level of the release that can run beside this one. It changes with releases, so it must not gate a feature.
+    pub const PREVIOUS: Format = Format::V3;
     /// The newest level that this release supports. It changes with releases, so it must not gate a feature.
-    pub const CURRENT: Format = Format::V3;
+    pub const CURRENT: Format = Format::V4;
 
     /// The level that a message states. Older releases leave the number out or send a lower one.
     pub const fn new(number: u32) -> Format {
@@ -71,8 +73,8 @@ mod tests {
         for text in [None, Some(""), Some("0"), Some("1"), Some("three")] {
             assert_eq!(Format::from_text(text), Format::V2, "{text:?}");
         }
-        assert!(Format::from_text(Some("4")) > Format::CURRENT);
-        for format in [Format::V2, Format::V3] {
+        assert!(Format::from_text(Some("99")) > Format::CURRENT);
+        for format in [Format::V2, Format::V3, Format::V4] {
             assert_eq!(Format::new(format.to_field()), format);
         }
     }

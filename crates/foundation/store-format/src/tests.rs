@@ -11,7 +11,7 @@ use crate::{Guard, Mark, NotACell, mark};
 
 fn guarded() -> (Arc<dyn Store>, Guard) {
     let store: Arc<dyn Store> = Arc::new(store::memory::open(&world_sim::world()));
-    let required = |_: &[u8], value: &[u8]| if value == b"new" { Format::CURRENT } else { Format::PREVIOUS };
+    let required = |_: &[u8], value: &[u8]| if value == b"new" { Format::CURRENT } else { Format::V2 };
     (Arc::clone(&store), Guard::new(store, required))
 }
 
@@ -33,8 +33,9 @@ fn new_format_is_refused_until_the_level_is_raised() {
     world_sim::run(async {
         let (store, guard) = guarded();
         guard.commit(create("a", "old")).await.unwrap();
+        set_level(&*store, Format::PREVIOUS).await;
         let Err(CommitError::Invalid(error)) = guard.commit(create("b", "new")).await else { panic!("it was stored") };
-        assert_eq!(error, TxnError::NeedsFormat { key: Key::from("b"), format: 3 });
+        assert_eq!(error, TxnError::NeedsFormat { key: Key::from("b"), format: Format::CURRENT.number() });
         assert!(error.refusal().contains("`mainstay upgrade finish`"), "{}", error.refusal());
         set_level(&*store, Format::CURRENT).await;
         guard.commit(create("b", "new")).await.unwrap();
@@ -83,7 +84,7 @@ fn precondition_does_not_count_against_the_limits() {
 #[test]
 fn only_a_mark_of_the_new_format_stops_older_releases() {
     let new = Mark::of_new_cell(Generation::FIRST, Wall::from_micros(1));
-    let old = Mark { format: Format::PREVIOUS, ..new.clone() };
+    let old = Mark { format: Format::V2, ..new.clone() };
     assert_eq!((old.encode()[0], new.encode()[0]), (1, 2));
     for mark in [old, new] {
         assert_eq!(Mark::decode(&mark.encode()), Ok(mark));

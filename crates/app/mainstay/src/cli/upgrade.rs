@@ -98,18 +98,23 @@ async fn finish(
         bail!("the upgrade cannot be finished:\n  {}\nnext step: {}", status.blockers.join("\n  "), status.next_step);
     }
     let repeat = "the upgrade may not be finished: run this command again";
-    if etcd_users::fence_previous_release(world, home).await.context(repeat)? == Fencing::NotEnforced {
+    let is_format_2 = Format::new(status.format) == Format::V2;
+    // At any level, because it also sets the rights for this release's tables.
+    let fencing = etcd_users::fence_format_2(world, home).await.context(repeat)?;
+    if is_format_2 && fencing == Fencing::NotEnforced {
         eprintln!(
-            "mainstay: warning: etcd does not check its users' rights, so it would accept commits of a paused process of the \
-             previous release. Make sure that there is none, and enable the checks with `mainstay quorum users`"
+            "mainstay: warning: etcd does not check its users' rights, so it would accept commits of a paused process of \
+             release 0.1.0. Make sure that there is none, and enable the checks with `mainstay quorum users`"
         );
     }
     let finished = coordinator.client().finish(wire::FinishRequest { ignore: ignore.to_vec() }).await;
     match finished.map_err(rpc::Error::from) {
         Ok(_) => confirmed(world, coordinator).await,
         Err(error) if error.verdict == Verdict::No => {
-            // A process was rolled back meanwhile, and needs its rights.
-            etcd_users::restore_previous_release(world, home).await.context(error.reason.clone())?;
+            // A process was rolled back meanwhile, and needs its rights. In a newer cell, those users stay fenced.
+            if is_format_2 {
+                etcd_users::restore_format_2(world, home).await.context(error.reason.clone())?;
+            }
             bail!("{}", error.reason)
         }
         Err(error) => Err(anyhow!("{}", error.reason).context(repeat)),

@@ -5,7 +5,7 @@ use std::fmt;
 use pki::Role;
 use proto::release::Format;
 
-/// The etcd user of a role. Each format level has its own, so that an older release can be fenced.
+/// The etcd user of a role. Format 2 has its own, so that release 0.1.0 can be fenced. All later levels use that of format 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EtcdUser {
     pub role: Role,

@@ -116,7 +116,7 @@ impl Home {
         let role = joined.role.parse().map_err(|error: String| anyhow!(error))?;
         home.store_quorum_certificate(EtcdUser { role, format: Format::V2 }, &quorum.certificate)?;
         // One from an earlier join may have expired. The process requests it when it starts.
-        let _absent_or_removed = fs::remove_file(home.quorum_client_file(EtcdUser { role, format: Format::CURRENT }));
+        let _absent_or_removed = fs::remove_file(home.quorum_client_file(EtcdUser { role, format: Format::V3 }));
         home.save()?;
         Ok(home)
     }
@@ -196,7 +196,7 @@ impl Home {
         // A certificate that does not match its key counts as missing.
         let now = world.wall();
         let due = issued.validity().map_or(true, |validity| now < validity.start || validity.renew <= now);
-        let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::CURRENT });
+        let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::V3 });
         let is_outdated = !self.is_from_issuer(AuthorityKind::Cell, &issued.certificate_pem);
         let due = due || is_outdated || self.has_outdated_quorum_client(role);
         Ok(if due { Some(CertificateRequest::write(&issued.key_pem)?) } else { None })
@@ -241,8 +241,7 @@ impl Home {
 
     /// Whether this member has received an etcd certificate from a CA that no longer issues.
     pub fn has_outdated_quorum_client(&self, role: Role) -> bool {
-        let files =
-            [Format::PREVIOUS, Format::CURRENT].map(|format| self.quorum_client_file(EtcdUser { role, format }));
+        let files = [Format::V2, Format::V3].map(|format| self.quorum_client_file(EtcdUser { role, format }));
         let mut received = files.into_iter().filter_map(|file| fs::read_to_string(file).ok());
         !self.holds_authority() && received.any(|certificate| !self.is_from_issuer(AuthorityKind::Etcd, &certificate))
     }

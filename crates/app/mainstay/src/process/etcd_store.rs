@@ -33,7 +33,7 @@ pub async fn open_following(
     role: Role,
     process: Option<(&Certificates, &rpc::Health)>,
 ) -> anyhow::Result<EtcdStore> {
-    let [current, previous] = [Format::CURRENT, Format::PREVIOUS].map(|format| EtcdUser { role, format });
+    let [current, previous] = [Format::V3, Format::V2].map(|format| EtcdUser { role, format });
     let mut settings = settings(home, members, || home.quorum_client(world, previous), Generation::FIRST)?;
     if let Some(fallback) = settings.tls.take() {
         let own = if home.lacks_quorum_client(current) { previous } else { current };

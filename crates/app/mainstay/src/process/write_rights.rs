@@ -13,7 +13,7 @@ use records::written_only_by;
 use store::{Key, KeyRange, Record, WrittenBy};
 use store_remote::WriteRule;
 
-/// Tables of API processes that coordinators write too until the upgrade is finished: an API process of the previous release
+/// Tables of API processes that coordinators write too at format 2: an API process of release 0.1.0
 /// cannot rotate token keys for them.
 const TOKEN_KEY_TABLES: [&str; 3] = [Epoch::TABLE, TokenKey::TABLE, TokenKeySet::TABLE];
 
@@ -31,7 +31,7 @@ pub fn ranges(role: Role, format: Format) -> Vec<KeyRange> {
     }
 }
 
-/// The rule of the embedded store's service. It applies once the upgrade is finished, since release 0.1.0 had none.
+/// The rule of the embedded store's service. It applies from format 3 on, since release 0.1.0 had none.
 pub fn for_embedded_store(settings: &Arc<Settings>) -> WriteRule {
     let mut rights = Role::ALL.map(|role| (role, ranges(role, Format::CURRENT)));
     for (_, ranges) in rights.iter_mut().filter(|(role, _)| *role == Role::Api) {
@@ -89,9 +89,9 @@ mod tests {
     #[test]
     fn coordinators_lose_the_token_keys_with_the_upgrade() {
         for table in TOKEN_KEY_TABLES {
-            let rights = [Format::PREVIOUS, Format::CURRENT].map(|format| writes(Role::Coordinator, format, table));
+            let rights = [Format::V2, Format::CURRENT].map(|format| writes(Role::Coordinator, format, table));
             assert_eq!(rights, [true, false], "{table}");
         }
-        assert!(!writes(Role::Coordinator, Format::PREVIOUS, "user/1"));
+        assert!(!writes(Role::Coordinator, Format::V2, "user/1"));
     }
 }

@@ -61,7 +61,7 @@ impl Cell {
     async fn over(store: Arc<dyn Store>) -> Cell {
         let world = world_sim::world();
         let recorder = Recorder::new(&world, store, "api/one", table_of, meter);
-        let guard = Guard::new(Arc::clone(&recorder) as Arc<dyn Store>, |_, _| Format::PREVIOUS);
+        let guard = Guard::new(Arc::clone(&recorder) as Arc<dyn Store>, |_, _| Format::V2);
         let view = View::open(&world, Arc::new(guard), Vec::new()).await.unwrap();
         Cell { log: recorder.attach(&view), view }
     }

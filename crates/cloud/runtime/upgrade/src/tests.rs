@@ -21,11 +21,11 @@ struct Cell {
 fn new(role: Role, name: &str) -> Listing {
     let identity = Identity { cell: "c".into(), role, name: name.into() };
     let plays = if role == Role::Control { Role::Coordinator } else { role };
-    Listing { release: "0.2.0".into(), ..Listing::new(identity, [plays], "here") }
+    Listing { release: "0.3.0".into(), ..Listing::new(identity, [plays], "here") }
 }
 
 fn old(role: Role, name: &str) -> Listing {
-    Listing { release: "0.1.0".into(), speaks: FormatRange { least: 1, most: 1 }, ..new(role, name) }
+    Listing { release: "0.2.0".into(), speaks: FormatRange { least: 1, most: 3 }, ..new(role, name) }
 }
 
 impl Cell {
@@ -74,7 +74,7 @@ fn connected_old_process_blocks_even_if_ignored() {
     world_sim::run(async {
         let cell = Cell::open().await;
         cell.connected([new(Role::Control, "c1"), old(Role::Agent, "n1")]).await;
-        assert_eq!(cell.finish(&["agent/n1"]).await, ["agent/n1 runs release 0.1.0"]);
+        assert_eq!(cell.finish(&["agent/n1"]).await, ["agent/n1 runs release 0.2.0"]);
         cell.connected([new(Role::Control, "c1"), new(Role::Agent, "n1")]).await;
         for _ in 0..2 {
             assert!(cell.finish(&[]).await.is_empty());
@@ -98,7 +98,7 @@ fn offline_processes_block_unless_recorded_as_new() {
             "agent/n1 is offline, and last ran release 0.1.0",
             "control/c3 is offline, and its release is not recorded",
             "coordinator/founder is offline, and its release is not recorded",
-            "scheduler/s2 is offline, and last ran release 0.1.0",
+            "scheduler/s2 is offline, and last ran release 0.2.0",
         ];
         assert_eq!(cell.finish(&[]).await, expected);
         assert!(cell.finish(&["n1", "control/c3", "founder", "s2"]).await.is_empty());

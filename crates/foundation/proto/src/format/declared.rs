@@ -1,18 +1,18 @@
-//! Compares the protocols with those of the previous release. Used by the build script, and by tests.
+//! Compares the protocols with those of an earlier release. Used by the build script, and by tests.
 //!
 //! An addition declares its level in its comment, or in that of the new message, enum or service around it:
 //!
-//! - `Format 3.`: it is written and sent only after `mainstay upgrade finish`.
-//! - `Format 2: REASON`: the previous release may ignore or drop it without harm.
+//! - `Format 4.`: it is written and sent only after `mainstay upgrade finish`.
+//! - `Format 3: REASON`: the previous release may ignore or drop it without harm.
 //!
-//! An undeclared addition counts as format 3.
+//! An undeclared addition counts as format 4. Declarations for older releases, as above `package`, do not cover it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protox::prost_reflect::{DescriptorPool, EnumDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
-const NEW: &str = "Format 3.";
-const COMPATIBLE: &str = "Format 2:";
+/// The level of this release.
+pub(crate) const CURRENT: u32 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
@@ -28,14 +28,20 @@ pub(crate) struct Additions {
     /// The full names of additions without a declared level.
     pub(crate) undeclared: BTreeSet<String>,
     previous_names: BTreeMap<String, String>,
+    previous_format: u32,
 }
 
 impl Additions {
     /// Each line of `renamed` has the previous and the current full name of a type.
-    pub(crate) fn between(previous: &DescriptorPool, current: &DescriptorPool, renamed: &str) -> Additions {
+    pub(crate) fn between(
+        previous: &DescriptorPool,
+        previous_format: u32,
+        current: &DescriptorPool,
+        renamed: &str,
+    ) -> Additions {
         let pairs = renamed.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '));
         let previous_names = pairs.map(|(old, new)| (new.to_owned(), old.to_owned())).collect();
-        let mut found = Additions { previous_names, ..Additions::default() };
+        let mut found = Additions { previous_names, previous_format, ..Additions::default() };
         let values: BTreeMap<String, Vec<i32>> =
             current.all_enums().map(|it| (it.full_name().to_owned(), found.new_values(previous, &it))).collect();
         for message in current.all_messages() {
@@ -62,7 +68,7 @@ impl Additions {
             Some(_) => None,
             // The map field declares the level.
             None if message.is_map_entry() => Some(Level::Compatible),
-            None => Some(self.level(name, declared(&file, message.path()))),
+            None => Some(self.level(name, self.declared(&file, message.path()))),
         };
         if inherited == Some(Level::New) {
             self.add(name, "Message".into());
@@ -71,7 +77,7 @@ impl Additions {
         for field in message.fields() {
             let number = field.number();
             let is_new = before.as_ref().is_none_or(|before| before.get_field(number).is_none());
-            if is_new && self.level(field.full_name(), declared(&file, field.path()).or(inherited)) == Level::New {
+            if is_new && self.level(field.full_name(), self.declared(&file, field.path()).or(inherited)) == Level::New {
                 self.add(name, format!("Field({number})"));
             } else if let Kind::Enum(of) = field.kind() {
                 for value in values.get(of.full_name()).into_iter().flatten() {
@@ -84,19 +90,20 @@ impl Additions {
     /// The values of an enum that need the new format.
     fn new_values(&mut self, previous: &DescriptorPool, of: &EnumDescriptor) -> Vec<i32> {
         let (file, before) = (of.parent_file(), previous.get_enum_by_name(self.previous_name(of.full_name())));
-        let inherited = before.is_none().then(|| self.level(of.full_name(), declared(&file, of.path())));
+        let inherited = before.is_none().then(|| self.level(of.full_name(), self.declared(&file, of.path())));
         let added = of.values().filter(|value| before.as_ref().is_none_or(|it| it.get_value(value.number()).is_none()));
-        let new = added.filter(|it| self.level(it.full_name(), declared(&file, it.path()).or(inherited)) == Level::New);
+        let new =
+            added.filter(|it| self.level(it.full_name(), self.declared(&file, it.path()).or(inherited)) == Level::New);
         new.map(|value| value.number()).collect()
     }
 
     fn compare_methods(&mut self, previous: &DescriptorPool, current: &DescriptorPool) {
         for service in current.services() {
             let (file, before) = (service.parent_file(), previous.get_service_by_name(service.full_name()));
-            let inherited = declared(&file, service.path()).filter(|_| before.is_none());
+            let inherited = self.declared(&file, service.path()).filter(|_| before.is_none());
             for method in service.methods() {
                 if before.as_ref().is_none_or(|before| before.methods().all(|old| old.name() != method.name())) {
-                    self.level(method.full_name(), declared(&file, method.path()).or(inherited));
+                    self.level(method.full_name(), self.declared(&file, method.path()).or(inherited));
                 }
             }
         }
@@ -129,29 +136,39 @@ impl Additions {
         declared.unwrap_or(Level::New)
     }
 
-    /// The constants that `format.rs` includes.
-    pub(crate) fn to_rust(&self) -> String {
-        let rows = self.by_message.iter().flat_map(|(message, additions)| {
-            additions.iter().map(move |addition| format!("({message:?}, Addition::{addition}),\n"))
-        });
-        format!(
-            "const ADDITIONS: &[(&str, Addition)] = &[\n{}];\n#[cfg(test)]\nconst UNDECLARED: &[&str] = &{:?};\n",
-            rows.collect::<String>(),
-            self.undeclared.iter().collect::<Vec<_>>()
-        )
+    /// The level in the comment above an element. A new file may declare it once, above `package`.
+    fn declared(&self, file: &FileDescriptor, path: &[i32]) -> Option<Level> {
+        /// The field `package` of `FileDescriptorProto`.
+        const PACKAGE: &[i32] = &[2];
+        let locations = &file.file_descriptor_proto().source_code_info.as_ref()?.location;
+        let level_at = |path: &[i32]| {
+            let comment = locations.iter().find(|location| location.path == path)?.leading_comments();
+            let comment = comment.split_whitespace().collect::<Vec<_>>().join(" ");
+            (self.previous_format..CURRENT).find_map(|format| level_after(format, &comment))
+        };
+        level_at(path).or_else(|| level_at(PACKAGE))
     }
 }
 
-/// The level in the comment above an element. A new file may declare it once, above `package`.
-fn declared(file: &FileDescriptor, path: &[i32]) -> Option<Level> {
-    /// The field `package` of `FileDescriptorProto`.
-    const PACKAGE: &[i32] = &[2];
-    let locations = &file.file_descriptor_proto().source_code_info.as_ref()?.location;
-    let level_at = |path: &[i32]| {
-        let comment = locations.iter().find(|location| location.path == path)?.leading_comments();
-        let comment = comment.split_whitespace().collect::<Vec<_>>().join(" ");
-        let has_reason = comment.split_once(COMPATIBLE).is_some_and(|(_, reason)| !reason.is_empty());
-        if comment.contains(NEW) { Some(Level::New) } else { has_reason.then_some(Level::Compatible) }
-    };
-    level_at(path).or_else(|| level_at(PACKAGE))
+/// The level in `comment`, if it declares an addition to the release with this format.
+fn level_after(format: u32, comment: &str) -> Option<Level> {
+    if comment.contains(&format!("Format {}.", format + 1)) {
+        return Some(Level::New);
+    }
+    let (_, reason) = comment.split_once(&format!("Format {format}:"))?;
+    (!reason.is_empty()).then_some(Level::Compatible)
+}
+
+/// The constants that `format.rs` includes.
+pub(crate) fn to_rust(releases: &[Additions]) -> String {
+    let mut source = String::from("const ADDITIONS: &[(Format, &[(&str, Addition)])] = &[\n");
+    for release in releases {
+        source += &format!("(Format::V{}, &[\n", release.previous_format + 1);
+        for (message, additions) in &release.by_message {
+            source.extend(additions.iter().map(|addition| format!("({message:?}, Addition::{addition}),\n")));
+        }
+        source += "]),\n";
+    }
+    let undeclared: Vec<_> = releases.iter().flat_map(|release| &release.undeclared).collect();
+    format!("{source}];\n#[cfg(test)]\nconst UNDECLARED: &[&str] = &{undeclared:?};\n")
 }

@@ -188,7 +188,7 @@ impl Cell for FakeCell {
             && let Some(request) = home.renewal_request(world, role, name).unwrap()
         {
             let renewed = certify(world, &self.homes[0], (role, name), &request);
-            let no_etcd = [(proto::release::Format::CURRENT, ""); 2];
+            let no_etcd = [(proto::release::Format::V3, ""); 2];
             home.store_renewed(world, (role, name), renewed, no_etcd).unwrap();
         }
         let own = home.issued(world, role, name, Duration::ZERO).unwrap();

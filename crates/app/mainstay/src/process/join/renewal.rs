@@ -81,7 +81,7 @@ impl Renewer {
         loop {
             let listed = self.directory.changes();
             let pause = match self.renew_if_due().await {
-                _ if self.home.lacks_quorum_client(EtcdUser { role: self.role, format: Format::CURRENT }) => {
+                _ if self.home.lacks_quorum_client(EtcdUser { role: self.role, format: Format::V3 }) => {
                     // Only an upgraded control host issues it, and that shows in the directory.
                     let _either_way = self.world.timeout(LACKING_TRY_EVERY, self.directory.changed(listed)).await;
                     FIRST_TRY_EVERY

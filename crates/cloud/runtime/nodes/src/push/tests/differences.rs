@@ -169,7 +169,7 @@ fn node_gets_differences_and_everything_after_a_gap() {
 #[test]
 fn previous_format_gets_unpacked_state_until_the_upgrade() {
     world_sim::run(async {
-        let cell = Cell::start(2, Format::PREVIOUS).await;
+        let cell = Cell::start(2, Format::V2).await;
         let shape = |request: &wire::ApplyNetworksRequest| {
             assert!(request.updates.is_empty() && request.update_digests.is_empty());
             let locations = &request.locations[0];

@@ -92,7 +92,7 @@ fn joining_costs_the_same_in_a_larger_router() {
 #[test]
 fn nodes_keep_their_index_through_upgrade_and_changes() {
     world_sim::run(async {
-        let cell = Cell::start(70, Format::PREVIOUS).await;
+        let cell = Cell::start(70, Format::V2).await;
         let (router, subnet) = add_router(&cell).await;
         cell.requests().await;
         leave(&cell, "n7").await;
