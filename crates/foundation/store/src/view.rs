@@ -16,6 +16,7 @@
 //! Values stay in their stored bytes, shared with the engine if it is in this process, and are decoded when read. The
 //! records that were decoded last are shared ([`Reader::shared`]).
 
+mod attempts;
 mod cache;
 mod changes;
 mod decide;
@@ -39,11 +40,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::select;
 use parking_lot::{Mutex, RwLock};
-use planted::Bug;
 use throttle::RetryBudget;
 use tokio::sync::Notify;
 use world::{Mono, Wall, World};
 
+use self::attempts::ReadAttempts;
 use self::cache::Caching;
 use self::changes::Changes;
 use self::schema::{PreparedChange, Schema};
@@ -200,20 +201,16 @@ impl View {
     ///
     /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
-        if self.plain.head_now() != Some(self.revision()) {
-            self.reach_head().await?;
+        let mut attempts = ReadAttempts::new(self);
+        loop {
+            attempts.prepare().await?;
+            let state = self.inner.read();
+            let reader = Reader::new(&state);
+            let found = read(&reader);
+            if attempts.check(reader)? {
+                return Ok(found);
+            }
         }
-        let found = self.read_fetching(&read).await?;
-        self.confirm();
-        Ok(found)
-    }
-
-    /// Boxed, so that it is compiled once and not into each of the callers of [`View::read`].
-    fn reach_head(&self) -> world::BoxFuture<'_, Result<(), ReadError>> {
-        Box::pin(async {
-            let head = self.head().await?;
-            if planted::is(Bug::ReadsDoNotWait) { Ok(()) } else { self.reach(head).await }
-        })
     }
 
     /// [`View::read`] with [`Reader::skip_unreadable`].
@@ -225,16 +222,9 @@ impl View {
     /// old that may be. For code that must continue without the store, and can report old data as such. (Before it is loaded, a
     /// view has the state before the first commit.)
     pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Staleness>) {
-        let newest = async {
-            let head = self.head().await?;
-            self.reach(head).await?;
-            self.read_fetching(&skipping_unreadable(&read)).await
-        };
+        let newest = self.read(skipping_unreadable(&read));
         let reason = match self.world.timeout(ANY_STATE_WAIT_MAX, newest).await {
-            Ok(Ok(found)) => {
-                self.confirm();
-                return (found, None);
-            }
+            Ok(Ok(found)) => return (found, None),
             Ok(Err(ReadError { reason })) => reason,
             Err(_) => format!("the store has not answered within {} s", ANY_STATE_WAIT_MAX.as_secs()),
         };

@@ -12,6 +12,7 @@ use planted::Bug;
 use throttle::BudgetSettings;
 use world::Mono;
 
+use super::attempts::ReadAttempts;
 use super::relay::watch;
 use super::{CATCH_UP_WAIT_MAX, Reader, View};
 use crate::commit_hook::{CommitHook, Hookable};
@@ -91,20 +92,20 @@ impl Writer {
     }
 
     /// [`View::decide`], with the commit hook.
-    pub async fn decide<T, E: From<DecideError>>(
+    pub fn decide<T, E: From<DecideError>>(
         &self,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<DecideOutcome<T>, E> {
-        self.decide_until(self.view.world.now() + DECIDE_TIMEOUT, decide).await
+    ) -> impl Future<Output = Result<DecideOutcome<T>, E>> {
+        self.view.run_decision(self.commit_hook.as_deref(), None, decide)
     }
 
     /// [`View::decide_until`], with the commit hook.
-    pub async fn decide_until<T, E: From<DecideError>>(
+    pub fn decide_until<T, E: From<DecideError>>(
         &self,
         deadline: Mono,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<DecideOutcome<T>, E> {
-        self.view.run_decision(self.commit_hook.as_deref(), deadline, decide).await
+    ) -> impl Future<Output = Result<DecideOutcome<T>, E>> {
+        self.view.run_decision(self.commit_hook.as_deref(), Some(deadline), decide)
     }
 }
 
@@ -123,11 +124,11 @@ impl Hookable for Writer {
 
 impl View {
     /// [`View::decide_until`] with [`DECIDE_TIMEOUT`].
-    pub async fn decide<T, E: From<DecideError>>(
+    pub fn decide<T, E: From<DecideError>>(
         &self,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<DecideOutcome<T>, E> {
-        self.decide_until(self.world.now() + DECIDE_TIMEOUT, decide).await
+    ) -> impl Future<Output = Result<DecideOutcome<T>, E>> {
+        self.run_decision(None, None, decide)
     }
 
     /// Lets `decide` fill a transaction on the newest state, and commits it; retries on a newer state after a conflict.
@@ -135,62 +136,37 @@ impl View {
     ///
     /// After `deadline`, an unknown outcome stays unknown. If the process is killed, the change is applied entirely or
     /// not at all.
-    pub async fn decide_until<T, E: From<DecideError>>(
+    pub fn decide_until<T, E: From<DecideError>>(
         &self,
         deadline: Mono,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<DecideOutcome<T>, E> {
-        self.run_decision(None, deadline, decide).await
+    ) -> impl Future<Output = Result<DecideOutcome<T>, E>> {
+        self.run_decision(None, Some(deadline), decide)
     }
 
+    /// It is compiled once for each caller, so the logic is in [`Decision`].
     async fn run_decision<T, E: From<DecideError>>(
         &self,
         commit_hook: Option<&dyn CommitHook>,
-        deadline: Mono,
+        deadline: Option<Mono>,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
     ) -> Result<DecideOutcome<T>, E> {
-        // Whether an earlier attempt may have been applied.
-        let mut unresolved = false;
-        let mut refusal = CommitError::NotNow { reason: "it was never tried".into() };
-        for attempt in 0..DECISIONS_MAX {
-            if attempt > 1 {
-                self.pause_after_conflict().await;
-            }
-            let planned = self.read(|reader| {
-                let mut txn = Txn::new();
-                let value = decide(reader, &mut txn)?;
-                self.enforce_limits(reader, &mut txn)?;
-                Ok::<_, E>((value, txn, reader.revision()))
-            });
-            let (value, txn, seen) = match planned.await {
-                Ok(Ok(planned)) => planned,
-                Ok(Err(_)) | Err(_) if unresolved => return Err(E::from(history_compacted())),
-                Ok(Err(refusal)) => return Err(refusal),
-                Err(unreadable) => return Err(E::from(unreadable.into())),
-            };
-            if txn.ops.is_empty() {
-                return Ok(DecideOutcome { value, revision: None });
-            }
-            match self.commit_boxed(commit_hook, deadline, &txn, seen).await? {
-                TxnOutcome::Committed(revision) => return Ok(DecideOutcome { value, revision: Some(revision) }),
-                TxnOutcome::Unresolved => unresolved = true,
-                TxnOutcome::Refused(error @ CommitError::Conflict { .. }) => refusal = error,
-                // After another read, the counter may be below its limit, or `decide` may give a better reason.
-                TxnOutcome::Refused(error @ CommitError::OverLimit { .. }) if !is_same_limit(&refusal, &error) => {
-                    refusal = error
+        let mut decision = Decision::new(self, commit_hook, deadline);
+        loop {
+            decision.prepare().await?;
+            let value = {
+                let state = self.inner.read();
+                let reader = Reader::new(&state);
+                let decided = decide(&reader, &mut decision.txn);
+                if !decision.check(reader, decided.is_ok())? {
+                    continue;
                 }
-                TxnOutcome::Refused(_) if unresolved => return Err(E::from(history_compacted())),
-                TxnOutcome::Refused(error) => return Err(E::from(DecideError::Refused(error))),
+                decided?
+            };
+            if let Progress::Done(revision) = decision.commit().await? {
+                return Ok(DecideOutcome { value, revision });
             }
         }
-        Err(E::from(match refusal {
-            _ if unresolved => history_compacted(),
-            CommitError::Conflict { key, .. } => DecideError::Contended(key),
-            other @ (CommitError::OverLimit { .. }
-            | CommitError::NotNow { .. }
-            | CommitError::Unknown { .. }
-            | CommitError::Invalid(_)) => DecideError::Refused(other),
-        }))
     }
 
     /// Boxed, so that it is compiled once.
@@ -294,6 +270,105 @@ impl View {
             })
         });
         written.await.ok().flatten()
+    }
+}
+
+/// The attempts of one decision. Each is [`prepare`](Self::prepare), the caller's function, [`check`](Self::check) and
+/// [`commit`](Self::commit).
+struct Decision<'a> {
+    view: &'a View,
+    commit_hook: Option<&'a dyn CommitHook>,
+    deadline: Mono,
+    read: ReadAttempts<'a>,
+    /// The transaction of the current attempt.
+    txn: Txn,
+    /// The revision on which `txn` was decided.
+    seen: Revision,
+    commits: usize,
+    /// The store's reason for the last retry.
+    refusal: Option<CommitError>,
+    /// Whether an earlier attempt may have been applied.
+    is_unresolved: bool,
+}
+
+/// The result of an attempt to commit a decision.
+enum Progress {
+    /// With the commit's revision, unless the transaction was empty.
+    Done(Option<Revision>),
+    Retry,
+}
+
+impl<'a> Decision<'a> {
+    fn new(view: &'a View, commit_hook: Option<&'a dyn CommitHook>, deadline: Option<Mono>) -> Decision<'a> {
+        Decision {
+            view,
+            commit_hook,
+            deadline: deadline.unwrap_or_else(|| view.world.now() + DECIDE_TIMEOUT),
+            read: ReadAttempts::new(view),
+            txn: Txn::new(),
+            seen: Revision::ZERO,
+            commits: 0,
+            refusal: None,
+            is_unresolved: false,
+        }
+    }
+
+    async fn prepare(&mut self) -> Result<(), DecideError> {
+        self.txn = Txn::new();
+        self.read.prepare().await.map_err(|error| self.qualify(error.into()))
+    }
+
+    /// Whether the caller's result is valid; otherwise the state lacked keys. `is_accepted`: that result is no error.
+    fn check(&mut self, reader: Reader<'_>, is_accepted: bool) -> Result<bool, DecideError> {
+        // The limiter reads too, so its result counts only if the state was sufficient.
+        let within_limits = if is_accepted { self.view.enforce_limits(&reader, &mut self.txn) } else { Ok(()) };
+        self.seen = reader.revision();
+        if !self.read.check(reader).map_err(|error| self.qualify(error.into()))? {
+            return Ok(false);
+        }
+        // The caller may be refusing because of the effect of its own earlier attempt.
+        if !is_accepted && self.is_unresolved {
+            return Err(history_compacted());
+        }
+        within_limits.map_err(|error| self.qualify(error))?;
+        Ok(true)
+    }
+
+    async fn commit(&mut self) -> Result<Progress, DecideError> {
+        if self.txn.ops.is_empty() {
+            return Ok(Progress::Done(None));
+        }
+        match self.view.commit_boxed(self.commit_hook, self.deadline, &self.txn, self.seen).await? {
+            TxnOutcome::Committed(revision) => return Ok(Progress::Done(Some(revision))),
+            TxnOutcome::Unresolved => self.is_unresolved = true,
+            TxnOutcome::Refused(error @ CommitError::Conflict { .. }) => self.refusal = Some(error),
+            // After another read, the counter may be below its limit, or the caller may give a better reason.
+            TxnOutcome::Refused(error @ CommitError::OverLimit { .. })
+                if self.refusal.as_ref().is_none_or(|before| !is_same_limit(before, &error)) =>
+            {
+                self.refusal = Some(error);
+            }
+            TxnOutcome::Refused(error) => return Err(self.qualify(DecideError::Refused(error))),
+        }
+        self.commits += 1;
+        if self.commits == DECISIONS_MAX {
+            let error = match self.refusal.take() {
+                Some(CommitError::Conflict { key, .. }) => DecideError::Contended(key),
+                Some(other) => DecideError::Refused(other),
+                None => history_compacted(),
+            };
+            return Err(self.qualify(error));
+        }
+        if self.commits > 1 {
+            self.view.pause_after_conflict().await;
+        }
+        self.read = ReadAttempts::new(self.view);
+        Ok(Progress::Retry)
+    }
+
+    /// Replaces an error that means "nothing was changed", if an earlier attempt may have been applied.
+    fn qualify(&self, error: DecideError) -> DecideError {
+        if self.is_unresolved { history_compacted() } else { error }
     }
 }
 

@@ -16,7 +16,6 @@ use world::World;
 
 use super::cache::Caching;
 use super::pages::{MissingRanges, Pages, RANGE_ENTRIES_MAX};
-use super::reader::Reader;
 use super::schema::{PreparedChange, Schema};
 use super::state::State;
 use super::{CATCH_UP_WAIT_MAX, View, check_continuity};
@@ -41,25 +40,13 @@ const CONCURRENT_CHUNKS_MAX: usize = 4;
 const LARGE_PAGE_ENTRIES: usize = 8192;
 
 impl View {
-    /// Runs `read` on the current state, once all the keys that it needs are known.
-    pub(super) async fn read_fetching<T>(&self, read: &impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
-        let (mut round, mut is_complete) = (0, false);
-        loop {
-            let missing = {
-                let (found, missing) = self.inner.read().try_read(read);
-                if missing.is_empty() || is_complete {
-                    return found;
-                }
-                missing
-            };
-            round += 1;
-            is_complete = self.load_missing(missing, round).await?;
-        }
-    }
-
     /// Fetches the keys that a read lacked. If they are too many, or after the last round, it waits for the whole state instead and
     /// returns true. Boxed, so that it is compiled once.
-    fn load_missing(&self, missing: MissingRanges, round: usize) -> world::BoxFuture<'_, Result<bool, ReadError>> {
+    pub(super) fn load_missing(
+        &self,
+        missing: MissingRanges,
+        round: usize,
+    ) -> world::BoxFuture<'_, Result<bool, ReadError>> {
         Box::pin(async move {
             if let Some(ranges) = missing.ranges() {
                 self.fetch(&ranges).await?;

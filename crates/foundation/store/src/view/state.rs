@@ -10,14 +10,14 @@ use foldhash::fast::FixedState;
 
 use super::cache::Caching;
 use super::index::{Derived, Index, Terms};
-use super::pages::{MissingRanges, Pages};
+use super::pages::Pages;
 use super::postings::Postings;
 use super::reader::Reader;
 use super::schema::{Plan, PreparedChange, Schema};
 use super::tally::Tally;
 use super::unreadable::UnreadableRecord;
 use crate::dictionary::{Dictionary, Id};
-use crate::port::{Batch, Entry, Key, ReadError, Revision};
+use crate::port::{Batch, Entry, Key, Revision};
 
 /// All entries at one revision, with their indexes: the content of a view, also for code that has the entries from elsewhere.
 pub struct State {
@@ -93,15 +93,6 @@ impl State {
     /// Runs `read` on this state. Unreadable records are the caller's concern.
     pub fn read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
         read(&Reader::new(self))
-    }
-
-    /// The same, and the ranges that `read` needed but an incomplete state lacks: the result is valid only if there are
-    /// none. The result is an error if `read` has met an unreadable record.
-    pub(super) fn try_read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> (Result<T, ReadError>, MissingRanges) {
-        let reader = Reader::new(self);
-        let found = read(&reader);
-        let (failure, missing) = reader.finish();
-        (failure.map_or(Ok(found), Err), missing)
     }
 
     fn set(&mut self, schema: &Schema, change: PreparedChange) {
