@@ -110,11 +110,17 @@ fn is_in(key: &Key, table: &str) -> bool {
 fn creations(entry: &Entry) -> Vec<Key> {
     let created = entry.resources.iter().filter(|resource| resource.detail == "created");
     let resources = created.filter_map(|resource| match resource.r#type.as_str() {
-        "server" => Some(Server::key_of(&resource.id)),
-        "volume" | "snapshot" | "backup" => Some(VolumeRecord::key_of(&resource.id)),
+        "server" => Some(Server::key_of_text(&resource.id)),
+        "volume" | "snapshot" | "backup" => Some(VolumeRecord::key_of_text(&resource.id)),
         _ => None,
     });
-    resources.chain(Uuid::from_slice(&entry.operation).ok().map(|id| Operation::key_of(&id))).collect()
+    resources
+        .chain(
+            Uuid::from_slice(&entry.operation)
+                .ok()
+                .map(|id| Operation::key_of(&coordinator::OperationId::from_uuid(id))),
+        )
+        .collect()
 }
 
 /// Notes the keys that each request tries to create.

@@ -20,7 +20,7 @@ fn complaint(scene: &Scene<'_>, volume: &VolumeRecord) -> Option<String> {
     let (id, noun, acknowledged) = (volume.id, volume.resource_kind().noun(), scene.machine.acknowledged(volume.id));
     let Some(node) = &volume.node else {
         // A backup that was restored has replaced the content.
-        let image = volume.backing_image().and_then(|image| scene.reader.get::<Image>(&image).ok().flatten());
+        let image = volume.backing_image().and_then(|image| scene.reader.get_by_text::<Image>(&image).ok().flatten());
         let is_destroyed = |blob: &images::BlobRef| scene.files.damage.destroyed.contains(&blob.hash);
         let is_readable =
             image.is_some_and(|(image, _)| !images::packs::blobs(scene.reader, &image).iter().any(is_destroyed));

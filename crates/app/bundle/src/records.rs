@@ -136,7 +136,10 @@ impl RecordFiles {
 fn operations_of(reader: &Reader<'_>, subject: &str) -> Vec<StoreEntry> {
     let locks = [coordinator::record::busy_key(subject), coordinator::record::next_key(subject)];
     let ids = locks.iter().filter_map(|key| world::ids::uuid::Uuid::from_slice(reader.entry(key)?.record()?).ok());
-    ids.flat_map(|id| copy_range(reader, KeyRange::one(&Operation::key_of(&id)), 1)).collect()
+    ids.flat_map(|id| {
+        copy_range(reader, KeyRange::one(&Operation::key_of(&coordinator::OperationId::from_uuid(id))), 1)
+    })
+    .collect()
 }
 
 fn find(reader: &Reader<'_>, request: &FindSubjectsRequest, now: Wall) -> FindSubjectsResponse {

@@ -124,7 +124,7 @@ async fn look(context: &Context) -> Result<AuditPass, Status> {
 
 /// Whether a node was removed and has no servers, so that its inventory is irrelevant.
 fn is_retired_and_empty(reader: &Reader<'_>, node: &str) -> bool {
-    let retired = reader.get::<placement::Node>(&node).ok().flatten().is_some_and(|(node, _)| node.is_retired());
+    let retired = reader.get::<placement::Node>(node).ok().flatten().is_some_and(|(node, _)| node.is_retired());
     retired && !servers::location::has_servers(reader, node)
 }
 

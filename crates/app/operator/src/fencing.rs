@@ -33,7 +33,7 @@ impl FencePrograms {
     pub fn report_problems(self, view: &Arc<View>, health: &rpc::Health) {
         let view = Arc::clone(view);
         health.add_problem_source(ProblemKind::FenceFileInvalid, move || {
-            self.problems(|name| view.peek(|reader| !matches!(reader.get::<Node>(&name), Ok(None))))
+            self.problems(|name| view.peek(|reader| !matches!(reader.get::<Node>(name), Ok(None))))
         });
     }
 

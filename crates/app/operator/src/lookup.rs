@@ -95,7 +95,7 @@ pub(crate) fn server(reader: &Reader<'_>, name_or_id: &str) -> Result<Server, St
         Ok(id) => id.to_string(),
         Err(_) => server_named(reader, name_or_id)?.ok_or_else(none)?,
     };
-    reader.get::<Server>(&id).map_err(damaged)?.map(|(server, _)| server).ok_or_else(none)
+    reader.get_by_text::<Server>(&id).map_err(damaged)?.map(|(server, _)| server).ok_or_else(none)
 }
 
 /// The id of the only server with this name, if there is one.
@@ -121,7 +121,7 @@ pub(crate) fn balancer(reader: &Reader<'_>, name_or_id: &str) -> Result<Option<B
         }
     };
     let Some(id) = id else { return Ok(None) };
-    Ok(reader.get::<Balancer>(&id).map_err(damaged)?.map(|(balancer, _)| balancer))
+    Ok(reader.get_by_text::<Balancer>(&id).map_err(damaged)?.map(|(balancer, _)| balancer))
 }
 
 /// The id of the only match, `None` if there is no match, or an error if there are several.
@@ -139,7 +139,7 @@ fn label(reader: &Reader<'_>, one: &NamedResource) -> String {
     if one.project.is_empty() {
         return one.id.clone();
     }
-    let project = reader.get::<Project>(&one.project).ok().flatten().map(|(project, _)| project.name);
+    let project = reader.get_by_text::<Project>(&one.project).ok().flatten().map(|(project, _)| project.name);
     format!("{} of project {}", one.id, project.as_ref().unwrap_or(&one.project))
 }
 

@@ -58,9 +58,9 @@ pub(crate) fn add_names(reader: &Reader<'_>, clients: &mut [wire::LimitedClient]
 fn names(reader: &Reader<'_>, kind: &str, id: &str) -> Option<(String, String)> {
     let (name, domain) = match kind {
         "project" if id == NO_PROJECT => return Some(("(none)".to_owned(), String::new())),
-        "project" => reader.get::<Project>(&id).ok()?.map(|(project, _)| (project.name, project.domain))?,
-        "user" => reader.get::<User>(&id).ok()?.map(|(user, _)| (user.name, user.domain))?,
-        "domain" => return reader.get::<Domain>(&id).ok()?.map(|(domain, _)| (domain.name, String::new())),
+        "project" => reader.get_by_text::<Project>(&id).ok()?.map(|(project, _)| (project.name, project.domain))?,
+        "user" => reader.get_by_text::<User>(&id).ok()?.map(|(user, _)| (user.name, user.domain))?,
+        "domain" => return reader.get_by_text::<Domain>(&id).ok()?.map(|(domain, _)| (domain.name, String::new())),
         _ => return None,
     };
     let domain = reader.get::<Domain>(&domain).ok().flatten().map(|(domain, _)| domain.name);

@@ -203,7 +203,7 @@ fn recorded_placement(reader: &Reader<'_>, server: &Server) -> Result<wire::Expl
     });
     let Needs { required, forbidden, .. } = server.needs();
     let group = match &server.group {
-        Some(group) => reader.get::<ServerGroup>(group)?.map(|(group, _)| in_group(&group)),
+        Some(group) => reader.get_by_text::<ServerGroup>(group)?.map(|(group, _)| in_group(&group)),
         None => None,
     };
     Ok(wire::ExplainPlacementResponse {
@@ -241,7 +241,7 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
         "" => None,
         wanted => {
             let id = named::<Image>(reader, wanted)?;
-            reader.get::<Image>(&id).map_err(damaged)?.map(|(image, _)| image)
+            reader.get_by_text::<Image>(&id).map_err(damaged)?.map(|(image, _)| image)
         }
     };
     if !asked.group_policy.is_empty() && !POLICIES.contains(&asked.group_policy.as_str()) {
@@ -299,7 +299,7 @@ fn changes(reader: &Reader<'_>, batches: &[Arc<Batch>]) -> wire::WatchPlacements
 /// The server of a claim; `None` for other consumers.
 fn placed(reader: &Reader<'_>, claim: &Claim) -> Option<wire::PlacedServer> {
     let id = claim.consumer.to_string();
-    let server = reader.get::<Server>(&id).ok().flatten().map(|(server, _)| server)?;
+    let server = reader.get_by_text::<Server>(&id).ok().flatten().map(|(server, _)| server)?;
     Some(wire::PlacedServer {
         id,
         resources: claim.total(),

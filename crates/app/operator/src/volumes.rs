@@ -17,7 +17,8 @@ pub(crate) fn explain(reader: &Reader<'_>, name_or_id: &str) -> Result<wire::Exp
         Ok(id) => id.to_string(),
         Err(_) => named::<VolumeRecord>(reader, name_or_id)?,
     };
-    let volume = reader.get::<VolumeRecord>(&id).map_err(damaged)?.ok_or_else(|| missing("volume", name_or_id))?.0;
+    let volume =
+        reader.get_by_text::<VolumeRecord>(&id).map_err(damaged)?.ok_or_else(|| missing("volume", name_or_id))?.0;
     describe(reader, &volume).map_err(damaged)
 }
 
@@ -25,7 +26,7 @@ fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::ExplainV
     let claim = reader.get::<Claim>(&volume.consumer())?.map(|(claim, _)| claim);
     let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
     let server = match &attachment {
-        Some(attachment) => reader.get::<Server>(&attachment.server)?.map(|(server, _)| server),
+        Some(attachment) => reader.get::<Server>(&attachment.server.into())?.map(|(server, _)| server),
         None => None,
     };
     let operation = coordinator::record::running(reader, &volume.id.to_string()).map(|(operation, _)| operation);

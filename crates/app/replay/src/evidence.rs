@@ -101,7 +101,7 @@ impl RecordedOperation {
 
 /// The name of the server `subject`, if `transition` has read its record.
 pub fn subject_name(subject: &str, transition: &wire::Transition) -> Option<String> {
-    let key = Server::key_of(&subject);
+    let key = Server::key_of_text(&subject);
     transition.events.iter().find_map(|event| {
         let Some(Kind::Read(read)) = &event.kind else { return None };
         let entry = read.entries.iter().find(|entry| entry.key == key.as_bytes())?;

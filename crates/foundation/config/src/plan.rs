@@ -269,7 +269,7 @@ fn earlier(reader: &Reader<'_>, mut values: Values, wanted: u64) -> Result<Resul
 }
 
 fn head(reader: &Reader<'_>) -> Result<(Head, Option<Revision>), DecodeError> {
-    let found = reader.get::<Head>(&Head::ID)?;
+    let found = reader.get::<Head>(Head::ID)?;
     Ok(found.map_or((Head::default(), None), |(head, revision)| (head, Some(revision))))
 }
 

@@ -45,7 +45,7 @@ pub fn at(reader: &Reader<'_>, location: &ConfigLocation) -> BTreeSet<String> {
 /// The pool for the root disks of new servers; `None`: the hosts' local disks. Allocates nothing in that case.
 pub fn root_disk_pool(reader: &Reader<'_>) -> Option<String> {
     let spec = keys::ROOT_DISK_POOL.spec();
-    let (set, _) = reader.get::<ValueRecord>(&format_args!("{}@{}", spec.name, Scope::Cell)).ok()??;
+    let (set, _) = reader.get_by_text::<ValueRecord>(&format_args!("{}@{}", spec.name, Scope::Cell)).ok()??;
     let named = Pools::from_value(&spec.read(set.configured.schema, &set.configured.text)?)?;
     named.into_names().into_iter().next().map(|name| id_of(reader, &name))
 }

@@ -55,14 +55,14 @@ pub fn history(reader: &Reader<'_>) -> Result<Vec<(Change, Revision)>, DecodeErr
 
 /// The oldest revision that can be restored.
 pub fn reaches(reader: &Reader<'_>) -> Result<Revision, DecodeError> {
-    Ok(reader.get::<Head>(&Head::ID)?.map_or(Revision::ZERO, |(head, _)| head.forgotten))
+    Ok(reader.get::<Head>(Head::ID)?.map_or(Revision::ZERO, |(head, _)| head.forgotten))
 }
 
 /// The tables that [`revision`] reads.
 const SOURCES: &[&str] = &[Head::TABLE, members::REFUSED_REVISION_TABLE, store_format::Mark::TABLE];
 
 fn revision(reader: &Reader<'_>) -> Revision {
-    let values = reader.entry(&Head::key_of(&Head::ID)).map_or(Revision::ZERO, |entry| entry.modified);
+    let values = reader.entry(&Head::key_of(Head::ID)).map_or(Revision::ZERO, |entry| entry.modified);
     values.max(members::refused_revision(reader)).max(store_format::mark::level(reader).1)
 }
 

@@ -19,6 +19,7 @@ impl Record for ValueRecord {
     const TABLE: &'static str = "config/value/";
     const ABOUT: About<ValueRecord> = About::new("configuration value", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Value;
+    type Id = Slot;
 
     fn id(&self) -> String {
         self.slot.to_string()
@@ -58,6 +59,7 @@ impl Record for Head {
     const TABLE: &'static str = "config/head/";
     const ABOUT: About<Head> = About::new("configuration head", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Head;
+    type Id = str;
 
     fn id(&self) -> String {
         Head::ID.to_owned()
@@ -107,6 +109,7 @@ impl Record for Change {
     const TABLE: &'static str = "config/change/";
     const ABOUT: About<Change> = About::new("configuration change", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Change;
+    type Id = str;
 
     fn id(&self) -> String {
         Change::id_of(self.number)

@@ -145,7 +145,7 @@ impl Attempt {
         txn: Txn,
         mut record: IdempotencyRecord,
     ) -> Result<Revision, CommitError> {
-        let key = IdempotencyRecord::key_of(&self.name);
+        let key = IdempotencyRecord::key_of_text(&self.name);
         let before = self.state.lock().clone();
         let mut all = txn.clone();
         record.create(self.counter.clone(), self.limit_kib, &mut all);
@@ -179,7 +179,7 @@ impl Attempt {
         (mut record, before): (Box<IdempotencyRecord>, Revision),
         more: Vec<String>,
     ) -> Result<Revision, CommitError> {
-        let key = IdempotencyRecord::key_of(&self.name);
+        let key = IdempotencyRecord::key_of_text(&self.name);
         record.created.extend(more.iter().cloned());
         let mut all = txn;
         record.replace(before, self.counter.clone(), &mut all);
@@ -226,7 +226,7 @@ impl Attempt {
         before: &State,
         txn: &Txn,
     ) -> Result<Option<Result<Revision, CommitError>>, CommitError> {
-        let found = store.get(&IdempotencyRecord::key_of(&self.name)).await;
+        let found = store.get(&IdempotencyRecord::key_of_text(&self.name)).await;
         let found = found.map_err(|unread| CommitError::Unknown { reason: unread.reason })?;
         let found = found.as_ref().and_then(|entry| IdempotencyRecord::decode_entry(entry).ok());
         let Some((record, revision)) = found.filter(|(record, _)| record.token == self.blank.token) else {

@@ -68,6 +68,7 @@ impl Record for IdempotencyRecord {
         RecordLimit::Counter { setting: "limits.idempotency_kib", owner: OwnerField::in_key(OwnerKind::Project, 0) },
     );
     type Stored = stored::IdempotencyRecord;
+    type Id = crate::Name;
 
     fn id(&self) -> String {
         self.name.clone()

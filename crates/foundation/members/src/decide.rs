@@ -226,7 +226,7 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
         removed_by: removal.by.clone(),
     };
     txn.create(removed.key(), removed.encode());
-    let head = reader.get::<RemovedHead>(&RemovedHead::ID)?;
+    let head = reader.get::<RemovedHead>(RemovedHead::ID)?;
     let next = RemovedHead { removals: head.as_ref().map_or(0, |(head, _)| head.removals) + 1 };
     match head {
         Some((head, revision)) => txn.replace(head.key(), revision, next.encode()),

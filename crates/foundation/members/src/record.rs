@@ -139,5 +139,5 @@ pub const REFUSED_REVISION_TABLE: &str = RemovedHead::TABLE;
 
 /// The revision of the newest removal; zero: there was none.
 pub fn refused_revision(reader: &Reader<'_>) -> Revision {
-    reader.entry(&RemovedHead::key_of(&RemovedHead::ID)).map_or(Revision::ZERO, |entry| entry.modified)
+    reader.entry(&RemovedHead::key_of(RemovedHead::ID)).map_or(Revision::ZERO, |entry| entry.modified)
 }

@@ -176,10 +176,10 @@ impl Rotation {
 /// Refuses while a CA is being rotated. Otherwise makes that a precondition of `txn`.
 pub(crate) fn require_none(reader: &Reader<'_>, txn: &mut Txn) -> Result<Result<(), Refusal>, DecodeError> {
     for kind in AuthorityKind::ALL {
-        match reader.get::<Rotation>(&kind.as_str())? {
+        match reader.get::<Rotation>(kind.as_str())? {
             Some((rotation, _)) if rotation.is_running(reader) => return Ok(Err(Refusal::Rotating(kind))),
             Some((rotation, revision)) => txn.unchanged(rotation.key(), revision),
-            None => txn.absent(Rotation::key_of(&kind.as_str())),
+            None => txn.absent(Rotation::key_of(kind.as_str())),
         };
     }
     Ok(Ok(()))
@@ -189,7 +189,7 @@ pub(crate) fn require_none(reader: &Reader<'_>, txn: &mut Txn) -> Result<Result<
 pub(crate) fn advance(reader: &Reader<'_>, next: &Rotation, expected: u64) -> DecisionResult<()> {
     let next = Rotation { generation: reader.revision().generation().as_u64(), ..next.clone() };
     let mut txn = Txn::new();
-    match reader.get::<Rotation>(&next.kind.as_str())? {
+    match reader.get::<Rotation>(next.kind.as_str())? {
         Some((stored, _)) if stored.new == next.new && stored.step >= next.step && !stored.is_inherited(reader) => {
             return Ok(Ok(Decision { txn, outcome: () }));
         }
@@ -204,7 +204,7 @@ pub(crate) fn advance(reader: &Reader<'_>, next: &Rotation, expected: u64) -> De
 /// and the holder of its key may have created them.
 pub(crate) fn revoke_tokens(reader: &Reader<'_>) -> DecisionResult<u64> {
     let (mut txn, mut count) = (Txn::new(), 0);
-    let rotation = reader.get::<Rotation>(&AuthorityKind::Cell.as_str())?;
+    let rotation = reader.get::<Rotation>(AuthorityKind::Cell.as_str())?;
     if rotation.is_some_and(|(rotation, _)| rotation.is_running(reader)) {
         let unused = reader.all::<JoinToken>().filter_map(Result::ok).filter(|(token, _)| token.used.is_none());
         for (token, revision) in unused.take(REVOKED_PER_COMMIT) {

@@ -20,6 +20,7 @@ impl Record for JoinToken {
     const TABLE: &'static str = "join-token/";
     const ABOUT: About<JoinToken> = About::new("join token", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::JoinToken;
+    type Id = TokenHash;
 
     fn id(&self) -> String {
         self.hash.to_string()
@@ -56,6 +57,7 @@ impl Record for Member {
     const TABLE: &'static str = "member/";
     const ABOUT: About<Member> = About::new("member", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Member;
+    type Id = str;
 
     fn id(&self) -> String {
         Member::id_of(self.role, &self.name)
@@ -86,6 +88,7 @@ impl Record for RemovedMember {
     const TABLE: &'static str = "removed/";
     const ABOUT: About<RemovedMember> = About::new("removed member", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::RemovedMember;
+    type Id = KeyHash;
 
     fn id(&self) -> String {
         self.key.to_string()
@@ -116,6 +119,7 @@ impl Record for RemovedHead {
     const TABLE: &'static str = "removed-head/";
     const ABOUT: About<RemovedHead> = About::new("head of removed members", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::RemovedHead;
+    type Id = str;
 
     fn id(&self) -> String {
         RemovedHead::ID.to_owned()

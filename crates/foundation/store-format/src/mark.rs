@@ -63,6 +63,7 @@ impl Record for Mark {
     const ABOUT: About<Mark> = About::new("mark of the cell", WrittenBy::Both, RecordLimit::Operators);
     const VERSION: u8 = 2;
     type Stored = stored::Mark;
+    type Id = str;
 
     fn version(&self) -> u8 {
         if self.format >= Format::V3 { 2 } else { 1 }
@@ -162,7 +163,7 @@ pub async fn precondition(store: &dyn Store, supported: Format) -> Result<(Preco
 
 /// The format level of the cell, and the revision since which it applies ([`Revision::ZERO`] for format 2).
 pub fn level(reader: &Reader<'_>) -> (Format, Revision) {
-    match reader.get::<Mark>(&Mark::ID) {
+    match reader.get::<Mark>(Mark::ID) {
         Ok(Some((mark, revision))) if mark.format >= Format::V3 => (mark.format, revision),
         // A process exits if it cannot read the mark: see `wait_until_unusable`.
         Ok(_) | Err(_) => (Format::V2, Revision::ZERO),
@@ -176,7 +177,7 @@ pub fn has_format(reader: &Reader<'_>, format: Format) -> bool {
 
 /// Adds to `txn` the change that raises the cell to the current format. Adds nothing if it is already there.
 pub fn raise(reader: &Reader<'_>, txn: &mut Txn, now: Wall) -> Result<(), DecodeError> {
-    match reader.get::<Mark>(&Mark::ID)? {
+    match reader.get::<Mark>(Mark::ID)? {
         Some((mark, _)) if mark.format >= Format::CURRENT => {}
         Some((mark, revision)) => {
             txn.replace(Mark::KEY, revision, Mark { format: Format::CURRENT, ..mark }.encode());
@@ -192,7 +193,7 @@ pub fn raise(reader: &Reader<'_>, txn: &mut Txn, now: Wall) -> Result<(), Decode
 /// left running during a copy or an upgrade.
 pub async fn wait_until_unusable(view: &View) -> NotACell {
     loop {
-        let (seen, mark) = view.peek(|reader| (reader.revision(), reader.get::<Mark>(&Mark::ID)));
+        let (seen, mark) = view.peek(|reader| (reader.revision(), reader.get::<Mark>(Mark::ID)));
         if let Err(why) = mark.map_err(NotACell::from).and_then(|mark| check_mark(mark.as_ref(), Format::CURRENT)) {
             return why;
         }

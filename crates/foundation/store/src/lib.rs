@@ -39,7 +39,7 @@ pub use port::{
     Revision, Store, Txn, TxnError, UNDECIDED, UNREADABLE, UNWRITABLE, Value, Watch, WatchError,
 };
 pub use prefixes::Prefixes;
-pub use table::{DecodeError, Record};
+pub use table::{DecodeError, IdText, Record};
 pub use view::{
     DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source, Staleness, State,
     Terms, View, Writer, merged, tally,

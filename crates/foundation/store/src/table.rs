@@ -51,6 +51,9 @@ pub trait Record: ListedTable + Sized + 'static {
     const VERSION: u8 = 1;
     /// The protobuf message of the newest version.
     type Stored: Message + prost::Name + Default;
+    /// The type by which a record is looked up, so that the id of another resource does not compile. It displays as
+    /// [`Record::id`]. Tables that are keyed by a name or by several values have `str`.
+    type Id: Display + ?Sized;
 
     /// The part of the key after the prefix.
     fn id(&self) -> String;
@@ -71,13 +74,18 @@ pub trait Record: ListedTable + Sized + 'static {
     }
 
     /// The key of the record with this id. A table with other keys overrides [`Record::write_key`], not this.
-    fn key_of(id: &impl Display) -> Key {
-        Key::new(Bytes::copy_from_slice(KeyText::of::<Self>(id).as_bytes()))
+    fn key_of(id: &Self::Id) -> Key {
+        KeyText::of::<Self>(&id).to_key()
+    }
+
+    /// [`Record::key_of`] for an id that is only known as text.
+    fn key_of_text(id: &(impl IdText + ?Sized)) -> Key {
+        KeyText::of::<Self>(&id).to_key()
     }
 
     /// The key of this record.
     fn key(&self) -> Key {
-        Self::key_of(&self.id())
+        Self::key_of_text(&self.id())
     }
 
     /// All keys of the table.
@@ -112,6 +120,14 @@ pub trait Record: ListedTable + Sized + 'static {
     }
 }
 
+/// An id as text. Typed ids do not implement it, so that one resource's id cannot look up another.
+pub trait IdText: Display {}
+
+impl IdText for str {}
+impl IdText for String {}
+impl IdText for fmt::Arguments<'_> {}
+impl<T: IdText + ?Sized> IdText for &T {}
+
 /// The stored bytes of an entry of `table`.
 pub(crate) fn record_of<'e>(table: &'static str, entry: &'e Entry) -> Result<&'e Bytes, DecodeError> {
     entry.record().ok_or_else(|| DecodeError::Damaged { table, reason: "it is a counter".into() })
@@ -132,6 +148,10 @@ impl KeyText {
         let mut text = KeyText { length: 0, short: [0; SHORT_KEY_BYTES], long: Vec::new() };
         R::write_key(id, &mut text).expect("an id can be formatted");
         text
+    }
+
+    fn to_key(&self) -> Key {
+        Key::new(Bytes::copy_from_slice(self.as_bytes()))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -175,6 +195,7 @@ mod tests {
         const TABLE: &'static str = "thing/";
         const ABOUT: About<OldRecord> = About::new("thing", WrittenBy::Both, crate::RecordLimit::Operators);
         type Stored = String;
+        type Id = str;
 
         fn id(&self) -> String {
             self.0.clone()
@@ -192,6 +213,7 @@ mod tests {
         const ABOUT: About<NewRecord> = About::new("thing", WrittenBy::Both, crate::RecordLimit::Operators);
         const VERSION: u8 = 2;
         type Stored = String;
+        type Id = str;
 
         fn id(&self) -> String {
             self.0.clone()
@@ -211,7 +233,7 @@ mod tests {
     fn key_is_table_and_id_at_any_length() {
         for length in 0..2 * SHORT_KEY_BYTES {
             let part = "x".repeat(length);
-            let key = OldRecord::key_of(&format_args!("{part}/{part}"));
+            let key = OldRecord::key_of_text(&format_args!("{part}/{part}"));
             assert_eq!(key, Key::from(format!("thing/{part}/{part}")));
         }
     }

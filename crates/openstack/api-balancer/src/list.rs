@@ -142,7 +142,7 @@ impl Query {
         let marker = marker.map(|Entry { id, created, object }| {
             let details = [text_of(object, "vip_address"), "", "", ""];
             let term = summary_term(text_of(object, "project_id"), *created, details, text_of(object, "name"));
-            Marker { term, computed: "", key: Balancer::key_of(id) }
+            Marker { term, computed: "", key: Balancer::key_of(&balancers::BalancerId::from_uuid(*id)) }
         });
         order.filter(|_| !self.page.back).map(|order| (order, marker))
     }

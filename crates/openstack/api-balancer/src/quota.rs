@@ -69,7 +69,7 @@ async fn list(call: Call, query: QueryParams<ListParams>) -> Result<Json<Value>,
     let own = (!call.requester.admin).then(|| call.requester.project.as_str());
     let found = call.read(|reader| {
         Ok(match own.or(named) {
-            Some(project) => Vec::from_iter(reader.get::<Quota>(&project)?),
+            Some(project) => Vec::from_iter(reader.get_by_text::<Quota>(&project)?),
             None => reader.all::<Quota>().collect::<Result<_, _>>()?,
         })
     });

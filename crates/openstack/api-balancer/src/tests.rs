@@ -233,7 +233,7 @@ async fn readers_read_and_other_projects_see_nothing() {
 async fn only_administrators_see_the_errors_of_hosts() {
     let cloud = Cloud::new().await;
     let created = cloud.balancer(BLUE, json!({})).await;
-    let found = cloud.view.read(|reader| reader.get::<Balancer>(&id(&created))).await;
+    let found = cloud.view.read(|reader| reader.get_by_text::<Balancer>(&id(&created))).await;
     let (balancer, revision) = found.unwrap().unwrap().unwrap();
     let mut txn = Txn::new();
     txn.replace(balancer.key(), revision, Balancer { failure: Some("node n7 refused it".into()), ..balancer }.encode());

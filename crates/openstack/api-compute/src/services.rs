@@ -112,7 +112,7 @@ fn central_id(binary: &str, host: &str) -> Uuid {
 /// All nodes, or the one with this name.
 async fn hosts(cloud: &Compute, name: Option<&str>) -> Result<Vec<Node>, Fault> {
     let found = cloud.view.read(|reader| match name {
-        Some(name) => reader.get::<Node>(&name).map(|found| found.map(|(node, _)| node).into_iter().collect()),
+        Some(name) => reader.get::<Node>(name).map(|found| found.map(|(node, _)| node).into_iter().collect()),
         None => reader.all::<Node>().map(|found| found.map(|(node, _)| node)).collect::<Result<Vec<_>, _>>(),
     });
     Ok(found.await??)

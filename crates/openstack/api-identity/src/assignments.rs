@@ -1,7 +1,6 @@
 //! `/role_assignments`: direct or effective role assignments.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -154,7 +153,7 @@ impl Names {
     fn add<R: Record>(
         &mut self,
         reader: &Reader<'_>,
-        id: &impl Display,
+        id: &R::Id,
         describe: fn(R) -> (String, Option<DomainId>),
     ) -> Result<(), DecodeError> {
         let key = R::key_of(id);
@@ -171,7 +170,7 @@ impl Names {
     }
 
     fn object<R: Record>(&self, id: &str) -> Value {
-        match self.0.get(&R::key_of(&id)) {
+        match self.0.get(&R::key_of_text(id)) {
             Some((name, Some(domain))) => {
                 json!({ "id": id, "name": name, "domain": self.object::<Domain>(domain.as_str()) })
             }

@@ -166,7 +166,7 @@ impl<T: Listable> List for Table<'_, T> {
     }
 
     fn find(&self, id: &str) -> Result<Option<T>, Fault> {
-        Ok(self.reader.get::<T>(&id)?.map(|(item, _)| item))
+        Ok(self.reader.get_by_text::<T>(&id)?.map(|(item, _)| item))
     }
 
     fn matches(&self, item: &T) -> Result<bool, Fault> {

@@ -104,7 +104,7 @@ fn credential_response(cx: &RequestCx, cloud: &Identity, credential: &UserCreden
 /// Adds the secrets to list entries, and drops entries that were deleted meanwhile.
 async fn with_secrets(cloud: &Identity, objects: Vec<Value>) -> Result<Value, Fault> {
     let found = cloud.query(|reader| {
-        let find = |object: &Value| reader.get::<UserCredential>(&object["id"].as_str().unwrap_or_default());
+        let find = |object: &Value| reader.get::<UserCredential>(object["id"].as_str().unwrap_or_default());
         Ok(objects.iter().map(find).collect::<Result<Vec<_>, DecodeError>>()?)
     });
     let mut entries = Vec::new();

@@ -93,7 +93,7 @@ pub(crate) async fn list(
 /// matching images, unsorted.
 fn find(reader: &Reader<'_>, query: &ListQuery, list: &ImageList) -> Result<(Option<Image>, Vec<Image>), Fault> {
     let by_id = |id: &String| {
-        let (image, _) = reader.get::<Image>(id).ok()??;
+        let (image, _) = reader.get_by_text::<Image>(id).ok()??;
         (list.has(&image) && query.matches(&image)).then_some(image)
     };
     let marker = query.marker.as_ref().map(|id| by_id(id).ok_or_else(|| no_marker(id))).transpose()?;

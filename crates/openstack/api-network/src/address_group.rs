@@ -92,7 +92,6 @@ api::body! {
 }
 
 impl Editable for AddressGroup {
-    type Id = AddressGroupId;
     type CreateBody = One<AddressGroupCreate>;
     type New = NewAddressGroup;
     type UpdateBody = AddressGroupUpdate;

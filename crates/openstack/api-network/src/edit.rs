@@ -1,7 +1,6 @@
 //! The create, update and delete handlers of all stored resources. A resource supplies its own parts through
 //! [`Editable`].
 
-use std::fmt::Display;
 use std::str::FromStr;
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
@@ -25,9 +24,7 @@ pub(crate) type Batch<I> = fn(&mut Plan<'_>, I) -> Result<bool, NetError>;
 type Planner<'a, T> = &'a (dyn Fn(&mut Plan<'_>) -> Result<T, NetError> + Sync + 'a);
 
 /// A resource that clients create, update and delete.
-pub(crate) trait Editable: Resource + Sync {
-    /// Its id.
-    type Id: Copy + FromStr + Display + Send + Sync + 'static;
+pub(crate) trait Editable: Resource + Record<Id: Copy + FromStr + Send + Sync> + Sync {
     /// The body of a `POST`.
     type CreateBody: Items;
     /// A validated item of that body.

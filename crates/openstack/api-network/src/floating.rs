@@ -153,7 +153,6 @@ fn target(port: Option<PortId>, fixed: Option<std::net::IpAddr>) -> Result<Optio
 }
 
 impl Editable for FloatingIp {
-    type Id = FloatingIpId;
     type CreateBody = OneOrMany<FloatingIpCreate>;
     type New = NewFloatingIp;
     type UpdateBody = FloatingIpUpdate;

@@ -159,7 +159,8 @@ impl Nested for Forwarding {
     }
 
     fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<Forwarding>, NetError> {
-        let (FloatingIp { id, forwardings, .. }, _) = plan::visible::<FloatingIp>(reader, requester, &parent)?;
+        let (FloatingIp { id, forwardings, .. }, _) =
+            plan::visible::<FloatingIp>(reader, requester, &FloatingIpId::from_uuid(parent))?;
         Ok(forwardings.into_iter().map(|stored| Forwarding { floating_ip: id, stored }).collect())
     }
 

@@ -106,7 +106,6 @@ api::body! {
 }
 
 impl Editable for SecurityGroup {
-    type Id = GroupId;
     type CreateBody = OneOrMany<SecurityGroupCreate>;
     type New = NewGroup;
     type UpdateBody = SecurityGroupUpdate;

@@ -47,11 +47,7 @@ impl IfMatch {
     }
 
     /// Requires that the changed record has that revision.
-    pub(crate) fn check<R: OwnedResource>(
-        self,
-        plan: &mut Plan<'_>,
-        id: &impl std::fmt::Display,
-    ) -> Result<(), NetError> {
+    pub(crate) fn check<R: OwnedResource>(self, plan: &mut Plan<'_>, id: &R::Id) -> Result<(), NetError> {
         plan::expect::<R>(plan, id, self.0)
     }
 

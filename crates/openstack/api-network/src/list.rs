@@ -100,7 +100,7 @@ impl<R: Resource> Listable for R {
     }
 
     fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<R>, NetError> {
-        let Some((record, _)) = context.reader.get::<R>(&id)? else { return Ok(None) };
+        let Some((record, _)) = context.reader.get_by_text::<R>(&id)? else { return Ok(None) };
         Ok(is_visible(context, &record)?.then_some(record))
     }
 

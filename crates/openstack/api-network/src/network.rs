@@ -148,7 +148,6 @@ fn mtu(requested: Option<i64>) -> Option<u16> {
 }
 
 impl Editable for Network {
-    type Id = NetworkId;
     type CreateBody = OneOrMany<NetworkCreate>;
     type New = NewNetwork;
     type UpdateBody = NetworkUpdate;

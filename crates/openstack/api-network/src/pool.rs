@@ -122,7 +122,6 @@ fn ranges(requested: Vec<StrictCidr>) -> Vec<IpNet> {
 }
 
 impl Editable for SubnetPool {
-    type Id = SubnetPoolId;
     type CreateBody = One<SubnetPoolCreate>;
     type New = NewPool;
     type UpdateBody = SubnetPoolUpdate;

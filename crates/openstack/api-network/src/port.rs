@@ -338,7 +338,6 @@ fn is_direct(requested: Option<&str>) -> Result<Option<bool>, Fault> {
 }
 
 impl Editable for Port {
-    type Id = PortId;
     type CreateBody = OneOrMany<PortCreate>;
     type New = NewPort;
     type UpdateBody = PortUpdate;

@@ -81,7 +81,6 @@ api::body! {
 }
 
 impl Editable for QosPolicy {
-    type Id = QosPolicyId;
     type CreateBody = One<QosPolicyCreate>;
     type New = (Option<ProjectId>, Change);
     type UpdateBody = QosPolicyUpdate;

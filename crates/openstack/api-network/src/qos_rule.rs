@@ -224,7 +224,7 @@ impl Nested for BandwidthLimit {
     }
 
     fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<BandwidthLimit>, NetError> {
-        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &parent)?.0).0)
+        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &QosPolicyId::from_uuid(parent))?.0).0)
     }
 
     fn is_like(&self, new: &BandwidthLimitCreate) -> bool {
@@ -263,7 +263,7 @@ impl Nested for DscpMarking {
     }
 
     fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<DscpMarking>, NetError> {
-        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &parent)?.0).1)
+        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &QosPolicyId::from_uuid(parent))?.0).1)
     }
 
     /// A policy has only one such rule.
@@ -297,7 +297,7 @@ impl Nested for MinimumBandwidth {
     }
 
     fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<MinimumBandwidth>, NetError> {
-        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &parent)?.0).2)
+        Ok(by_type(&plan::visible::<QosPolicy>(reader, requester, &QosPolicyId::from_uuid(parent))?.0).2)
     }
 
     fn is_like(&self, new: &MinimumBandwidthCreate) -> bool {

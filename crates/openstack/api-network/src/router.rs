@@ -113,7 +113,6 @@ api::body! {
 }
 
 impl Editable for Router {
-    type Id = RouterId;
     type CreateBody = OneOrMany<RouterCreate>;
     type New = NewRouter;
     type UpdateBody = RouterUpdate;

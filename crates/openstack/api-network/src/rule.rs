@@ -97,6 +97,8 @@ impl ApiObject for Rule {
 }
 
 impl Taggable for Rule {
+    type TaggedId = Uuid;
+
     fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
         Ok(decide::find_rule(reader, requester, RuleId::from_uuid(id))?.1.tags)
     }

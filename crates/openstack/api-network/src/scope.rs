@@ -71,7 +71,6 @@ api::body! {
 }
 
 impl Editable for AddressScope {
-    type Id = AddressScopeId;
     type CreateBody = One<AddressScopeCreate>;
     type New = NewScope;
     type UpdateBody = AddressScopeUpdate;

@@ -259,7 +259,6 @@ fn range(new: &SubnetCreate) -> Result<Range, Fault> {
 }
 
 impl Editable for Subnet {
-    type Id = SubnetId;
     type CreateBody = OneOrMany<SubnetCreate>;
     type New = NewSubnet;
     type UpdateBody = SubnetUpdate;

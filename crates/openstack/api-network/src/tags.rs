@@ -10,38 +10,41 @@ use networks::plan::{self, Plan};
 use networks::{NetError, Networks, Requester};
 use serde_json::{Value, json};
 use store::Reader;
-use world::ids::uuid::Uuid;
 
 use crate::Networking;
 use crate::common::{ChangeRequest, editor, id_of, viewer};
+use crate::edit::Editable;
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Label;
 use crate::list::Listable;
-use crate::resource::Resource;
 
 /// A resource that can have tags.
 pub(crate) trait Taggable: Listable {
+    type TaggedId: Copy + std::str::FromStr + Send + Sync;
+
     /// A resource's tags, if `requester` may see it.
-    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError>;
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Self::TaggedId) -> Result<BTreeSet<String>, NetError>;
 
     /// Changes the tags of a resource that has the revision `if_match`.
     fn set_tags(
         plan: &mut Plan<'_>,
-        id: Uuid,
+        id: Self::TaggedId,
         if_match: IfMatch,
         change: impl Fn(&mut BTreeSet<String>),
     ) -> Result<BTreeSet<String>, NetError>;
 }
 
-impl<R: Resource> Taggable for R {
-    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
+impl<R: Editable> Taggable for R {
+    type TaggedId = R::Id;
+
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Self::TaggedId) -> Result<BTreeSet<String>, NetError> {
         Ok(plan::visible::<R>(reader, requester, &id)?.0.standard().tags.clone())
     }
 
     fn set_tags(
         plan: &mut Plan<'_>,
-        id: Uuid,
+        id: Self::TaggedId,
         if_match: IfMatch,
         change: impl Fn(&mut BTreeSet<String>),
     ) -> Result<BTreeSet<String>, NetError> {
@@ -70,7 +73,7 @@ pub(crate) fn routes_under<R: Taggable>(collection: &str) -> Routes<Networking> 
 
 async fn read<R: Taggable>(cloud: &Networks, caller: &Caller, id: &str) -> Result<BTreeSet<String>, Fault> {
     let requester = viewer(caller)?;
-    let id: Uuid = id_of(id, R::KIND)?;
+    let id: R::TaggedId = id_of(id, R::KIND)?;
     cloud.read(|reader| R::tags(reader, &requester, id)).await.map_err(fault)
 }
 
@@ -80,7 +83,7 @@ async fn change<R: Taggable>(
     change: impl Fn(&mut BTreeSet<String>),
 ) -> Result<BTreeSet<String>, Fault> {
     let requester = editor(&request.caller)?;
-    let id: Uuid = id_of(id, R::KIND)?;
+    let id: R::TaggedId = id_of(id, R::KIND)?;
     request.cloud.decide(&requester, |plan| R::set_tags(plan, id, request.if_match, &change)).await.map_err(fault)
 }
 

@@ -149,7 +149,6 @@ fn parse_subport(SubportAdd { port, segmentation_type, vlan }: SubportAdd) -> Re
 }
 
 impl Editable for Trunk {
-    type Id = TrunkId;
     type CreateBody = One<TrunkCreate>;
     type New = NewTrunk;
     type UpdateBody = TrunkUpdate;

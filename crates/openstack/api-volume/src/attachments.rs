@@ -111,7 +111,7 @@ fn page(
     let marker = last(pairs, "marker").filter(|marker| !marker.is_empty());
     let from = marker.map(|marker| find(reader, caller, marker)).transpose()?.map(|(_, volume)| position_of(&volume));
     let candidates: Box<dyn Iterator<Item = Result<Attachment, DecodeError>> + '_> = match (&volume, &server) {
-        (Some(volume), _) => Box::new(reader.get::<Attachment>(volume)?.into_iter().map(|(it, _)| Ok(it))),
+        (Some(volume), _) => Box::new(reader.get_by_text::<Attachment>(volume)?.into_iter().map(|(it, _)| Ok(it))),
         (None, Some(server)) => Box::new(of_server(reader, server)?.into_iter().map(Ok)),
         (None, None) => {
             let Ok(scope) = project.map(str::parse::<auth::ProjectId>).transpose() else {

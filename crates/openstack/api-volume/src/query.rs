@@ -207,9 +207,12 @@ impl Query {
         let list = QueryList { reader, query: self };
         let wrong = || fault::missing(self.resource_kind, self.marker.as_deref().unwrap_or_default());
         let marker = match &self.marker {
-            Some(marker) => {
-                Some(reader.get::<VolumeRecord>(marker)?.map(|(volume, _)| position_of(&volume)).ok_or_else(wrong)?)
-            }
+            Some(marker) => Some(
+                reader
+                    .get_by_text::<VolumeRecord>(marker)?
+                    .map(|(volume, _)| position_of(&volume))
+                    .ok_or_else(wrong)?,
+            ),
             None => None,
         };
         let (order, limit) = (self.order.clone(), self.limit.saturating_add(self.offset));

@@ -177,7 +177,7 @@ impl Cloud {
     async fn change(&self, id: &str, change: impl Fn(&mut VolumeRecord)) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
-            let (mut volume, revision) = reader.get::<VolumeRecord>(&id).unwrap().unwrap();
+            let (mut volume, revision) = reader.get_by_text::<VolumeRecord>(&id).unwrap().unwrap();
             change(&mut volume);
             txn.replace(volume.key(), revision, volume.encode());
         });

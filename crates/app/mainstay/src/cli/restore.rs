@@ -14,7 +14,7 @@ use cell_backup::destination::Location;
 use coordinator::CarryMode;
 use serde_json::json;
 use store::Generation;
-use store_admin::copy::copy::StoreNames;
+use store_admin::copy::StoreNames;
 use store_format::{Mark, State};
 use world::World;
 

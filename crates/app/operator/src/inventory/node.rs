@@ -15,7 +15,7 @@ use world::Wall;
 use crate::context::Context;
 
 pub(super) fn show(context: &Context, reader: &Reader<'_>, name: &str) -> Result<wire::ShowNodeResponse, DecodeError> {
-    let Some((node, _)) = reader.get::<Node>(&name)? else { return Ok(wire::ShowNodeResponse::default()) };
+    let Some((node, _)) = reader.get::<Node>(name)? else { return Ok(wire::ShowNodeResponse::default()) };
     let micros = |time: Option<Wall>| time.map_or(0, Wall::as_micros);
     let fence = Fence::of(reader, name)?;
     Ok(wire::ShowNodeResponse {
@@ -61,7 +61,7 @@ fn devices(reader: &Reader<'_>, node: &Node) -> Result<Vec<wire::NodeDevice>, De
         let term = ClaimTerm::Provider(provider.id).text();
         let claim = reader.by::<Claim>(BY_PROVIDER_OR_PROJECT, &term).next().transpose()?;
         let consumer = claim.map(|(claim, _)| claim.consumer.to_string()).unwrap_or_default();
-        let server = reader.get::<Server>(&consumer)?;
+        let server = reader.get_by_text::<Server>(&consumer)?;
         devices.push(wire::NodeDevice {
             address: address.to_string(),
             class: provider.inventories.keys().next().cloned().unwrap_or_default(),

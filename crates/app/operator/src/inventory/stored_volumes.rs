@@ -24,7 +24,7 @@ pub(super) fn page(
         _ => return Err(Status::invalid_argument("specify either a node or a pool")),
     };
     let limit = if request.limit == 0 { LIMIT_DEFAULT } else { LIMIT_MAX.min(request.limit as usize) };
-    let after = (!request.marker.is_empty()).then(|| VolumeRecord::key_of(&request.marker));
+    let after = (!request.marker.is_empty()).then(|| VolumeRecord::key_of_text(&request.marker));
     let mut keys = reader.keys_between(index, term, (after.as_ref(), None));
     let mut listed = Vec::new();
     for entry in keys.by_ref().take(limit).filter_map(|key| reader.entry(key)) {
@@ -47,7 +47,7 @@ fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::StoredVo
         status: VolumeStatus::of(reader, volume, attachment.as_ref()).as_str().to_owned(),
         project: volume.project.to_string(),
         project_name: reader.get::<Project>(&volume.project)?.map(|(project, _)| project.name).unwrap_or_default(),
-        server_name: reader.get::<Server>(&server)?.map(|(found, _)| found.name).unwrap_or_default(),
+        server_name: reader.get_by_text::<Server>(&server)?.map(|(found, _)| found.name).unwrap_or_default(),
         server,
         node: volume.host().unwrap_or_default().to_owned(),
     })

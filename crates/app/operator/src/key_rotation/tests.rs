@@ -244,7 +244,7 @@ fn activation_needs_the_key_and_the_new_format() {
         let error = cell.activate(&cell.distribute()).await.unwrap_err();
         assert!(error.contains("mainstay upgrade finish"), "{error}");
         cell.fill(1, "secret").await;
-        let stored = cell.view.read(|reader| reader.get::<UserCredential>(&0)).await.unwrap().unwrap().unwrap().0;
+        let stored = cell.view.read(|reader| reader.get::<UserCredential>("0")).await.unwrap().unwrap().unwrap().0;
         let initial = cell.keys.lock().get(INITIAL_KEY).cloned().unwrap();
         assert_eq!(initial.decrypt("credential 0", &stored.encrypted).as_deref(), Ok("secret"), "the released form");
 

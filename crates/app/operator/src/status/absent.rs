@@ -71,7 +71,7 @@ fn state(process: Option<&Process>) -> Option<String> {
 fn of_node(reader: &Reader<'_>, name: &str, state: &str, detail: Detail) -> Problem {
     let identity = Member::id_of(Role::Agent, name);
     let (count, volumes) = (reader.count_by(BY_NODE, name), reader.count_by(BY_HOST, name));
-    let disabled = reader.get::<Node>(&name).ok().flatten().and_then(|(node, _)| node.disabled);
+    let disabled = reader.get::<Node>(name).ok().flatten().and_then(|(node, _)| node.disabled);
     // A fenced node is disabled and empty too, but has failed.
     let is_fenced = !matches!(Fence::of(reader, name), Ok(None));
     if let Some(reason) = disabled.filter(|_| count == 0 && volumes == 0 && !is_fenced) {

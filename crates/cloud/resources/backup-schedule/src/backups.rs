@@ -155,7 +155,7 @@ fn backup_name(subject: &str, started: Wall) -> String {
 pub(crate) fn state(reader: &Reader<'_>, subject: Subject, backup: Uuid) -> Result<BackupState, DecodeError> {
     match subject {
         Subject::Server(_) => server_backup_state(reader, ImageId::from_uuid(backup)),
-        Subject::Volume(_) => Ok(match reader.get::<VolumeRecord>(&backup)? {
+        Subject::Volume(_) => Ok(match reader.get::<VolumeRecord>(&VolumeId::from_uuid(backup))? {
             Some((backup, _)) => volume_backup_state(reader, &backup),
             None => BackupState::Absent,
         }),
@@ -205,12 +205,13 @@ pub(crate) fn deletion(
     let mut txn = Txn::new();
     match subject {
         Subject::Server(_) => {
-            if let Some(image) = reader.get::<Image>(&backup)?.filter(|(image, _)| !image.protected) {
+            if let Some(image) = reader.get::<Image>(&ImageId::from_uuid(backup))?.filter(|(image, _)| !image.protected)
+            {
                 servers::backup::delete(reader, &mut txn, image, cx.world().wall())?;
             }
         }
         Subject::Volume(_) => {
-            if let Some((backup, revision)) = reader.get::<VolumeRecord>(&backup)? {
+            if let Some((backup, revision)) = reader.get::<VolumeRecord>(&VolumeId::from_uuid(backup))? {
                 volumes.add_deletion(cx, reader, &mut txn, (&backup, revision))?;
             }
         }

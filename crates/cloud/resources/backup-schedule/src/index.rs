@@ -58,7 +58,7 @@ pub fn indexes() -> Vec<Index> {
             Schedule::TABLE,
             IndexJoin {
                 table: Server::TABLE,
-                key: |schedule| Some(Server::key_of(&server_of(schedule)?.uuid())),
+                key: |schedule| Some(Server::key_of(&servers::ServerId::from_uuid(server_of(schedule)?.uuid()))),
                 terms: |schedule, server| orphaned(server_of(schedule), server.and_then(Policy::of_server)),
             },
         ),
@@ -67,7 +67,7 @@ pub fn indexes() -> Vec<Index> {
             Schedule::TABLE,
             IndexJoin {
                 table: VolumeRecord::TABLE,
-                key: |schedule| Some(VolumeRecord::key_of(&volume_of(schedule)?.uuid())),
+                key: |schedule| Some(VolumeRecord::key_of(&volumes::VolumeId::from_uuid(volume_of(schedule)?.uuid()))),
                 terms: |schedule, volume| orphaned(volume_of(schedule), volume.and_then(Policy::of_volume)),
             },
         ),

@@ -115,6 +115,7 @@ impl Record for Schedule {
     const ABOUT: About<Schedule> =
         About::new("backup schedule", WrittenBy::Cell, RecordLimit::Parent("one per server or volume"));
     type Stored = stored::BackupSchedule;
+    type Id = Subject;
 
     fn id(&self) -> String {
         self.subject.to_string()

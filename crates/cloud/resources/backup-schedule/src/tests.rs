@@ -286,7 +286,7 @@ fn schedule_follows_transfer_project_deletion_and_removal() {
 
         let before = cell.backups();
         cell.commit(|_, txn| {
-            txn.exists(Project::key_of(&"red")).delete(Project::key_of(&"red"));
+            txn.exists(Project::key_of_text(&"red")).delete(Project::key_of_text(&"red"));
         })
         .await;
         cell.world.sleep(HOUR * 5).await;

@@ -127,13 +127,13 @@ pub(crate) fn is_eligible(node: &Node) -> bool {
 /// Whether `node` is fenced or was removed from the cell. After a boot it starts no load balancer without a coordinator's
 /// confirmation, so its instances are gone.
 pub(crate) fn is_off(reader: &Reader<'_>, node: &str) -> Result<bool, DecodeError> {
-    let is_removed = reader.shared::<Node>(&node)?.is_none_or(|(node, _)| node.is_retired());
-    Ok(is_removed || (reader.entry_of::<Fence>(&node).is_some() && Fence::of(reader, node)?.is_some()))
+    let is_removed = reader.shared::<Node>(node)?.is_none_or(|(node, _)| node.is_retired());
+    Ok(is_removed || (reader.entry_of::<Fence>(node).is_some() && Fence::of(reader, node)?.is_some()))
 }
 
 /// Whether `node` is being emptied. A node that is only disabled retains its load balancers, like its servers.
 pub(crate) fn is_drained(reader: &Reader<'_>, node: &str) -> Result<bool, DecodeError> {
-    let reason = reader.shared::<Node>(&node)?.and_then(|(node, _)| node.disabled.clone());
+    let reason = reader.shared::<Node>(node)?.and_then(|(node, _)| node.disabled.clone());
     Ok(reason.is_some_and(|reason| reason == DRAINED || reader.entry(&busy_key(&on_node(NODE_DRAIN, node))).is_some()))
 }
 

@@ -38,6 +38,7 @@ impl Record for StaleInstance {
         RecordLimit::Parent("one per load balancer that has left an unreachable node"),
     );
     type Stored = stored::StaleInstance;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.balancer, self.node)

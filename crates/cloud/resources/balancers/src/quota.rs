@@ -37,6 +37,7 @@ impl Record for Quota {
     const TABLE: &'static str = "lb/quota/";
     const ABOUT: About<Quota> = About::new("load balancer quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = pb::Quota;
+    type Id = ProjectId;
 
     fn id(&self) -> String {
         self.project.to_string()

@@ -46,6 +46,7 @@ impl Record for Balancer {
         counts.filter(|(_, count)| *count > 0).map(|(kind, count)| (keys::usage(&it.project, kind), count)).collect()
     });
     type Stored = pb::Balancer;
+    type Id = BalancerId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -100,6 +101,7 @@ impl Record for Health {
     const ABOUT: About<Health> =
         About::new("health of a load balancer", WrittenBy::Both, RecordLimit::Parent("one per load balancer"));
     type Stored = pb::Health;
+    type Id = BalancerId;
 
     fn id(&self) -> String {
         self.balancer.to_string()

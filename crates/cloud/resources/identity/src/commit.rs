@@ -113,7 +113,7 @@ impl Committer {
     /// deleted with the next change.
     fn expired_keys(&self) -> Vec<Key> {
         let then = expired_cutoff(self.world.wall());
-        let end = RevokedToken::key_of(&format_args!("{:010}", then.as_secs()));
+        let end = RevokedToken::key_of_text(&format_args!("{:010}", then.as_secs()));
         let tokens = KeyRange { start: RevokedToken::all().start, end: Some(end) };
         self.view.peek(|reader| {
             let trusts = reader.terms_under(TRUSTS, TRUST_ENDS, (None, Some(&TrustTerm::End(then).text())));
@@ -127,9 +127,18 @@ impl Committer {
 pub(crate) fn require<R: Record>(
     reader: &Reader<'_>,
     kind: &'static str,
-    id: &impl std::fmt::Display,
+    id: &R::Id,
 ) -> Result<(R, store::Revision), Error> {
     reader.get::<R>(id)?.ok_or_else(|| Error::not_found(kind, id))
+}
+
+/// [`require`] for an id as a request gives it.
+pub(crate) fn require_by_text<R: Record>(
+    reader: &Reader<'_>,
+    kind: &'static str,
+    id: &str,
+) -> Result<(R, store::Revision), Error> {
+    reader.get_by_text::<R>(id)?.ok_or_else(|| Error::not_found(kind, id))
 }
 
 impl Hookable for Committer {

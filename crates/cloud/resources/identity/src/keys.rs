@@ -141,7 +141,7 @@ impl KeySet {
         let times = keys.iter().map(|(key, _)| key.retired.unwrap_or(key.created));
         let latest = times.fold(now, Wall::max);
         let mut txn = Txn::new();
-        match reader.get::<TokenKeySet>(&TokenKeySet::ID)? {
+        match reader.get::<TokenKeySet>(TokenKeySet::ID)? {
             Some((set, revision)) => {
                 txn.replace(set.key(), revision, TokenKeySet { changes: set.changes + 1 }.encode());
             }

@@ -63,16 +63,25 @@ fn rename(
 }
 
 /// Returns the record unless it is being deleted, since another record will depend on it.
-fn require_live<R: CascadeDelete>(reader: &Reader<'_>, id: &impl std::fmt::Display) -> Result<(R, Revision), Error> {
+fn require_live<R: CascadeDelete>(reader: &Reader<'_>, id: &R::Id) -> Result<(R, Revision), Error> {
     let found = reader.get::<R>(id)?.filter(|(record, _)| !record.deleting());
     found.ok_or_else(|| Error::not_found(R::KIND, id))
 }
 
 /// Requires in `txn` that the record is unchanged, so that a concurrent deletion causes a conflict.
-fn depend_on<R: CascadeDelete>(reader: &Reader<'_>, txn: &mut Txn, id: &impl std::fmt::Display) -> Result<R, Error> {
+fn depend_on<R: CascadeDelete>(reader: &Reader<'_>, txn: &mut Txn, id: &R::Id) -> Result<R, Error> {
     let (record, revision) = require_live::<R>(reader, id)?;
     txn.unchanged(record.key(), revision);
     Ok(record)
+}
+
+/// [`depend_on`] for an id as a request gives it. Text that is no id names no record.
+fn depend_on_by_text<R>(reader: &Reader<'_>, txn: &mut Txn, text: &str) -> Result<R, Error>
+where
+    R: CascadeDelete<Id: std::str::FromStr>,
+{
+    let id = text.parse().map_err(|_| Error::not_found(R::KIND, text))?;
+    depend_on::<R>(reader, txn, &id)
 }
 
 /// Notes in `txn` that it creates a reference that blocks deletion of a service, region or project. A concurrent

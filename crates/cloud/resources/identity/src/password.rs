@@ -202,7 +202,10 @@ mod tests {
     async fn flood_from_one_address_does_not_delay_another() {
         let passwords = Passwords::without_threads();
         let from = |address: &str| {
-            Arc::new(world::origin::Origin { client: Some(address.parse().unwrap()), ..origin::Origin::default() })
+            Arc::new(world::origin::Origin {
+                client: Some(address.parse().unwrap()),
+                ..world::origin::Origin::default()
+            })
         };
         let submit =
             |password: &str| passwords.submit(password, Task::Verify { hash: None, done: oneshot::channel().0 });

@@ -137,6 +137,7 @@ impl Record for NameClaim {
     const ABOUT: About<NameClaim> =
         About::new("claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"));
     type Stored = stored::NameClaim;
+    type Id = str;
 
     fn id(&self) -> String {
         self.name.clone()
@@ -159,17 +160,17 @@ pub struct Epoch {
 impl Epoch {
     /// The key of the rights epoch.
     pub fn key_of_rights() -> Key {
-        Epoch::key_of(&"rights")
+        Epoch::key_of("rights")
     }
 
     /// The key of the epoch that is rewritten whenever a new reference blocks deletion of a service, region or project.
     pub(crate) fn key_of_links() -> Key {
-        Epoch::key_of(&"links")
+        Epoch::key_of("links")
     }
 
     /// The key of the epoch that is rewritten whenever a domain is named or renamed.
     pub(crate) fn key_of_domains() -> Key {
-        Epoch::key_of(&"domains")
+        Epoch::key_of("domains")
     }
 }
 
@@ -177,6 +178,7 @@ impl Record for Epoch {
     const TABLE: &'static str = "identity-epoch/";
     const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Epoch;
+    type Id = str;
 
     fn id(&self) -> String {
         "rights".to_owned()

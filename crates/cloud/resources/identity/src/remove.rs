@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use store::{Key, Reader, Record, Txn};
 
-use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require_by_text};
 use crate::error::Error;
 use crate::ops::require_no_link;
 use crate::record::{Domain, Group, Project, Role, Trust, User};
@@ -68,7 +68,7 @@ impl Identity {
         check: impl Fn(&Reader<'_>, &R) -> Result<(), Error> + Sync,
     ) -> Result<(), Error> {
         self.change(|reader| {
-            let (mut record, revision) = require::<R>(reader, R::KIND, &id)?;
+            let (mut record, revision) = require_by_text::<R>(reader, R::KIND, id)?;
             if record.deleting() {
                 return Decision::nothing(());
             }
@@ -103,7 +103,7 @@ fn remove_step<R: CascadeDelete>(
     dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
     names: impl Fn(&R) -> Vec<Key>,
 ) -> Result<Decision<bool>, Error> {
-    let Some((record, revision)) = reader.get::<R>(&id)? else { return Decision::nothing(true) };
+    let Some((record, revision)) = reader.get_by_text::<R>(&id)? else { return Decision::nothing(true) };
     let mut txn = Txn::new();
     let mut keys: Vec<Key> = dependents(reader, &record)?.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
     let last = keys.len() <= STEP_KEYS_MAX;

@@ -12,7 +12,7 @@ use store::{CommitHook, Hookable, Key, Reader, Record, Txn, View};
 use world::{Mono, World};
 
 use crate::cache::Cache;
-use crate::commit::{Committer, Decision, require};
+use crate::commit::{Committer, Decision, require_by_text};
 use crate::error::Error;
 use crate::passcode_limiter::PasscodeLimiter;
 use crate::password::Passwords;
@@ -117,7 +117,7 @@ impl Identity {
 
     /// The record with this id.
     pub async fn get<R: Record>(&self, kind: &'static str, id: &str) -> Result<R, Error> {
-        self.query(|reader| Ok(require::<R>(reader, kind, &id)?.0)).await
+        self.query(|reader| Ok(require_by_text::<R>(reader, kind, id)?.0)).await
     }
 
     /// All records of a kind, in the order of their ids.

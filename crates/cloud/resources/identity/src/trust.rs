@@ -16,7 +16,7 @@ const TRUST_MISSING: ClaimsError = ClaimsError::Refused("its trust was deleted o
 
 /// The trust with this id, unless it has expired.
 pub(crate) fn find(reader: &Reader<'_>, id: &str, now: Wall) -> Result<Option<Trust>, DecodeError> {
-    let trust = reader.get::<Trust>(&id)?.map(|(trust, _)| trust);
+    let trust = reader.get::<Trust>(id)?.map(|(trust, _)| trust);
     Ok(trust.filter(|trust| !trust.deleting && !trust.has_expired(now)))
 }
 

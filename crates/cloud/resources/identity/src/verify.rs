@@ -307,7 +307,7 @@ fn live_credential(
     claims: &Claims,
     now: Wall,
 ) -> Result<ApplicationCredential, ClaimsError> {
-    let credential = reader.get::<ApplicationCredential>(&id)?.map(|(credential, _)| credential);
+    let credential = reader.get::<ApplicationCredential>(id)?.map(|(credential, _)| credential);
     let credential = credential.filter(|credential| {
         credential.user == claims.user
             && credential.expires.is_none_or(|expires| now < expires)
@@ -321,7 +321,7 @@ fn live_credential(
 
 /// Checks that the token's EC2 credential is unchanged.
 fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
-    let credential = reader.get::<UserCredential>(&id)?.map(|(credential, _)| credential);
+    let credential = reader.get::<UserCredential>(id)?.map(|(credential, _)| credential);
     let is_valid = credential.is_some_and(|credential| {
         credential.is(EC2)
             && credential.user == claims.user
@@ -334,7 +334,7 @@ fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Resul
 
 /// Checks that the token's TOTP credential is unchanged.
 fn check_device(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
-    let device = reader.get::<UserCredential>(&id)?.map(|(device, _)| device);
+    let device = reader.get::<UserCredential>(id)?.map(|(device, _)| device);
     let is_valid = device
         .is_some_and(|device| device.is(TOTP) && device.user == claims.user && device.valid_from <= claims.issued);
     if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its TOTP credential was changed or removed")) }

@@ -223,7 +223,7 @@ impl Images {
 
     /// One namespace.
     pub async fn namespace(&self, viewer: &Viewer, name: &str) -> Result<Namespace, MetadefError> {
-        let found = self.view.read(|reader| reader.get::<Namespace>(&name)).await.map_err(ImageError::from)?;
+        let found = self.view.read(|reader| reader.get::<Namespace>(name)).await.map_err(ImageError::from)?;
         match (found.map_err(ImageError::from)?, built_in::find(name)) {
             (None, Some(built_in)) => Ok(built_in.clone()),
             (found, _) => visible(found, viewer, name).map(|(namespace, _)| namespace),
@@ -254,7 +254,7 @@ impl Images {
     ) -> Result<Namespace, MetadefError> {
         let now = self.world.wall();
         let changed = self.view.decide(|reader, txn| {
-            let found = reader.get::<Namespace>(&name).map_err(ImageError::from)?;
+            let found = reader.get::<Namespace>(name).map_err(ImageError::from)?;
             let (before, revision) = changeable(found, viewer, name)?;
             let mut next = Namespace { updated: now, ..before.clone() };
             change(&mut next, now)?;
@@ -275,7 +275,7 @@ impl Images {
     /// Deletes a namespace with all its parts.
     pub async fn delete_namespace(&self, viewer: &Viewer, name: &str) -> Result<(), MetadefError> {
         let deleted = self.view.decide(|reader, txn| {
-            let found = reader.get::<Namespace>(&name).map_err(ImageError::from)?;
+            let found = reader.get::<Namespace>(name).map_err(ImageError::from)?;
             let (namespace, revision) = changeable(found, viewer, name)?;
             namespace.require_unprotected()?;
             txn.remove(namespace.key(), revision);

@@ -45,6 +45,7 @@ impl Record for Image {
     });
     const VERSION: u8 = 3;
     type Stored = stored::Image;
+    type Id = crate::ImageId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -141,6 +142,7 @@ impl Record for Holder {
     const TABLE: &'static str = "image-holder/";
     const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Holder;
+    type Id = str;
 
     fn id(&self) -> String {
         self.name.clone()
@@ -160,6 +162,7 @@ impl Record for Replica {
     const ABOUT: About<Replica> =
         About::new("image content", WrittenBy::Both, RecordLimit::Parent("one per replica of an image"));
     type Stored = stored::Replica;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.hash, self.holder)
@@ -179,6 +182,7 @@ impl Record for Object {
     const ABOUT: About<Object> =
         About::new("image content in a bucket", WrittenBy::Both, RecordLimit::Parent("one per image"));
     type Stored = stored::BlobObject;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.hash, self.name)

@@ -126,6 +126,7 @@ impl Record for KeyPair {
     )
     .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)]);
     type Stored = stored::KeyPair;
+    type Id = str;
 
     fn id(&self) -> String {
         KeyPair::record_id(&self.user, &self.name)
@@ -186,7 +187,7 @@ pub fn of_user<'r>(
 pub fn remove_of_user(reader: &Reader<'_>, user: &UserId, ops_max: usize) -> Option<Txn> {
     let prefix = format!("{}{user}/", KeyPair::TABLE);
     let pairs: Vec<_> = reader.range(KeyRange::prefix(prefix.as_bytes())).collect();
-    let (counter, limits) = (quota::used_key(user.as_str(), KEY_PAIRS), quota::Limits::key_of(user));
+    let (counter, limits) = (quota::used_key(user.as_str(), KEY_PAIRS), quota::Limits::key_of(user.as_str()));
     let mut txn = Txn::new();
     // A concurrent create or delete of a key pair changes the counter.
     if let Some(entry) = reader.entry(&counter) {

@@ -217,7 +217,9 @@ impl MigrateAll {
 /// Whether a server is being built on or migrated to `node`; always false if `is_unconcerned`.
 fn has_incoming_server(reader: &Reader<'_>, node: &str, is_unconcerned: bool) -> bool {
     let is_incoming = |operation: Operation| {
-        let Some((server, _)) = reader.get::<servers::Server>(&operation.subject).ok().flatten() else { return false };
+        let Some((server, _)) = reader.get_by_text::<servers::Server>(&operation.subject).ok().flatten() else {
+            return false;
+        };
         let migrating = servers::Migration::open(reader, server.id).ok().flatten();
         let claimed = servers::location::node_of(reader, &server).filter(|_| server.node.is_none());
         claimed.as_deref() == Some(node) || migrating.is_some_and(|(it, _)| it.other_node() == Some(node))

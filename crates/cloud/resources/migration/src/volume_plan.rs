@@ -92,7 +92,7 @@ fn attached(
     attachment: &Attachment,
     since: u64,
 ) -> Result<VolumePlan, DecodeError> {
-    let Some((server, _)) = reader.get::<Server>(&attachment.server)? else {
+    let Some((server, _)) = reader.get::<Server>(&attachment.server.into())? else {
         return Ok(VolumePlan::Stays(
             "the deletion of its server waits for a node: see `mainstay operation list`".into(),
         ));
@@ -163,7 +163,7 @@ fn candidates(reader: &Reader<'_>, source: &str) -> Result<Vec<Node>, DecodeErro
 pub fn in_flight(reader: &Reader<'_>) -> Vec<(VolumeRecord, String)> {
     let operations = reader.all::<Operation>().flatten().filter(|(operation, _)| operation.kind == VOLUME_MIGRATE);
     let migration = |(operation, _): (Operation, Revision)| {
-        let (volume, _) = reader.get::<VolumeRecord>(&operation.subject).ok()??;
+        let (volume, _) = reader.get_by_text::<VolumeRecord>(&operation.subject).ok()??;
         Some((volume, VolumeMigration::decode(operation.input).ok()?.destination))
     };
     operations.filter_map(migration).collect()
@@ -188,7 +188,7 @@ pub(crate) fn destination(
     }
     nodes.retain(|node| claim::claim(&manifest, volume, node).is_ok() && !has_pending_cleanup(reader, node, volume));
     let related = related_hosts(reader, volume)?;
-    let zone = reader.get::<Node>(&source)?.map(|(node, _)| node.zone);
+    let zone = reader.get::<Node>(source)?.map(|(node, _)| node.zone);
     let rank = |node: &Node| {
         let is_near = Some(&node.zone) == zone.as_ref();
         (!is_connected(&node.name), !related.contains(&node.name), !is_near, Reverse(free_gib(reader, node)))

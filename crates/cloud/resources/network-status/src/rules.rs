@@ -194,7 +194,7 @@ impl Statuses {
 fn is_plugged(reader: &Reader<'_>, port: &Port) -> Result<bool, NetError> {
     let Some(server) = port.server() else { return Ok(false) };
     let is_built = |(server, _): (Server, _)| server.node.as_deref() == port.node();
-    Ok(reader.get::<Server>(&server)?.is_some_and(is_built) && !servers::is_attaching(reader, port.id))
+    Ok(reader.get::<Server>(&server.into())?.is_some_and(is_built) && !servers::is_attaching(reader, port.id))
 }
 
 /// The revision at which a router got its first node.

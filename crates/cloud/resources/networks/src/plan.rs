@@ -97,7 +97,7 @@ owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);
 /// Replaces a resource's tags.
 pub fn set_tags<R: OwnedResource>(
     plan: &mut Plan<'_>,
-    id: &impl std::fmt::Display,
+    id: &R::Id,
     change: impl FnOnce(&mut BTreeSet<String>),
 ) -> Result<R, NetError> {
     let (mut record, revision) = owned::<R>(plan.reader, plan.requester, id)?;
@@ -123,7 +123,7 @@ pub(crate) fn change_tags(
 pub fn visible<R: OwnedResource>(
     reader: &Reader<'_>,
     requester: &Requester,
-    id: &impl std::fmt::Display,
+    id: &R::Id,
 ) -> Result<(R, Revision), NetError> {
     let found = reader.get::<R>(id)?.filter(|(record, _)| is_visible(reader, requester, record));
     found.ok_or_else(|| NetError::missing(R::KIND, &id.to_string()))
@@ -133,7 +133,7 @@ pub fn visible<R: OwnedResource>(
 pub(crate) fn visible_cached<R: OwnedResource + Send + Sync>(
     reader: &Reader<'_>,
     requester: &Requester,
-    id: &impl std::fmt::Display,
+    id: &R::Id,
 ) -> Result<(Arc<R>, Revision), NetError> {
     let found = reader.shared::<R>(id)?.filter(|(record, _)| is_visible::<R>(reader, requester, record));
     found.ok_or_else(|| NetError::missing(R::KIND, &id.to_string()))
@@ -147,7 +147,7 @@ fn is_visible<R: OwnedResource>(reader: &Reader<'_>, requester: &Requester, reco
 pub fn owned<R: OwnedResource>(
     reader: &Reader<'_>,
     requester: &Requester,
-    id: &impl std::fmt::Display,
+    id: &R::Id,
 ) -> Result<(R, Revision), NetError> {
     let (record, revision) = visible::<R>(reader, requester, id)?;
     if requester.owns(record.owner()) {
@@ -158,11 +158,7 @@ pub fn owned<R: OwnedResource>(
 }
 
 /// Requires that a record keeps the expected `revision`, if one is given, until the plan is committed.
-pub fn expect<R: OwnedResource>(
-    plan: &mut Plan<'_>,
-    id: &impl std::fmt::Display,
-    revision: Option<u64>,
-) -> Result<(), NetError> {
+pub fn expect<R: OwnedResource>(plan: &mut Plan<'_>, id: &R::Id, revision: Option<u64>) -> Result<(), NetError> {
     let Some(expected) = revision else { return Ok(()) };
     let (record, stored) = owned::<R>(plan.reader, plan.requester, id)?;
     let current = record.standard().revision;

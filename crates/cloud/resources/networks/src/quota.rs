@@ -42,6 +42,7 @@ impl Record for Quota {
     const TABLE: &'static str = "net-quota/";
     const ABOUT: About<Quota> = About::new("network quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = pb::Quota;
+    type Id = ProjectId;
 
     fn id(&self) -> String {
         self.project.to_string()

@@ -116,7 +116,7 @@ impl<'a> StoredNodes<'a> {
         if let Some(node) = self.first.nodes.get(&index) {
             return Ok(Some(node.clone()));
         }
-        let page = self.reader.shared::<RouterNodes>(&page_id(self.first.router, page_of(index)))?;
+        let page = self.reader.shared_by_text::<RouterNodes>(&page_id(self.first.router, page_of(index)))?;
         Ok(page.and_then(|(page, _)| page.nodes.get(&index).cloned()))
     }
 
@@ -139,6 +139,8 @@ impl Record for RouterNodes {
     const ABOUT: About<RouterNodes> =
         About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per 32 nodes of a router"));
     type Stored = pb::RouterNodes;
+    /// It finds the first page; [`page_id`] names the others.
+    type Id = RouterId;
 
     fn id(&self) -> String {
         page_id(self.router, self.page)

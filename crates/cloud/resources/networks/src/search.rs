@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use node_spec::GuestId;
 use store::list_index::{Column, Search, Summary, id_in, summaries, summary_term};
-use store::{Index, Key, KeyRange, Reader, Terms};
+use store::{Index, Key, KeyRange, Reader, Record as _, Terms};
 use world::Wall;
 
 use crate::keys::{self, FloatingTerm, PortTerm};
@@ -85,7 +85,7 @@ impl Searchable for Router {
     }
 
     fn with_port_address(reader: &Reader<'_>, search: &Search, max: usize) -> Vec<String> {
-        let routers = holders(reader, search).filter(|id| reader.entry_of::<Router>(id).is_some());
+        let routers = holders(reader, search).filter(|id| reader.entry(&Router::key_of_text(&**id)).is_some());
         routers.take(max).map(Cow::into_owned).collect()
     }
 }
@@ -155,7 +155,7 @@ pub fn find<R: Searchable>(reader: &Reader<'_>, search: &Search, max: usize) -> 
         summaries(reader, index, None).filter(|it| search.matches_summary(*it) || (search.is_address() && has_ip(*it)));
     let mut ids: Vec<String> = found.take(max + 1).map(|summary| summary.id().to_owned()).collect();
     if let Some(prefix) = search.id_prefix().filter(|_| !R::SUMMARIZES_UNNAMED) {
-        let entries = reader.range(KeyRange::prefix(R::key_of(&prefix).as_bytes()));
+        let entries = reader.range(KeyRange::prefix(R::key_of_text(&prefix).as_bytes()));
         ids.extend(entries.take(max + 1).map(|(key, _)| id_in(key).to_owned()));
     }
     ids.extend(R::with_port_address(reader, search, max + 1));

@@ -33,6 +33,7 @@ impl Record for Segment {
     const ABOUT: About<Segment> =
         About::new("segment", WrittenBy::Both, RecordLimit::Parent("one per network or router"));
     type Stored = pb::Segment;
+    type Id = Uuid;
 
     fn id(&self) -> String {
         self.owner.to_string()

@@ -74,7 +74,7 @@ fn subport_nodes(reader: &Reader<'_>, network: NetworkId) -> impl Iterator<Item 
 
 /// A parent that cannot be decoded counts as unbound here; the reader reports it.
 fn node_of_parent(reader: &Reader<'_>, parent: &str) -> Option<String> {
-    reader.shared::<Port>(&parent).ok()??.0.node().map(str::to_owned)
+    reader.shared_by_text::<Port>(&parent).ok()??.0.node().map(str::to_owned)
 }
 
 /// The suffixes of port index terms with `prefix`. The cost depends on the number of terms, not of ports.

@@ -92,7 +92,7 @@ impl CatalogKind {
     }
 
     fn key(self, name: &str) -> Key {
-        CustomName::key_of(&format_args!("{}/{name}", self.word()))
+        CustomName::key_of_text(&format_args!("{}/{name}", self.word()))
     }
 
     fn index_term(self, name: &str) -> ProviderTerm<'_> {
@@ -132,6 +132,7 @@ impl Record for CustomName {
     const TABLE: &'static str = "p/custom/";
     const ABOUT: About<CustomName> = About::new("custom name", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::CustomName;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.kind.word(), self.name)

@@ -150,6 +150,7 @@ impl Record for Claim {
     const ABOUT: About<Claim> =
         About::new("claim of capacity", WrittenBy::Both, RecordLimit::Parent("one per server or migration"));
     type Stored = stored::Claim;
+    type Id = ConsumerId;
 
     fn id(&self) -> String {
         self.consumer.to_string()

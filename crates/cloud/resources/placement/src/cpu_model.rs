@@ -99,7 +99,7 @@ mod tests {
                     node.facts = [(VENDOR_FACT.into(), vendor.id().into()), (MODELS_FACT.into(), models.into())].into();
                 }
                 let mut txn = Txn::new();
-                match view.read(|reader| reader.get::<Node>(&name).unwrap()).await.unwrap() {
+                match view.read(|reader| reader.get::<Node>(name).unwrap()).await.unwrap() {
                     Some((_, revision)) => txn.replace(node.key(), revision, node.encode()),
                     None => txn.create(node.key(), node.encode()),
                 };

@@ -140,6 +140,7 @@ impl Record for Node {
     const TABLE: &'static str = "p/node/";
     const ABOUT: About<Node> = About::new("node", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Node;
+    type Id = str;
 
     fn id(&self) -> String {
         self.name.clone()

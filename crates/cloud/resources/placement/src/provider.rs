@@ -170,6 +170,7 @@ impl Record for Provider {
     const TABLE: &'static str = "p/provider/";
     const ABOUT: About<Provider> = About::new("resource provider", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Provider;
+    type Id = ProviderId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -43,6 +43,7 @@ impl Record for Limits {
     const TABLE: &'static str = "quota/limits/";
     const ABOUT: About<Limits> = About::new("quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::QuotaLimits;
+    type Id = str;
 
     fn id(&self) -> String {
         self.project.clone()
@@ -80,6 +81,7 @@ impl Record for Defaults {
     const TABLE: &'static str = "quota/defaults/";
     const ABOUT: About<Defaults> = About::new("default quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::QuotaDefaults;
+    type Id = str;
 
     fn id(&self) -> String {
         Defaults::ID.to_owned()
@@ -96,7 +98,7 @@ impl Record for Defaults {
 
 /// The default limits, and the revision of their record if there is one.
 pub fn defaults(reader: &Reader<'_>) -> Result<(Defaults, Option<Revision>), DecodeError> {
-    let found = reader.get::<Defaults>(&Defaults::ID)?;
+    let found = reader.get::<Defaults>(Defaults::ID)?;
     Ok(found.map_or_else(Default::default, |(defaults, revision)| (defaults, Some(revision))))
 }
 
@@ -166,8 +168,8 @@ pub struct EffectiveLimits {
 
 /// The effective limits of `project`.
 pub fn effective_limits(reader: &Reader<'_>, project: &str) -> Result<EffectiveLimits, DecodeError> {
-    let (key, defaults) = (Limits::key_of(&project), defaults(reader)?);
-    Ok(match reader.shared::<Limits>(&project)? {
+    let (key, defaults) = (Limits::key_of(project), defaults(reader)?);
+    Ok(match reader.shared::<Limits>(project)? {
         Some((limits, revision)) => EffectiveLimits { revision: Some(revision), key, limits, defaults },
         None => {
             let limits = Arc::new(Limits { project: project.to_owned(), ..Limits::default() });
@@ -207,7 +209,7 @@ impl EffectiveLimits {
     pub fn charge_to(&self, holder: &str, resource: &str, amount: u64, txn: &mut Txn) {
         require_unchanged(self.key.clone(), self.revision, txn);
         if !self.limits.limits.contains_key(resource) {
-            require_unchanged(Defaults::key_of(&Defaults::ID), self.defaults.1, txn);
+            require_unchanged(Defaults::key_of(Defaults::ID), self.defaults.1, txn);
         }
         let amount = i64::try_from(amount).unwrap_or(i64::MAX);
         txn.add(used_key(holder, resource), amount, self.limit(resource));

@@ -80,7 +80,7 @@ impl Action {
 
     /// The key of the action of `request` on `server`.
     pub fn key_for(server: ServerId, request: &str) -> Key {
-        Action::key_of(&format_args!("{server}/{request}"))
+        Action::key_of_text(&format_args!("{server}/{request}"))
     }
 
     /// Records the end of the action.
@@ -130,7 +130,7 @@ fn surplus(reader: &Reader<'_>, new: &Key, _value: &[u8], max: usize) -> Vec<Key
     let end = new.as_bytes().iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     // A new server has no actions, and a lookup by key is cheaper than a search for the range.
     let server = new.as_bytes().get(Action::TABLE.len()..end.saturating_sub(1)).and_then(|id| str::from_utf8(id).ok());
-    if server.is_some_and(|id| reader.entry_of::<Server>(&id).is_none()) {
+    if server.is_some_and(|id| reader.entry(&Server::key_of_text(id)).is_none()) {
         return Vec::new();
     }
     let stored = || reader.range(KeyRange::prefix(&new.as_bytes()[..end]));
@@ -152,6 +152,7 @@ impl Record for Action {
         RecordLimit::History { setting: "limits.server_actions", owner: OwnerField::project(&[5]), surplus },
     );
     type Stored = stored::Action;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.server, self.request_id)

@@ -121,7 +121,7 @@ fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bo
     operations.into_iter().any(|(operation, _)| {
         let starts = |volume: &VolumeRecord| volume.image.as_ref().is_some_and(|image| is_wanted(&image.sha256));
         let starts_here = |volume: &VolumeRecord| volume.node.as_deref() == Some(node) && starts(volume);
-        let volume = |id: &str| reader.get::<VolumeRecord>(&id).ok().flatten().map(|(volume, _)| volume);
+        let volume = |id: &str| reader.get_by_text::<VolumeRecord>(&id).ok().flatten().map(|(volume, _)| volume);
         if operation.kind == VOLUME_ATTACH {
             return volume(&operation.subject).is_some_and(|volume| starts_here(&volume));
         }
@@ -131,7 +131,8 @@ fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bo
         }
         let has_hash = |content: Option<stored::Content>| content.is_some_and(|content| is_wanted(&content.sha256));
         if operation.kind == CHANGE {
-            let server = reader.get::<Server>(&operation.subject).ok().flatten().and_then(|(server, _)| server.node);
+            let server =
+                reader.get_by_text::<Server>(&operation.subject).ok().flatten().and_then(|(server, _)| server.node);
             return server.as_deref() == Some(node)
                 && ServerOperation::decode(operation.input).is_ok_and(|it| has_hash(it.content));
         }
@@ -148,7 +149,7 @@ fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bo
         if attached.any(|(attachment, _)| volume(&attachment.id()).is_some_and(|volume| starts_here(&volume))) {
             return true;
         }
-        let server = reader.get::<Server>(&operation.subject).ok().flatten().map(|(server, _)| server);
+        let server = reader.get_by_text::<Server>(&operation.subject).ok().flatten().map(|(server, _)| server);
         server.is_some_and(|server| {
             is_wanted(&server.content.sha256) && location::node_of(reader, &server).as_deref() == Some(node)
         })
@@ -170,14 +171,15 @@ fn root_disk_node(reader: &Reader<'_>, server: &str) -> Option<String> {
     let mut attached = reader.by::<Attachment>(BY_SERVER, server).filter_map(Result::ok);
     match attached.find(|(attachment, _)| attachment.is_root) {
         Some((root, _)) => reader.get::<VolumeRecord>(&root.volume).ok()??.0.node,
-        None => reader.get::<Server>(&server).ok()??.0.node,
+        None => reader.get_by_text::<Server>(&server).ok()??.0.node,
     }
 }
 
 /// Whether `image` waits for the disk of a server on `node`, or for a volume there. The node may upload nothing else.
 fn may_upload(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
     let operations = reader.all::<Operation>().filter_map(Result::ok);
-    let data_of = |volume: &str| reader.get::<VolumeRecord>(&volume).ok().flatten().and_then(|(volume, _)| volume.node);
+    let data_of =
+        |volume: &str| reader.get_by_text::<VolumeRecord>(&volume).ok().flatten().and_then(|(volume, _)| volume.node);
     operations.into_iter().any(|(operation, _)| {
         let input = || VolumeOperation::decode(operation.input.clone());
         let (awaiting, data_node) = match operation.kind.as_str() {

@@ -261,7 +261,7 @@ impl Claim {
         host: &str,
     ) -> Result<Manifest, PlacementError> {
         let fatal = |error: &dyn std::fmt::Display| PlacementError::Final(StepError::refused(error));
-        let found = reader.shared::<Node>(&host).map_err(|error| fatal(&error))?;
+        let found = reader.shared::<Node>(host).map_err(|error| fatal(&error))?;
         let (node, _) = found.ok_or_else(|| {
             PlacementError::Final(StepError::Retry {
                 reason: format!("the node {host} no longer exists"),

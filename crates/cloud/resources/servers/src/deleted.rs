@@ -53,6 +53,7 @@ impl Record for DeletedServer {
         RecordLimit::Pruned { setting: "limits.deleted_servers", owner: OwnerField::project(&[2]) },
     );
     type Stored = stored::Server;
+    type Id = ServerId;
 
     fn id(&self) -> String {
         self.0.id.to_string()

@@ -24,14 +24,14 @@ pub struct Fence {
 impl Fence {
     /// The fence of `node`, unless it has reconnected since.
     pub fn of(reader: &Reader<'_>, node: &str) -> Result<Option<(Fence, Revision)>, DecodeError> {
-        let incarnation = reader.get::<Node>(&node)?.map(|(node, _)| node.incarnation);
-        Ok(reader.get::<Fence>(&node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
+        let incarnation = reader.get::<Node>(node)?.map(|(node, _)| node.incarnation);
+        Ok(reader.get::<Fence>(node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
     }
 
     /// Whether `node` is fenced. If so, `txn` commits only while it is.
     pub(crate) fn require(reader: &Reader<'_>, node: &str, txn: &mut Txn) -> Result<bool, DecodeError> {
         let (Some((fence, revision)), Some((node, node_revision))) =
-            (Fence::of(reader, node)?, reader.get::<Node>(&node)?)
+            (Fence::of(reader, node)?, reader.get::<Node>(node)?)
         else {
             return Ok(false);
         };
@@ -44,6 +44,7 @@ impl Record for Fence {
     const TABLE: &'static str = "srv/fence/";
     const ABOUT: About<Fence> = About::new("fence", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Fence;
+    type Id = str;
 
     fn id(&self) -> String {
         self.node.clone()

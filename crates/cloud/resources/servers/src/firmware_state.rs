@@ -47,6 +47,7 @@ impl Record for FirmwareStateRecord {
     const ABOUT: About<FirmwareStateRecord> =
         About::new("firmware state", WrittenBy::Both, RecordLimit::Parent("one per server"));
     type Stored = stored::FirmwareState;
+    type Id = ServerId;
 
     fn id(&self) -> String {
         self.server.to_string()

@@ -69,6 +69,7 @@ impl Record for Flavor {
     const TABLE: &'static str = "srv/flavor/";
     const ABOUT: About<Flavor> = About::new("flavor", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Flavor;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()

@@ -42,6 +42,7 @@ impl Record for ServerGroup {
     .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)]);
     const VERSION: u8 = 2;
     type Stored = stored::ServerGroup;
+    type Id = ServerGroupId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -82,7 +82,7 @@ impl Ledger for ComputeQuotas {
     }
 
     fn key(&self, project: &ProjectId) -> Key {
-        Limits::key_of(project)
+        Limits::key_of(project.as_str())
     }
 }
 

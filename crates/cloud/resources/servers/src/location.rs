@@ -79,7 +79,9 @@ pub struct GroupPlacement {
 impl GroupPlacement {
     /// The members of the group `id`, except `own`.
     pub(crate) fn of(reader: &Reader<'_>, id: &str, own: Option<ServerId>) -> GroupPlacement {
-        let Some((group, _)) = reader.get::<ServerGroup>(&id).ok().flatten() else { return GroupPlacement::default() };
+        let Some((group, _)) = reader.get_by_text::<ServerGroup>(&id).ok().flatten() else {
+            return GroupPlacement::default();
+        };
         let all = reader.by::<Server>(BY_GROUP, id).filter_map(Result::ok);
         let mut members = BTreeMap::new();
         for (member, _) in all.filter(|(member, _)| Some(member.id) != own) {

@@ -18,7 +18,7 @@ pub struct ServerRecords;
 #[async_trait]
 impl ServerLookup for ServerRecords {
     fn find(&self, reader: &Reader<'_>, id: GuestId) -> Result<Option<AttachedServer>, DecodeError> {
-        Ok(reader.get::<Server>(&id)?.map(|(server, revision)| AttachedServer {
+        Ok(reader.get::<Server>(&id.into())?.map(|(server, revision)| AttachedServer {
             key: server.key(),
             revision,
             encoded: server.encode(),
@@ -31,7 +31,7 @@ impl ServerLookup for ServerRecords {
     }
 
     fn freezable_guest(&self, reader: &Reader<'_>, id: GuestId) -> Result<Option<FreezableGuest>, DecodeError> {
-        Ok(reader.get::<Server>(&id)?.and_then(|(server, _)| {
+        Ok(reader.get::<Server>(&id.into())?.and_then(|(server, _)| {
             let hardware = Hardware::from_properties(&server.content.hardware).ok()?;
             let node = server.node.filter(|_| hardware.agent || hardware.requires_quiesce)?;
             Some(FreezableGuest { node, requires_freeze: hardware.requires_quiesce })
@@ -51,7 +51,7 @@ impl ServerLookup for ServerRecords {
         name: &str,
     ) -> Result<Txn, DecodeError> {
         let mut txn = Txn::new();
-        if let Some((server, _)) = reader.get::<Server>(&server)? {
+        if let Some((server, _)) = reader.get::<Server>(&server.into())? {
             let action = requested_action(cx, caller, &server, name);
             txn.put(action.key(), action.encode());
         }

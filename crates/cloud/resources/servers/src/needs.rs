@@ -214,7 +214,7 @@ pub fn unmet(reader: &Reader<'_>) -> Result<BTreeMap<(String, String), usize>, D
 
 /// The traits of a node and its child providers.
 pub(crate) fn traits_of(reader: &Reader<'_>, node: &str) -> Result<BTreeSet<String>, DecodeError> {
-    let Some((node, _)) = reader.get::<Node>(&node)? else { return Ok(BTreeSet::new()) };
+    let Some((node, _)) = reader.get::<Node>(node)? else { return Ok(BTreeSet::new()) };
     let own = reader.get::<Provider>(&node.provider)?;
     let all = own.into_iter().chain(placement::tree::descendants(reader, node.provider)?);
     Ok(all.flat_map(|(provider, _)| provider.traits).collect())

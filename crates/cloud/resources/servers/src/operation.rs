@@ -57,7 +57,7 @@ const IMAGE_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// The version of the boot of a server without volumes.
 pub(crate) fn boot_version(reader: &Reader<'_>, server: &Server) -> Result<u32, DecodeError> {
-    let group = server.group.as_ref().map(|group| reader.get::<ServerGroup>(group)).transpose()?.flatten();
+    let group = server.group.as_ref().map(|group| reader.get_by_text::<ServerGroup>(group)).transpose()?.flatten();
     let has_tags = server.disk_tag.is_some() || server.nics.iter().any(|nic| nic.tag.is_some());
     let has_rules = group.is_some_and(|(group, _)| group.max_per_host.is_some());
     if has_tags || has_rules || server.has_files || server.hints != Hints::default() {

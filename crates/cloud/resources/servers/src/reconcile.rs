@@ -158,7 +158,7 @@ impl Reconciler {
 }
 
 fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, DeferReason> {
-    Ok(reader.get::<Node>(&node)?.ok_or_else(|| DeferReason(format!("node {node} has no record")))?.0)
+    Ok(reader.get::<Node>(node)?.ok_or_else(|| DeferReason(format!("node {node} has no record")))?.0)
 }
 
 /// The subjects of the operations that can create, migrate or erase the data of `volume`.

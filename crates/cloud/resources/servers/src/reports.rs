@@ -59,8 +59,8 @@ impl Guests for GuestRecords {
     async fn running_elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
         let unfenced = self.view.decide(|reader, txn| {
             // The node is back: lift the fence, so that no more servers are evacuated from it.
-            if let Some(entry) = reader.entry(&Fence::key_of(&node)) {
-                txn.remove(Fence::key_of(&node), entry.modified);
+            if let Some(entry) = reader.entry(&Fence::key_of(node)) {
+                txn.remove(Fence::key_of(node), entry.modified);
             }
             Ok::<_, String>(())
         });

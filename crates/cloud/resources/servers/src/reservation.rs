@@ -64,6 +64,7 @@ impl Record for Reservation {
     const TABLE: &'static str = "srv/reservation/";
     const ABOUT: About<Reservation> = About::new("reservation", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Reservation;
+    type Id = ReservationId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -33,6 +33,12 @@ impl ServerId {
     }
 }
 
+impl From<node_spec::GuestId> for ServerId {
+    fn from(guest: node_spec::GuestId) -> ServerId {
+        ServerId::from_uuid(*guest.as_uuid())
+    }
+}
+
 /// A server's state; Nova's `vm_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VmState {
@@ -260,7 +266,7 @@ impl Content {
 
     /// The content for rebuilding the disk; `None` if the image was deleted.
     pub fn for_rebuild(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
-        Ok(reader.get::<Image>(&self.image)?.and_then(|(image, _)| self.with_data_of(&image)))
+        Ok(reader.get_by_text::<Image>(&self.image)?.and_then(|(image, _)| self.with_data_of(&image)))
     }
 
     /// The content of a server that boots from a volume, and has no disk of its own.

@@ -60,6 +60,7 @@ impl Record for ConsoleTicket {
         RecordLimit::Expiring { setting: "limits.console_tickets", owner: OwnerField::project(&[6]) },
     );
     type Stored = stored::ConsoleTicket;
+    type Id = str;
 
     fn id(&self) -> String {
         self.digest.clone()

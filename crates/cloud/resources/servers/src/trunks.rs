@@ -11,12 +11,12 @@ use crate::server::Server;
 /// Whether the boot of `server` has not succeeded. Its undo, which goes on while the server is in error, refunds the quota
 /// of all ports that were created for it, so no trunk may retain one.
 pub fn is_building(reader: &Reader<'_>, server: GuestId) -> Result<bool, DecodeError> {
-    Ok(reader.shared::<Server>(&server)?.is_none_or(|(server, _)| server.launched.is_none()))
+    Ok(reader.shared::<Server>(&server.into())?.is_none_or(|(server, _)| server.launched.is_none()))
 }
 
 /// Why the node of `parent` cannot connect subports, if so.
 pub fn missing_support(reader: &Reader<'_>, parent: &Port) -> Result<Option<String>, DecodeError> {
-    let node = parent.node().map(|name| reader.shared::<Node>(&name)).transpose()?.flatten();
+    let node = parent.node().map(|name| reader.shared::<Node>(name)).transpose()?.flatten();
     Ok(node.and_then(|(node, _)| node.facts.get(MISSING_FACT).cloned()))
 }
 

@@ -37,6 +37,7 @@ impl Record for UserData {
         RecordLimit::Quota { name: "instances", owner: OwnerField::project(&[3]), free_bytes: 16 * 1024 },
     );
     type Stored = stored::UserData;
+    type Id = ServerId;
 
     fn id(&self) -> String {
         self.server.to_string()

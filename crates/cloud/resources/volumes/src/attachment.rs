@@ -83,6 +83,7 @@ impl Record for Attachment {
     const ABOUT: About<Attachment> =
         About::new("attachment of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
     type Stored = stored::Attachment;
+    type Id = VolumeId;
 
     fn id(&self) -> String {
         self.volume.to_string()

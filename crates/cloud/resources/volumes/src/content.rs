@@ -40,10 +40,10 @@ fn find_loss(
         if volume.fault.as_deref() == Some(NOT_ON_HOST) {
             return Some(NOT_ON_HOST);
         }
-        let (node, _) = reader.get::<Node>(&host).ok()??;
+        let (node, _) = reader.get::<Node>(host).ok()??;
         return node.is_retired().then_some("its host was removed from the cloud");
     }
-    let (image, _) = reader.get::<Image>(&volume.backing_image()?).ok()??;
+    let (image, _) = reader.get_by_text::<Image>(volume.backing_image()?).ok()??;
     (image.content().is_some() && is_lost(reader, &image)).then_some(CONTENT_LOST)
 }
 

@@ -238,6 +238,7 @@ impl Record for UserMessage {
         RecordLimit::History { setting: "limits.volume_messages", owner: OwnerField::project(&[2]), surplus },
     );
     type Stored = stored::UserMessage;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.project, self.position())

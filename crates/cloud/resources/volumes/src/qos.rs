@@ -81,6 +81,7 @@ impl Record for Qos {
             data: &[("name", |it| Some(it.name.clone()))],
         });
     type Stored = stored::Qos;
+    type Id = QosId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -38,7 +38,7 @@ pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<Str
 
 /// Whether the node with this name can use volumes in `pool`.
 pub(crate) fn has_access(reader: &Reader<'_>, node: &str, pool: &str) -> Result<bool, DecodeError> {
-    Ok(reader.get::<Node>(&node)?.is_some_and(|(node, _)| pool_obstacle(reader, &node, pool).is_none()))
+    Ok(reader.get::<Node>(node)?.is_some_and(|(node, _)| pool_obstacle(reader, &node, pool).is_none()))
 }
 
 /// The nodes that can use volumes in `pool`.
@@ -66,7 +66,7 @@ pub fn refusal_for(caller: &Caller, reason: String) -> String {
 
 /// Rejects a node whose agent does not support commands of this level.
 pub fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
-    let found = reader.get::<Node>(&node).map_err(|error| error.to_string())?;
+    let found = reader.get::<Node>(node).map_err(|error| error.to_string())?;
     match found.is_some_and(|(node, _)| level.is_supported_by(&node.facts)) {
         true => Ok(()),
         false => Err(format!("the agent of {node} is of an earlier release, which does not support this operation")),

@@ -90,7 +90,7 @@ impl<'r, 'a> StatusCache<'r, 'a> {
         if self.unsettled.contains(id) {
             return compute();
         }
-        let is_attached = self.reader.entry_of::<Attachment>(&id).is_some();
+        let is_attached = self.reader.entry(&Attachment::key_of_text(id)).is_some();
         let mut settled = self.settled.borrow_mut();
         settled.entry((summary.get(HOST), summary.get(BACKING_IMAGE), is_attached)).or_insert_with(compute)
     }

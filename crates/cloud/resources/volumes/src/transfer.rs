@@ -27,6 +27,7 @@ impl Record for Transfer {
     const ABOUT: About<Transfer> =
         About::new("transfer of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
     type Stored = stored::Transfer;
+    type Id = VolumeId;
 
     fn id(&self) -> String {
         self.volume.to_string()

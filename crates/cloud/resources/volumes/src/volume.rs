@@ -362,6 +362,7 @@ impl Record for VolumeRecord {
         charges.map(|(resource, amount)| (quota::used_key(it.project.as_str(), &resource), amount)).collect()
     });
     type Stored = stored::Volume;
+    type Id = VolumeId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -135,6 +135,7 @@ impl Record for VolumeType {
             data: &[("name", |it| Some(it.name.clone()))],
         });
     type Stored = stored::VolumeType;
+    type Id = VolumeTypeId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -14,7 +14,7 @@ pub fn of(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<String, DecodeEr
     if let Some(zone) = &volume.zone {
         return Ok(zone.clone());
     }
-    let host = volume.host().map(|node| reader.get::<Node>(&node)).transpose()?.flatten();
+    let host = volume.host().map(|node| reader.get::<Node>(node)).transpose()?.flatten();
     Ok(host.map_or_else(|| Node::DEFAULT_ZONE.to_owned(), |(node, _)| node.zone))
 }
 

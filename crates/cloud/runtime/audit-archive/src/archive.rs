@@ -110,7 +110,7 @@ impl Archive {
 
     /// The head as the view has it, without a request to the store.
     pub(crate) fn peek_head(&self) -> Option<Head> {
-        self.context.view.peek(|reader| reader.get::<Head>(&Head::ID)).ok().flatten().map(|(head, _)| head)
+        self.context.view.peek(|reader| reader.get::<Head>(Head::ID)).ok().flatten().map(|(head, _)| head)
     }
 
     /// The newest head, with its entries.

@@ -54,7 +54,7 @@ struct Archiver {
 }
 
 fn head_revision(reader: &Reader<'_>) -> Option<Revision> {
-    reader.entry(&Head::key_of(&Head::ID)).map(|entry| entry.modified)
+    reader.entry(&Head::key_of(Head::ID)).map(|entry| entry.modified)
 }
 
 pub(crate) async fn run(archive: Arc<Archive>) {
@@ -226,7 +226,7 @@ async fn delete_some(archive: &Archive, revision: Revision, entries: &[Pending])
         let keys: Vec<&Key> =
             entries.iter().map(|entry| &entry.key).filter(|key| reader.entry(key).is_some()).collect();
         if let Some(first) = keys.first().filter(|_| head_revision(reader) == Some(revision)) {
-            txn.unchanged(Head::key_of(&Head::ID), revision).exists(Key::clone(first));
+            txn.unchanged(Head::key_of(Head::ID), revision).exists(Key::clone(first));
             for key in &keys {
                 txn.delete(Key::clone(key));
             }

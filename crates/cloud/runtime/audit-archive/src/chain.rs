@@ -48,6 +48,7 @@ impl Record for Head {
     const TABLE: &'static str = "audit/head/";
     const ABOUT: About<Head> = About::new("audit log head", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Head;
+    type Id = str;
 
     fn id(&self) -> String {
         Head::ID.to_owned()
@@ -86,7 +87,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Reads the head's entries, and at most `most` of the others that were committed up to `through`.
     pub(crate) fn read(reader: &Reader<'_>, through: Revision, most: usize) -> Result<Snapshot, DecodeError> {
-        let head = reader.get::<Head>(&Head::ID)?;
+        let head = reader.get::<Head>(Head::ID)?;
         let keys = head.iter().flat_map(|(head, _)| &head.keys);
         let mut positions: Vec<(&[u8], usize)> = keys.enumerate().map(|(at, key)| (&key[..], at)).collect();
         // The keys are nearly in order, which this sort exploits. They are then merged with the range.

@@ -55,6 +55,7 @@ impl Record for Cursor {
     const TABLE: &'static str = "audit/export/";
     const ABOUT: About<Cursor> = About::new("audit log export", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = ExportCursor;
+    type Id = str;
 
     fn id(&self) -> String {
         self.0.sink.clone()
@@ -123,7 +124,7 @@ struct Export<'a> {
 impl Export<'_> {
     /// The last block that this destination has received; 0 for a new destination.
     fn cursor(&self) -> u64 {
-        let cursor = self.archive.context.view.peek(|reader| reader.get::<Cursor>(&self.sink.name())).ok().flatten();
+        let cursor = self.archive.context.view.peek(|reader| reader.get::<Cursor>(self.sink.name())).ok().flatten();
         cursor.filter(|(cursor, _)| cursor.0.destination == self.destination).map_or(0, |(cursor, _)| cursor.0.block)
     }
 

@@ -23,13 +23,14 @@ impl Record for StoredEntry {
     const ABOUT: About<StoredEntry> =
         About::new("audit log entry", WrittenBy::Both, RecordLimit::Parent("one per commit, until it is archived"));
     type Stored = Entry;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id_text().to_string()
     }
 
     fn key(&self) -> Key {
-        StoredEntry::key_of(&self.id_text())
+        StoredEntry::key_of_text(&format_args!("{}", self.id_text()))
     }
 
     /// Without the copy of [`Record::to_stored`], which allocates for each text.

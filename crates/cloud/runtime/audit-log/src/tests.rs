@@ -124,14 +124,14 @@ fn request() -> Arc<Origin> {
     let actor = world::origin::Actor {
         actor_type: world::origin::ActorType::User,
         name: "alice".into(),
-        ..origin::Actor::default()
+        ..world::origin::Actor::default()
     };
     let (request_id, client) = ("req-1".to_owned(), Some(Ipv4Addr::new(192, 0, 2, 7).into()));
     Arc::new(Origin { request_id, client, action: "POST /x".into(), actor: OnceLock::from(actor), ..Origin::default() })
 }
 
 fn failed_login(user: &str, address: u32) -> Origin {
-    let actor = world::origin::Actor { name: user.to_owned(), ..origin::Actor::default() };
+    let actor = world::origin::Actor { name: user.to_owned(), ..world::origin::Actor::default() };
     let login = world::origin::Login { action: "login", actor, refusal: "wrong password" };
     Origin { client: Some(Ipv4Addr::from(address).into()), login: Some(login).into(), ..Origin::default() }
 }

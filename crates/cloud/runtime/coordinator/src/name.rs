@@ -39,7 +39,7 @@ pub fn runs(reader: &Reader<'_>, name: &str, kind: &str, version: u32) -> bool {
 
 /// The values of a field in the record of `name`, which lists dozens of workflows and is read for every new operation.
 fn owner_field<'a>(reader: &'a Reader<'_>, name: &str, number: u32) -> impl Iterator<Item = &'a [u8]> {
-    let message = reader.entry(&Owner::key_of(&name)).and_then(fields::message_of::<Owner>);
+    let message = reader.entry(&Owner::key_of(name)).and_then(fields::message_of::<Owner>);
     fields::values(message.unwrap_or_default(), number)
 }
 
@@ -76,6 +76,7 @@ impl Record for Owner {
     const TABLE: &'static str = "owner/";
     const ABOUT: About<Owner> = About::new("owner of operations", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::Owner;
+    type Id = str;
 
     fn id(&self) -> String {
         self.name.clone()

@@ -37,12 +37,12 @@ impl SigningPeriod {
 
     /// The record, with the revision that names the period.
     pub(crate) fn read(reader: &Reader<'_>) -> Result<Option<(SigningPeriod, Revision)>, DecodeError> {
-        reader.get::<SigningPeriod>(&SigningPeriod::ID)
+        reader.get::<SigningPeriod>(SigningPeriod::ID)
     }
 
     /// The same, from the view's cache of decoded records.
     pub(crate) fn shared(reader: &Reader<'_>) -> Result<Option<(Arc<SigningPeriod>, Revision)>, DecodeError> {
-        reader.shared::<SigningPeriod>(&SigningPeriod::ID)
+        reader.shared::<SigningPeriod>(SigningPeriod::ID)
     }
 }
 
@@ -50,6 +50,7 @@ impl Record for SigningPeriod {
     const TABLE: &'static str = "signing-period/";
     const ABOUT: About<SigningPeriod> = About::new("signing period", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::SigningPeriod;
+    type Id = str;
 
     fn id(&self) -> String {
         SigningPeriod::ID.to_owned()
@@ -75,7 +76,7 @@ impl Record for SigningPeriod {
 
 /// The current period, and the precondition that it has not ended.
 pub fn current(reader: &Reader<'_>) -> (u64, Precondition) {
-    let key = SigningPeriod::key_of(&SigningPeriod::ID);
+    let key = SigningPeriod::key_of(SigningPeriod::ID);
     match reader.entry(&key) {
         Some(entry) => (entry.modified.as_u64(), Precondition::RevisionIs(key, entry.modified)),
         None => (0, Precondition::Absent(key)),

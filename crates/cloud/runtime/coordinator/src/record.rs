@@ -137,6 +137,7 @@ impl Record for Operation {
     const ABOUT: About<Operation> =
         About::new("operation", WrittenBy::Both, RecordLimit::Parent("one running and one queued per resource"));
     type Stored = stored::Operation;
+    type Id = OperationId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -254,6 +255,7 @@ impl Record for JournalEntry {
     const ABOUT: About<JournalEntry> =
         About::new("journal entry", WrittenBy::Cell, RecordLimit::Parent("deleted with its operation"));
     type Stored = stored::JournalEntry;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{:06}", self.operation, self.number)

@@ -207,7 +207,7 @@ pub async fn agent(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<r
 }
 
 /// Whether `node` names a node that belongs to the cell.
-pub async fn is_member(cx: &StepCx, node: &String) -> Result<bool, StepError> {
+pub async fn is_member(cx: &StepCx, node: &str) -> Result<bool, StepError> {
     let found = cx.view.read(|reader| reader.get::<Node>(node)).await??;
     Ok(found.is_some_and(|(node, _)| !node.is_retired()))
 }

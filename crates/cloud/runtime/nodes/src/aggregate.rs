@@ -52,6 +52,7 @@ impl Record for Aggregate {
     const TABLE: &'static str = "srv/aggregate/";
     const ABOUT: About<Aggregate> = About::new("host aggregate", WrittenBy::Both, RecordLimit::Operators);
     type Stored = stored::Aggregate;
+    type Id = str;
 
     fn id(&self) -> String {
         Aggregate::record_id(self.id)

@@ -96,7 +96,7 @@ fn plan(
     request: &SessionRequest,
     has_begun: bool,
 ) -> Result<EnrolmentPlan, DecodeError> {
-    let found = reader.get::<Node>(&name)?;
+    let found = reader.get::<Node>(name)?;
     let known = found.as_ref().map_or(0, |(node, _)| node.incarnation);
     if request.incarnation.is_some_and(|incarnation| incarnation == 0 || incarnation < known) {
         return Ok(EnrolmentPlan::Stale(known));
@@ -277,7 +277,7 @@ pub async fn retire(view: &View, name: &str) -> Result<(), String> {
 
 /// Adds the next batch to `txn`, and returns whether it is the last.
 fn plan_retirement(reader: &Reader<'_>, name: &str, txn: &mut Txn) -> Result<bool, DecodeError> {
-    let Some((mut node, revision)) = reader.get::<Node>(&name)? else { return Ok(true) };
+    let Some((mut node, revision)) = reader.get::<Node>(name)? else { return Ok(true) };
     let mut batch = BatchBuilder::new(NODE_OPERATIONS);
     parts::delete_unused(reader, node.provider, &mut batch)?;
     let is_last = !batch.is_full();
@@ -293,7 +293,7 @@ fn plan_retirement(reader: &Reader<'_>, name: &str, txn: &mut Txn) -> Result<boo
 
 fn plan_inventories(world: &World, reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Txn, DecodeError> {
     let mut txn = Txn::new();
-    let Some((node, seen)) = reader.get::<Node>(&name)? else { return Ok(txn) };
+    let Some((node, seen)) = reader.get::<Node>(name)? else { return Ok(txn) };
     let Some((old, revision)) = reader.get::<Provider>(&node.provider)? else { return Ok(txn) };
     let inventories = Capacity::of(&old).inventories(settings, &node);
     let traits = old.traits.clone();

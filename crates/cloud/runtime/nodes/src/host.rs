@@ -122,5 +122,5 @@ impl Hookable for Hosts {
 /// The node with this name.
 pub(crate) fn required(reader: &Reader<'_>, name: &str) -> Result<(Node, Revision), HostError> {
     let missing = || HostError::NotFound { kind: "Compute host", id: name.to_owned() };
-    reader.get::<Node>(&name)?.ok_or_else(missing)
+    reader.get::<Node>(name)?.ok_or_else(missing)
 }

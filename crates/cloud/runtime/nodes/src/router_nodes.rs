@@ -247,8 +247,8 @@ impl RouterReconciler {
             // Deleting a router deletes only the first page.
             let mut change = PlannedChange::None;
             for page in plan.stored_pages() {
-                if let Some(entry) = reader.entry_of::<RouterNodes>(&page) {
-                    txn.remove(RouterNodes::key_of(&page), entry.modified);
+                if let Some(entry) = reader.entry(&RouterNodes::key_of_text(&page)) {
+                    txn.remove(RouterNodes::key_of_text(&page), entry.modified);
                     change = PlannedChange::Large;
                 }
             }

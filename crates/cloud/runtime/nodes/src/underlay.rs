@@ -42,7 +42,7 @@ pub fn apart(
 
 /// Why this node has no overlay connectivity, if so.
 fn isolation_reason(reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Option<String>, DecodeError> {
-    let found = if is_encrypted(settings) { reader.get::<Node>(&name)? } else { None };
+    let found = if is_encrypted(settings) { reader.get::<Node>(name)? } else { None };
     Ok(found.filter(|(node, _)| !node.facts.contains_key(KEY)).map(|(node, _)| {
         let why = node.facts.get(NO_KEY).map(|why| format!(": {why}")).unwrap_or_default();
         format!("networks end at {name}, which cannot encrypt traffic to other hosts{why}")
@@ -51,7 +51,7 @@ fn isolation_reason(reader: &Reader<'_>, settings: &Settings, name: &str) -> Res
 
 /// Whether this node has overlay connectivity. A simulated node has it with other simulated nodes.
 pub fn has_overlay(reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<bool, DecodeError> {
-    let found = if is_encrypted(settings) { reader.shared::<Node>(&name)? } else { None };
+    let found = if is_encrypted(settings) { reader.shared::<Node>(name)? } else { None };
     Ok(found.is_none_or(|(node, _)| [KEY, SIMULATED_ADDRESS].iter().any(|fact| node.facts.contains_key(*fact))))
 }
 
@@ -100,7 +100,7 @@ fn encryption(nodes: &[Node], settings: &Settings) -> Vec<Problem> {
 
 /// The configured bridge of `node` for a physical network. `None` also if the node reports that it lacks the bridge.
 pub fn bridge(reader: &Reader<'_>, settings: &Settings, node: &str, physical: &str) -> Option<String> {
-    let (node, _) = reader.shared::<Node>(&node).ok().flatten()?;
+    let (node, _) = reader.shared::<Node>(node).ok().flatten()?;
     let physnets = settings.get_at(&keys::PHYSNETS, &config_scope(&node));
     physnets.bridge(physical).filter(|bridge| has_bridge(&node, bridge)).map(str::to_owned)
 }

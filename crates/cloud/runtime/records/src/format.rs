@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn version_or_field_needs_the_format_that_added_it() {
-        let server = servers::Server::key_of(&"id");
+        let server = servers::Server::key_of_text(&"id");
         assert_eq!(required_format(server.as_bytes(), &[3]), Format::V2);
         assert_eq!(required_format(server.as_bytes(), &[4]), Format::CURRENT);
         // The fields `state` and `format`.

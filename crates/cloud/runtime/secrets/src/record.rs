@@ -37,8 +37,8 @@ impl SecretsKeys {
 
     /// The same, and `txn` commits only while they are unchanged.
     pub fn depend_on(reader: &Reader<'_>, txn: &mut Txn) -> Result<SecretsKeys, DecodeError> {
-        let key = SecretsKeys::key_of(&SecretsKeys::ID);
-        let Some((keys, revision)) = reader.get::<SecretsKeys>(&SecretsKeys::ID)? else {
+        let key = SecretsKeys::key_of(SecretsKeys::ID);
+        let Some((keys, revision)) = reader.get::<SecretsKeys>(SecretsKeys::ID)? else {
             txn.absent(key);
             let active = SecretsKey { id: INITIAL_KEY.to_owned(), activated: Wall::default() };
             return Ok(SecretsKeys { active, retained: Vec::new(), dropped: Vec::new() });
@@ -57,6 +57,7 @@ impl Record for SecretsKeys {
     const TABLE: &'static str = "secrets-keys/";
     const ABOUT: About<SecretsKeys> = About::new("secrets keys", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::SecretsKeys;
+    type Id = str;
 
     fn id(&self) -> String {
         SecretsKeys::ID.to_owned()

@@ -26,6 +26,7 @@ impl Record for ProcessRelease {
     const TABLE: &'static str = "process/";
     const ABOUT: About<ProcessRelease> = About::new("release of a process", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::ProcessRelease;
+    type Id = str;
 
     fn id(&self) -> String {
         self.identity.clone()
@@ -48,9 +49,9 @@ pub(crate) const COORDINATOR_ROLES: [Role; 2] = [Role::Control, Role::Coordinato
 /// The random numbers that the process `identity` stored at its last start.
 pub(crate) fn incarnation(reader: &Reader<'_>, identity: &str) -> Result<String, DecodeError> {
     let name = COORDINATOR_ROLES.iter().find_map(|role| identity.strip_prefix(role.as_str())?.strip_prefix('/'));
-    let owner = name.map(|name| reader.get::<Owner>(&name)).transpose()?.flatten();
+    let owner = name.map(|name| reader.get::<Owner>(name)).transpose()?.flatten();
     let owner_incarnation = owner.map(|(owner, _)| hex::encode(owner.incarnation)).unwrap_or_default();
-    let run = reader.get::<Holder>(&identity)?.map(|(holder, _)| holder.run).unwrap_or_default();
+    let run = reader.get::<Holder>(identity)?.map(|(holder, _)| holder.run).unwrap_or_default();
     Ok(format!("{owner_incarnation}/{run}"))
 }
 
@@ -64,7 +65,7 @@ pub fn control_processes(reader: &Reader<'_>) -> Vec<String> {
 /// Deletes the record of the control process `identity`, which is no member. Idempotent.
 pub async fn forget(view: &View, identity: &str) -> Result<(), String> {
     let forgotten = view.decide(|reader, txn| {
-        let key = ProcessRelease::key_of(&identity);
+        let key = ProcessRelease::key_of(identity);
         if let Some(entry) = reader.entry(&key) {
             txn.remove(key, entry.modified);
         }

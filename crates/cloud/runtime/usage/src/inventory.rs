@@ -48,6 +48,7 @@ impl Record for Progress {
     const ABOUT: About<Progress> =
         About::new("progress of the usage inventory", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = InventoryProgress;
+    type Id = str;
 
     fn id(&self) -> String {
         Progress::ID.to_owned()
@@ -75,7 +76,7 @@ async fn run(world: &World, view: &View, process: &str) {
     let mut pause = RETRY_PAUSE_MIN;
     loop {
         let now = world.wall();
-        let progress = view.peek(|reader| reader.get::<Progress>(&Progress::ID));
+        let progress = view.peek(|reader| reader.get::<Progress>(Progress::ID));
         if matches!(progress, Ok(Some((progress, _))) if progress.is_current(now)) {
             let left = Month::containing(now).end().as_micros().saturating_sub(now.as_micros());
             world.sleep(Duration::from_micros(left).clamp(RETRY_PAUSE_MIN, SLEEP_MAX)).await;
@@ -96,8 +97,8 @@ pub(crate) fn has_log(reader: &Reader<'_>) -> bool {
 
 /// Adds the next batch to `txn`, if one is due. An unfinished inventory is completed before the next one begins.
 pub(crate) fn add_batch(world: &World, process: &str, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), String> {
-    let (now, key) = (world.wall(), Progress::key_of(&Progress::ID));
-    let found = reader.get::<Progress>(&Progress::ID).map_err(|error| error.to_string())?;
+    let (now, key) = (world.wall(), Progress::key_of(Progress::ID));
+    let found = reader.get::<Progress>(Progress::ID).map_err(|error| error.to_string())?;
     let fresh = |first_began_us| InventoryProgress { began_us: now.as_micros(), first_began_us, ..<_>::default() };
     let mut progress = match &found {
         Some((progress, _)) if progress.is_current(now) => return Ok(()),

@@ -114,7 +114,7 @@ pub(crate) async fn report(
 
 /// The time from which every resource is in the log: that of the first inventory.
 async fn log_began(view: &View) -> Result<Wall, rpc::Error> {
-    let read = view.read(|reader| (inventory::has_log(reader), reader.get::<Progress>(&Progress::ID))).await;
+    let read = view.read(|reader| (inventory::has_log(reader), reader.get::<Progress>(Progress::ID))).await;
     let (has_log, progress) = read.map_err(rpc::Error::not_now)?;
     if !has_log {
         return Err(rpc::Error::no("usage comes from the audit log, which begins with `mainstay upgrade finish`"));

@@ -137,7 +137,8 @@ impl Size {
     /// Its form in the log, with the names of its project and class, which may not outlive it.
     pub(crate) fn to_usage(&self, reader: &Reader<'_>, key: &Key) -> Usage {
         let project = self.project();
-        let project_name = reader.shared::<Project>(&project).ok().flatten().map(|(project, _)| project.name.clone());
+        let project_name =
+            reader.shared_by_text::<Project>(&project).ok().flatten().map(|(project, _)| project.name.clone());
         let class = match &self.class {
             Class::None => String::new(),
             Class::Flavor(name) => String::from_utf8_lossy(name).into_owned(),

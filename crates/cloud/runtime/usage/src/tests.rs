@@ -435,7 +435,7 @@ fn empty_cell_writes_no_inventory_entry() {
     run(|world| async move {
         let cell = Cell::new(world).await;
         assert!(!cell.add_batch().await && cell.entries().await.is_empty());
-        assert!(cell.view.peek(|reader| reader.get::<Progress>(&Progress::ID)).unwrap().unwrap().0.0.is_complete);
+        assert!(cell.view.peek(|reader| reader.get::<Progress>(Progress::ID)).unwrap().unwrap().0.0.is_complete);
         assert!(ResourceType::TABLES.map(ResourceType::prefix).is_sorted(), "the cursor needs the key order");
     });
 }

@@ -19,6 +19,7 @@ impl Record for Rotation {
     const TABLE: &'static str = "ca-rotation/";
     const ABOUT: About<Rotation> = About::new("CA rotation", WrittenBy::Cell, RecordLimit::Operators);
     type Stored = stored::CaRotation;
+    type Id = str;
 
     fn id(&self) -> String {
         self.kind.as_str().to_owned()

@@ -11,8 +11,8 @@ use store::{CommitError, Entry, Generation, Key, KeyRange, ReadError, Revision, 
 use store_format::mark::{Mark, NotACell, State, check, wait_until_unusable};
 use world::{Wall, World};
 
+use crate::copy::StoreNames;
 use crate::copy::backup::{BackupError, Header, Reader, Writer};
-use crate::copy::copy::StoreNames;
 use crate::copy::{CopyError, copy, fill};
 
 fn world() -> World {

@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +14,7 @@ use super::tally::{Share, Tally, UsageChange};
 use super::unreadable::{self, UnreadableRecord};
 use crate::dictionary::Id;
 use crate::port::{Entry, Key, KeyRange, Op, ReadError, Revision, Txn};
-use crate::table::{DecodeError, KeyText, Record, record_of};
+use crate::table::{DecodeError, IdText, KeyText, Record, record_of};
 
 /// One state of the view: everything that is read through it has the same revision.
 pub struct Reader<'a> {
@@ -81,8 +80,8 @@ impl<'a> Reader<'a> {
     }
 
     /// The entry of the record with `id`.
-    pub fn entry_of<R: Record>(&self, id: &impl Display) -> Option<&Entry> {
-        self.entry_at(KeyText::of::<R>(id).as_bytes())
+    pub fn entry_of<R: Record>(&self, id: &R::Id) -> Option<&Entry> {
+        self.entry_at(KeyText::of::<R>(&id).as_bytes())
     }
 
     fn entry_at(&self, key: &[u8]) -> Option<&'a Entry> {
@@ -152,16 +151,27 @@ impl<'a> Reader<'a> {
     }
 
     /// The record with `id`, and the revision at which it was written.
-    pub fn get<R: Record>(&self, id: &impl Display) -> Result<Option<(R, Revision)>, DecodeError> {
+    pub fn get<R: Record>(&self, id: &R::Id) -> Result<Option<(R, Revision)>, DecodeError> {
         self.entry_of::<R>(id).map(R::decode_entry).transpose()
     }
 
+    /// [`Reader::get`] for an id that is only known as text, such as a part of a URL or the subject of an operation.
+    /// Text that is not a valid id finds nothing.
+    pub fn get_by_text<R: Record>(&self, id: &(impl IdText + ?Sized)) -> Result<Option<(R, Revision)>, DecodeError> {
+        self.entry_at(KeyText::of::<R>(&id).as_bytes()).map(R::decode_entry).transpose()
+    }
+
     /// [`Reader::get`] for a record that is read often and not changed: recently decoded records are shared.
-    pub fn shared<R: Record + Send + Sync>(
-        &self,
-        id: &impl Display,
-    ) -> Result<Option<(Arc<R>, Revision)>, DecodeError> {
+    pub fn shared<R: Record + Send + Sync>(&self, id: &R::Id) -> Result<Option<(Arc<R>, Revision)>, DecodeError> {
         self.entry_of::<R>(id).map(|entry| self.share::<R>(entry)).transpose()
+    }
+
+    /// [`Reader::shared`] for an id that is only known as text.
+    pub fn shared_by_text<R: Record + Send + Sync>(
+        &self,
+        id: &(impl IdText + ?Sized),
+    ) -> Result<Option<(Arc<R>, Revision)>, DecodeError> {
+        self.entry_at(KeyText::of::<R>(&id).as_bytes()).map(|entry| self.share::<R>(entry)).transpose()
     }
 
     /// Decodes a stored value, or shares the record if the same value was decoded recently.

@@ -35,12 +35,12 @@ impl<'a> Reader<'a> {
         from: Option<&str>,
         back: bool,
     ) -> impl Iterator<Item = Result<R, DecodeError>> + use<'r, 'a, R> {
-        let from = from.map(|id| R::key_of(&id));
+        let from = from.map(|id| R::key_of_text(id));
         let (after, before) = if back { (None, from) } else { (from, None) };
         let run = |source| -> Box<dyn DoubleEndedIterator<Item = (&'r Key, &'r Entry)> + 'r> {
             let range = match source {
                 Source::One(None) => return Box::new(std::iter::empty()),
-                Source::One(Some(id)) => KeyRange::one(&R::key_of(&id)),
+                Source::One(Some(id)) => KeyRange::one(&R::key_of_text(&id)),
                 Source::All => R::all(),
                 Source::Term(index, term) => {
                     let keys = self.keys_between(index, &term, (after.as_ref(), before.as_ref()));

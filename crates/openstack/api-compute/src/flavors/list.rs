@@ -167,7 +167,7 @@ impl List for FlavorList<'_> {
     }
 
     fn find(&self, id: &str) -> Result<Option<Flavor>, Fault> {
-        Ok(self.reader.get::<Flavor>(&id)?.map(|(flavor, _)| flavor))
+        Ok(self.reader.get::<Flavor>(id)?.map(|(flavor, _)| flavor))
     }
 
     fn matches(&self, flavor: &Flavor) -> Result<bool, Fault> {

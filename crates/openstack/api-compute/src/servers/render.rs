@@ -162,7 +162,7 @@ impl<'a> Renderer<'a> {
 
     fn node(&mut self, reader: &Reader<'_>, name: &str) -> Result<Option<&Node>, Fault> {
         if !self.nodes.contains_key(name) {
-            let found = reader.get::<Node>(&name)?.map(|(node, _)| node);
+            let found = reader.get::<Node>(name)?.map(|(node, _)| node);
             self.nodes.insert(name.to_owned(), found);
         }
         Ok(self.nodes.get(name).and_then(Option::as_ref))

@@ -257,7 +257,7 @@ impl Cloud {
     pub(super) async fn build(&self, id: &str) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
-            let (mut server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
+            let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             (server.state, server.task, server.node) = (VmState::Active, None, Some("node-1".into()));
             server.launched = Some(server.created);
             txn.replace(server.key(), revision, server.encode());
@@ -337,7 +337,7 @@ impl Cloud {
     /// Attaches a NIC to a server, on a network of its project.
     pub(super) async fn plug(&self, id: &str) {
         let networks = Networks::new(&self.world, Arc::clone(&self.view));
-        let server = self.view.peek(|reader| reader.get::<Server>(&id).unwrap().unwrap().0);
+        let server = self.view.peek(|reader| reader.get_by_text::<Server>(&id).unwrap().unwrap().0);
         let requester = networks::Requester { project: server.project.clone(), admin: false };
         let new = networks::network::NewNetwork::default();
         let network =
@@ -354,7 +354,7 @@ impl Cloud {
         let ports = networks.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         let mut txn = Txn::new();
         self.view.peek(|reader| {
-            let (server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
+            let (server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             let ports = ports.iter().map(|port| port.id).collect();
             txn.replace(server.key(), revision, Server { ports, ..server }.encode());
         });
@@ -365,7 +365,7 @@ impl Cloud {
     pub(super) async fn mark_deleted(&self, id: &str, after_secs: u64) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
-            let (server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
+            let (server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             let end = Wall::from_micros(server.created.as_micros() + after_secs * 1_000_000);
             txn.remove(server.key(), revision);
             let deleted =

@@ -62,7 +62,7 @@ impl Cloud {
 
     async fn record(&self, created: &Value) -> Server {
         let id = created["server"]["id"].as_str().unwrap().to_owned();
-        self.view.read(|reader| reader.get::<Server>(&id).unwrap().unwrap().0).await.unwrap()
+        self.view.read(|reader| reader.get_by_text::<Server>(&id).unwrap().unwrap().0).await.unwrap()
     }
 }
 

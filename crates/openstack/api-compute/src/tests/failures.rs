@@ -49,7 +49,7 @@ async fn only_administrators_see_the_error_of_a_host() {
     let cloud = Cloud::new().await;
     let id = cloud.server(BLUE, "web", json!({})).await;
     let failed = cloud.view.read(|reader| {
-        let (mut server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
+        let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
         let (mut action, _) = Action::decode_entry(reader.range(Action::of(server.id)).next().unwrap().1).unwrap();
         let at = server.created;
         (server.state, server.fault) = (VmState::Error, Some(servers::Fault { code: 500, message: RAW.into(), at }));

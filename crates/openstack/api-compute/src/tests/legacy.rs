@@ -15,7 +15,7 @@ use super::{ADMIN, BLUE};
 #[tokio::test]
 async fn hypervisor_id_is_provider_id() {
     let cloud = Cloud::new().await;
-    let (node, _) = cloud.view.peek(|reader| reader.get::<Node>(&"node-1").unwrap().unwrap());
+    let (node, _) = cloud.view.peek(|reader| reader.get::<Node>("node-1").unwrap().unwrap());
     let all = cloud.get(ADMIN, "2.53", "/os-hypervisors/detail?with_servers=true").await.is(200);
     let shown = &all["hypervisors"][0];
     assert_eq!(shown["id"], node.provider.to_string());
@@ -39,7 +39,8 @@ async fn hypervisor_counts_its_active_and_busy_servers() {
         ("stopped", VmState::Stopped, None),
     ] {
         let id = cloud.server(BLUE, name, json!({})).await;
-        let (server, revision) = cloud.view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap();
+        let (server, revision) =
+            cloud.view.read(|reader| reader.get_by_text::<Server>(&id)).await.unwrap().unwrap().unwrap();
         let server = Server { state, task, node: Some("node-1".into()), ..server };
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());

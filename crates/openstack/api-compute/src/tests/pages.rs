@@ -11,7 +11,7 @@ use super::{ADMIN, BLUE};
 impl Cloud {
     /// Stores copies of a server, each changed by `vary` with its number from 1.
     pub(super) async fn add_copies(&self, id: &str, count: u64, vary: impl Fn(u64, &mut Server)) {
-        let (original, _) = self.view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap();
+        let (original, _) = self.view.read(|reader| reader.get_by_text::<Server>(&id)).await.unwrap().unwrap().unwrap();
         for number in 1..=count {
             let id = ServerId::from_uuid(world::ids::uuid::Uuid::from_u64_pair(number * 37 % 127, 1));
             let mut server = Server { id, ..original.clone() };

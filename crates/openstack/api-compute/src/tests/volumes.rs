@@ -14,7 +14,7 @@ use super::cloud::Cloud;
 /// Changes a record as an operation or a node would.
 async fn change<R: Record>(cloud: &Cloud, id: &str, change: impl Fn(&mut R)) {
     let changed = cloud.view.read(|reader| {
-        let ((mut record, revision), mut txn) = (reader.get::<R>(&id).unwrap().unwrap(), Txn::new());
+        let ((mut record, revision), mut txn) = (reader.get_by_text::<R>(&id).unwrap().unwrap(), Txn::new());
         change(&mut record);
         txn.replace(record.key(), revision, record.encode());
         txn

@@ -51,7 +51,7 @@ async fn deactivated_image_cannot_be_booted() {
     let cloud = Cloud::new().await;
     let mut txn = Txn::new();
     cloud.view.peek(|reader| {
-        let (mut image, revision) = reader.get::<Image>(&cloud.image).unwrap().unwrap();
+        let (mut image, revision) = reader.get_by_text::<Image>(&cloud.image).unwrap().unwrap();
         image.status = Status::Deactivated(image.content().unwrap().clone());
         txn.replace(image.key(), revision, image.encode());
     });

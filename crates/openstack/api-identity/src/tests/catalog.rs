@@ -35,7 +35,7 @@ async fn endpoint_urls_match_the_catalog() {
     assert_eq!((&same["endpoint"]["url"], &same["endpoint"]["name"]), (&endpoint["url"], &json!("Compute")));
     let stored = cloud.view.read(|reader| {
         let id = endpoint["id"].as_str().unwrap();
-        reader.get::<identity::record::Endpoint>(&id).unwrap().unwrap().0.url
+        reader.get::<identity::record::Endpoint>(id).unwrap().unwrap().0.url
     });
     let stored = stored.await.unwrap();
     assert!(

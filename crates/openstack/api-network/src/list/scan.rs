@@ -63,7 +63,7 @@ pub(super) fn sorted_page<R: Resource>(
         None => None,
         Some(id) => match list.find(id)? {
             Some(found) if list.matches(&found)? => {
-                Some(Marker { term: search::summary(&found), computed: "", key: R::key_of(&id) })
+                Some(Marker { term: search::summary(&found), computed: "", key: R::key_of_text(&id) })
             }
             Some(_) | None => return Err(no_marker(id)),
         },
@@ -100,7 +100,7 @@ fn keys_of<'r, R: Resource>(reader: &'r Reader<'_>, sources: &'r [Source]) -> Op
     for source in sources {
         match source {
             Source::One(None) => {}
-            Source::One(Some(id)) => keys.extend(reader.range(KeyRange::one(&R::key_of(id))).map(|(key, _)| key)),
+            Source::One(Some(id)) => keys.extend(reader.range(KeyRange::one(&R::key_of_text(id))).map(|(key, _)| key)),
             Source::Term(index, term) => keys.extend(reader.keys_by(index, term)),
             Source::All => return None,
         }

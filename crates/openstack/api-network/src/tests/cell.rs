@@ -73,7 +73,7 @@ async fn agents_host_the_networks_and_routers_of_their_servers() {
     site.ok(ME, &format!("PUT routers/{router}/add_router_interface"), json!({ "subnet_id": subnet["id"] })).await;
     let port = site.ok(ME, "POST ports", json!({ "port": { "network_id": network } })).await["port"]["id"].clone();
     let on_first = site.cloud.read(|reader| {
-        let (port, revision) = reader.get::<Port>(&port.as_str().unwrap())?.unwrap();
+        let (port, revision) = reader.get_by_text::<Port>(&port.as_str().unwrap())?.unwrap();
         let server = port.id.to_string().parse().unwrap();
         let (node, zone) = (Some("n1".to_owned()), "nova".to_owned());
         let holder = Holder::Server { server, created_for_server: false, node, zone, nic: 0 };

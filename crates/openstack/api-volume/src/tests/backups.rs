@@ -76,6 +76,7 @@ async fn force_delete_cancels_a_running_backup() {
     for (token, status) in [(BLUE, 403), (ADMIN, 202), (ADMIN, 202)] {
         cloud.call(token, &format!("POST backups/{id}/action"), json!({ "os-force_delete": {} })).await.is(status);
     }
-    let (image, _) = cloud.view.read(|reader| reader.get::<images::Image>(&id)).await.unwrap().unwrap().unwrap();
+    let (image, _) =
+        cloud.view.read(|reader| reader.get_by_text::<images::Image>(&id)).await.unwrap().unwrap().unwrap();
     assert_eq!(image.layout.packs.unwrap().writer, "", "the node is fenced");
 }

@@ -17,7 +17,8 @@ async fn listed(cloud: &Cloud, token: &str, query: &str) -> Vec<String> {
 async fn summaries_give_the_same_pages_as_records() {
     let cloud = Cloud::new().await;
     let first = cloud.volume(BLUE, "first", json!({})).await["id"].as_str().unwrap().to_owned();
-    let (original, _) = cloud.view.read(|reader| reader.get::<VolumeRecord>(&first)).await.unwrap().unwrap().unwrap();
+    let (original, _) =
+        cloud.view.read(|reader| reader.get_by_text::<VolumeRecord>(&first)).await.unwrap().unwrap().unwrap();
     let id = |number: u64| world::ids::uuid::Uuid::from_u64_pair((number * 37 % 83) << 32, 1);
     for number in 1..=80_u64 {
         let volume = VolumeRecord {

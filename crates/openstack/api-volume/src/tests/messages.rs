@@ -20,7 +20,7 @@ impl Cloud {
     async fn fail(&self, volume: &Value, request: &str, age_us: u64) -> String {
         let (id, at) = (MessageId::random(&self.world), Wall::from_micros(self.world.wall().as_micros() - age_us));
         let added = self.view.read(|reader| {
-            let (volume, _) = reader.get::<VolumeRecord>(&volume["id"].as_str().unwrap()).unwrap().unwrap();
+            let (volume, _) = reader.get_by_text::<VolumeRecord>(&volume["id"].as_str().unwrap()).unwrap().unwrap();
             let message =
                 UserMessage::new(id, &volume, FailedAction::Extend, "node-1 has 1 DISK_GB left, 9 wanted", at);
             let mut txn = Txn::new();

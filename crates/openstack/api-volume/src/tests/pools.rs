@@ -39,7 +39,7 @@ impl Cloud {
 
     async fn pool_of_new_volume(&self, volume_type: &str) -> String {
         let volume = self.volume(BLUE, "a", json!({ "volume_type": volume_type })).await;
-        let found = self.view.read(|reader| reader.get::<VolumeRecord>(&volume["id"].as_str().unwrap())).await;
+        let found = self.view.read(|reader| reader.get_by_text::<VolumeRecord>(&volume["id"].as_str().unwrap())).await;
         found.unwrap().unwrap().unwrap().0.pool.unwrap()
     }
 }

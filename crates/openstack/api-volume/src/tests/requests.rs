@@ -17,7 +17,7 @@ impl Cloud {
     async fn allows(&self, volume: &Value, node: &str) -> bool {
         let server = id(volume).parse().unwrap();
         let obstacle = self.view.read(|reader| {
-            let (volume, _) = reader.get::<VolumeRecord>(&id(volume)).unwrap().unwrap();
+            let (volume, _) = reader.get_by_text::<VolumeRecord>(&id(volume)).unwrap().unwrap();
             volumes::hints::obstacle(reader, &volume, (server, node), &mut Txn::new()).unwrap()
         });
         obstacle.await.unwrap().is_none()
@@ -180,7 +180,7 @@ async fn image_of_a_server_yields_its_boot_snapshot_from_3_46() {
     for (owner, version, expected) in
         [("blue", "3.46", snapshot), ("blue", "3.45", &Value::Null), ("red", "3.46", &Value::Null)]
     {
-        let found = cloud.view.read(|reader| reader.get::<images::Image>(&cloud.image)).await;
+        let found = cloud.view.read(|reader| reader.get_by_text::<images::Image>(&cloud.image)).await;
         let (mut image, revision) = found.unwrap().unwrap().unwrap();
         image.owner = images::Project::new(owner);
         image.properties.insert("block_device_mapping".into(), mappings.to_string());

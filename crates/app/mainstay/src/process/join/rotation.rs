@@ -35,7 +35,7 @@ pub(super) fn status(
             key_hash: member.map(|(member, _)| member.key.to_string()).unwrap_or_default(),
         });
     }
-    let rotation = reader.get::<Rotation>(&kind.as_str()).map_err(damaged)?.map(|(rotation, _)| rotation);
+    let rotation = reader.get::<Rotation>(kind.as_str()).map_err(damaged)?.map(|(rotation, _)| rotation);
     Ok(wire::GetRotationResponse {
         is_inherited: rotation.as_ref().is_some_and(|rotation| rotation.is_inherited(reader)),
         rotation: rotation.map(|rotation| rotation.encode()).unwrap_or_default(),

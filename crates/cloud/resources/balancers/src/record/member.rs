@@ -23,6 +23,7 @@ impl Record for PoolMembers {
     )
     .counted(|it| vec![(keys::usage(&it.project, ObjectKind::Member), it.members.len() as u64)]);
     type Stored = pb::PoolMembers;
+    type Id = PoolId;
 
     fn id(&self) -> String {
         self.pool.to_string()

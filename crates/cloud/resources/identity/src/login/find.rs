@@ -15,7 +15,7 @@ pub(super) fn domain(reader: &Reader<'_>, reference: &DomainRef) -> Result<Optio
         DomainRef::Id(id) => Some(id.clone()),
         DomainRef::Name(name) => NameOf::domain(reader, name)?,
     };
-    let found = id.map(|id| reader.get::<Domain>(&id)).transpose()?.flatten();
+    let found = id.map(|id| reader.get_by_text::<Domain>(&id)).transpose()?.flatten();
     Ok(found.map(|(domain, _)| domain.id))
 }
 
@@ -27,7 +27,7 @@ fn find<R: Record>(reader: &Reader<'_>, kind: NameOf, reference: &Ref<DomainRef>
             None => None,
         },
     };
-    Ok(id.map(|id| reader.get::<R>(&id)).transpose()?.flatten().map(|(record, _)| record))
+    Ok(id.map(|id| reader.get_by_text::<R>(&id)).transpose()?.flatten().map(|(record, _)| record))
 }
 
 pub(super) fn user(reader: &Reader<'_>, reference: &Ref<DomainRef>) -> Result<Option<User>, DecodeError> {

@@ -37,7 +37,7 @@ impl Identity {
 
 /// Decrements a trust's remaining uses; `None`: they are unlimited.
 fn count(reader: &Reader<'_>, id: &str, verified: &VerifiedToken) -> Result<Option<Txn>, Error> {
-    let Some((trust, revision)) = reader.get::<Trust>(&id)? else { return Ok(None) };
+    let Some((trust, revision)) = reader.get::<Trust>(id)? else { return Ok(None) };
     let Some(uses) = trust.remaining_uses else { return Ok(None) };
     let remaining_uses = Some(uses.saturating_sub(1));
     let counted = Trust { remaining_uses, last_use: Bytes::copy_from_slice(&verified.claims.audit), ..trust };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use auth::{AccessRule, UserId, access};
 use store::{Reader, Record, Txn};
 
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::CREDENTIALS_BY_USER;
 use crate::record::{AccessRules, ApplicationCredential, User};
@@ -41,7 +41,7 @@ impl Identity {
     /// The access rules of a user.
     pub async fn access_rules_of(&self, user: &str) -> Result<Vec<AccessRule>, Error> {
         self.query(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             Ok(reader.get::<AccessRules>(&user.id)?.map(|(all, _)| all.rules).unwrap_or_default())
         })
         .await
@@ -50,7 +50,7 @@ impl Identity {
     /// Deletes a user's access rule, unless a credential uses it.
     pub async fn delete_access_rule(&self, user: &str, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             let found = reader.get::<AccessRules>(&user.id)?;
             let (mut all, revision) = found.ok_or_else(|| Error::not_found(KIND, id))?;
             let before = all.rules.len();

@@ -134,7 +134,7 @@ impl Identity {
         extra: &Members,
     ) -> Result<Region, Error> {
         self.change(|reader| {
-            let (mut region, revision) = require::<Region>(reader, "region", &id)?;
+            let (mut region, revision) = require::<Region>(reader, "region", id)?;
             set(&mut region.description, &description);
             set(&mut region.parent, &parent);
             region.extra.apply(extra);
@@ -153,7 +153,7 @@ impl Identity {
     /// Removes a region that has no regions and no endpoints in it.
     pub async fn delete_region(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (region, revision) = require::<Region>(reader, "region", &id)?;
+            let (region, revision) = require::<Region>(reader, "region", id)?;
             for found in reader.all::<Region>() {
                 if found?.0.parent.as_deref() == Some(id) {
                     return Err(Error::Refused(format!("Unable to delete region {id} because it has child regions.")));
@@ -187,7 +187,7 @@ impl Identity {
     /// Changes a service.
     pub async fn update_service(&self, id: &str, patch: &ServicePatch) -> Result<Service, Error> {
         self.change(|reader| {
-            let (mut service, revision) = require::<Service>(reader, "service", &id)?;
+            let (mut service, revision) = require::<Service>(reader, "service", id)?;
             set(&mut service.kind, &patch.kind);
             set(&mut service.name, &patch.name);
             set(&mut service.description, &patch.description);
@@ -204,7 +204,7 @@ impl Identity {
     /// Removes a service with its endpoints.
     pub async fn delete_service(&self, id: &str) -> Result<(), Error> {
         let endpoints = self.change(|reader| {
-            let (service, revision) = require::<Service>(reader, "service", &id)?;
+            let (service, revision) = require::<Service>(reader, "service", id)?;
             refuse_while_limited(reader, &format!("service {id}"), |limit| limit.service == id)?;
             let mut txn = Txn::new();
             require_no_link(reader, &mut txn);
@@ -246,7 +246,7 @@ impl Identity {
     /// Updates an endpoint, and creates its region if that does not exist.
     pub async fn update_endpoint(&self, id: &str, patch: &EndpointPatch) -> Result<Endpoint, Error> {
         self.change(|reader| {
-            let (mut endpoint, revision) = require::<Endpoint>(reader, "endpoint", &id)?;
+            let (mut endpoint, revision) = require::<Endpoint>(reader, "endpoint", id)?;
             set(&mut endpoint.service, &patch.service);
             set(&mut endpoint.region, &patch.region);
             set(&mut endpoint.interface, &patch.interface);
@@ -267,7 +267,7 @@ impl Identity {
     /// Removes an endpoint.
     pub async fn delete_endpoint(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (endpoint, revision) = require::<Endpoint>(reader, "endpoint", &id)?;
+            let (endpoint, revision) = require::<Endpoint>(reader, "endpoint", id)?;
             let mut txn = Txn::new();
             txn.remove(endpoint.key(), revision);
             Decision::plain(txn, ())

@@ -3,8 +3,8 @@
 
 use store::{Reader, Record, Txn};
 
-use super::depend_on;
-use crate::commit::{Decision, require};
+use super::depend_on_by_text;
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::record::config::Options;
 use crate::record::{Domain, DomainConfig};
@@ -118,7 +118,7 @@ impl Identity {
     pub async fn domain_config(&self, domain: &str, part: ConfigSelector<'_>) -> Result<Options, Error> {
         part.check()?;
         self.query(|reader| {
-            require::<Domain>(reader, "domain", &domain)?;
+            require_by_text::<Domain>(reader, "domain", domain)?;
             let mut options = of(reader, domain)?.map(|(config, _)| config.options).unwrap_or_default();
             options.retain(|key, value| part.has(key) && !value.is_empty());
             if options.is_empty() { Err(part.missing(domain)) } else { Ok(options) }
@@ -131,7 +131,7 @@ impl Identity {
         let options = checked(options)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            let domain = depend_on::<Domain>(reader, &mut txn, &domain)?.id;
+            let domain = depend_on_by_text::<Domain>(reader, &mut txn, domain)?.id;
             let found = of(reader, domain.as_str())?;
             let config = DomainConfig { domain, options: options.clone() };
             match &found {
@@ -159,7 +159,7 @@ impl Identity {
         let options = checked(options)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            let record = depend_on::<Domain>(reader, &mut txn, &domain)?;
+            let record = depend_on_by_text::<Domain>(reader, &mut txn, domain)?;
             let found = of(reader, domain)?;
             let before = found.as_ref().map(|(config, _)| config.options.clone()).unwrap_or_default();
             if part.group.is_some() && !before.keys().any(|key| part.has(key)) {
@@ -181,7 +181,7 @@ impl Identity {
     pub async fn delete_domain_config(&self, domain: &str, part: ConfigSelector<'_>) -> Result<(), Error> {
         part.check()?;
         self.change(|reader| {
-            require::<Domain>(reader, "domain", &domain)?;
+            require_by_text::<Domain>(reader, "domain", domain)?;
             let found = of(reader, domain)?;
             let Some((mut config, revision)) =
                 found.filter(|(config, _)| config.options.keys().any(|key| part.has(key)))
@@ -202,7 +202,7 @@ impl Identity {
 }
 
 fn of(reader: &Reader<'_>, domain: &str) -> Result<Option<(DomainConfig, store::Revision)>, store::DecodeError> {
-    reader.get::<DomainConfig>(&domain)
+    reader.get_by_text::<DomainConfig>(&domain)
 }
 
 fn invalid(reason: String) -> Error {

@@ -43,7 +43,7 @@ impl Identity {
         extra: &Members,
     ) -> Result<Consumer, Error> {
         self.change(|reader| {
-            let (mut consumer, revision) = require::<Consumer>(reader, KIND, &id)?;
+            let (mut consumer, revision) = require::<Consumer>(reader, KIND, id)?;
             set(&mut consumer.description, &description);
             consumer.extra.apply(extra);
             check_consumer(&consumer)?;
@@ -57,7 +57,7 @@ impl Identity {
     /// Removes a consumer.
     pub async fn delete_consumer(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (consumer, revision) = require::<Consumer>(reader, KIND, &id)?;
+            let (consumer, revision) = require::<Consumer>(reader, KIND, id)?;
             let mut txn = Txn::new();
             txn.remove(consumer.key(), revision);
             Decision::plain(txn, ())

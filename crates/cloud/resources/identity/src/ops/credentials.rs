@@ -11,7 +11,7 @@ use world::Wall;
 
 use super::access_rules::{self, RuleRequest};
 use super::{claim, depend_on};
-use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require, require_by_text};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_ANCESTOR, CREDENTIALS_BY_USER, SECRETS_BY_PARENT};
 use crate::record::{ApplicationCredential, NameOf, Project, Target, User};
@@ -108,7 +108,7 @@ impl Identity {
     /// The application credentials of a user.
     pub async fn credentials_of(&self, user: &str) -> Result<Vec<ApplicationCredential>, Error> {
         self.query(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             let found = reader.by::<ApplicationCredential>(CREDENTIALS_BY_USER, user.id.as_str());
             Ok(found.map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
         })
@@ -131,7 +131,7 @@ fn with_ancestors(credential: &ApplicationCredential) -> impl Iterator<Item = &S
 /// Loads the parent of a new credential. The parent and its ancestors are rewritten unchanged, so that a concurrent
 /// deletion of one of them conflicts and sees the new credential.
 fn parent(reader: &Reader<'_>, txn: &mut Txn, id: &str) -> Result<ApplicationCredential, Error> {
-    let (parent, _) = require::<ApplicationCredential>(reader, KIND.1, &id)?;
+    let (parent, _) = require::<ApplicationCredential>(reader, KIND.1, id)?;
     if parent.ancestors.len() >= ANCESTORS_MAX {
         let text = format!("At most {ANCESTORS_MAX} application credentials can be created one from another.");
         return Err(Error::Refused(text));
@@ -165,7 +165,7 @@ fn check_within_parent(parent: &ApplicationCredential, created: &ApplicationCred
 /// and the credential itself last, so an interrupted deletion can be retried.
 fn remove_step(reader: &Reader<'_>, user: &str, id: &str) -> Result<Decision<bool>, Error> {
     const REASON: &str = "an application credential was removed";
-    let (credential, revision) = require::<ApplicationCredential>(reader, KIND.1, &id)?;
+    let (credential, revision) = require::<ApplicationCredential>(reader, KIND.1, id)?;
     if credential.user.as_str() != user {
         return Err(Error::not_found(KIND.1, id));
     }

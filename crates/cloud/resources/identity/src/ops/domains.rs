@@ -4,7 +4,7 @@ use store::{Key, Reader, Record, Txn};
 
 use super::{claim, rename, set};
 use crate::check;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_OWNER, PROJECTS, ROLES, Term, USERS};
@@ -51,7 +51,7 @@ impl Identity {
     /// Changes a domain.
     pub async fn update_domain(&self, id: &str, patch: &DomainPatch) -> Result<Domain, Error> {
         self.change(|reader| {
-            let (mut domain, revision) = require::<Domain>(reader, "domain", &id)?;
+            let (mut domain, revision) = require_by_text::<Domain>(reader, "domain", id)?;
             let before = domain.clone();
             set(&mut domain.name, &patch.name);
             set(&mut domain.description, &patch.description);

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use auth::ProjectId;
 use store::{DecodeError, Key, Reader, Record, Txn};
 
-use super::{depend_on, set};
+use super::{depend_on_by_text, set};
 use crate::check;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require, require_by_text};
 use crate::error::Error;
 use crate::index::PROJECTS_BY_ENDPOINT;
 use crate::record::{
@@ -47,7 +47,7 @@ impl Identity {
     /// Changes an endpoint group.
     pub async fn update_endpoint_group(&self, id: &str, patch: &GroupPatch) -> Result<EndpointGroup, Error> {
         self.change(|reader| {
-            let (mut group, revision) = require::<EndpointGroup>(reader, KIND, &id)?;
+            let (mut group, revision) = require::<EndpointGroup>(reader, KIND, id)?;
             set(&mut group.name, &patch.name);
             set(&mut group.description, &patch.description);
             set(&mut group.filter, &patch.filter);
@@ -65,7 +65,7 @@ impl Identity {
     /// Deletes an endpoint group, and then its project associations.
     pub async fn delete_endpoint_group(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (group, revision) = require::<EndpointGroup>(reader, KIND, &id)?;
+            let (group, revision) = require::<EndpointGroup>(reader, KIND, id)?;
             let mut txn = Txn::new();
             txn.remove(group.key(), revision);
             Decision::plain(txn, ())
@@ -92,7 +92,7 @@ impl Identity {
     pub async fn associate(&self, project: &str, selector: &EndpointSelector) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let project = depend_on::<Project>(reader, &mut txn, &project)?.id;
+            let project = depend_on_by_text::<Project>(reader, &mut txn, project)?.id;
             txn.exists(selector_key(reader, selector)?);
             let record = ProjectEndpoint { project, selector: selector.clone() };
             if reader.entry(&record.key()).is_some() {
@@ -136,7 +136,7 @@ impl Identity {
     /// The endpoints of a group.
     pub async fn endpoints_of_group(&self, id: &str) -> Result<Vec<Endpoint>, Error> {
         self.query(|reader| {
-            let (group, _) = require::<EndpointGroup>(reader, KIND, &id)?;
+            let (group, _) = require::<EndpointGroup>(reader, KIND, id)?;
             Ok(matching_endpoints(reader, &group.filter)?)
         })
         .await
@@ -145,7 +145,7 @@ impl Identity {
     /// The endpoint groups that are associated with a project.
     pub async fn endpoint_groups_of(&self, project: &str) -> Result<Vec<EndpointGroup>, Error> {
         self.query(|reader| {
-            let (project, _) = require::<Project>(reader, "project", &project)?;
+            let (project, _) = require_by_text::<Project>(reader, "project", project)?;
             let mut groups = Vec::new();
             for selector in selectors(reader, &project.id)? {
                 if let EndpointSelector::Group(id) = selector {
@@ -160,7 +160,7 @@ impl Identity {
     /// The endpoints associated with a project, directly or through a group.
     pub async fn endpoints_of(&self, project: &str) -> Result<Vec<Endpoint>, Error> {
         self.query(|reader| {
-            let (project, _) = require::<Project>(reader, "project", &project)?;
+            let (project, _) = require_by_text::<Project>(reader, "project", project)?;
             let wanted = endpoints_for(reader, &project.id)?;
             let mut endpoints = Vec::new();
             for id in wanted {
@@ -212,7 +212,7 @@ fn association(
     project: &str,
     selector: &EndpointSelector,
 ) -> Result<(Key, store::Revision), Error> {
-    let (project, _) = require::<Project>(reader, "project", &project)?;
+    let (project, _) = require_by_text::<Project>(reader, "project", project)?;
     selector_key(reader, selector)?;
     let record = ProjectEndpoint { project: project.id, selector: selector.clone() };
     let missing = || Error::not_found("association with the project", selector.part());

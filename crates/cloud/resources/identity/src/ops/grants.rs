@@ -6,7 +6,7 @@ use auth::ProjectId;
 use store::{Key, KeyRange, Reader, Record, Revision, Txn};
 
 use super::depend_on;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require, require_by_text};
 use crate::error::Error;
 use crate::gather::Source;
 use crate::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
@@ -89,7 +89,7 @@ impl Identity {
     /// The targets on which a user has a role.
     async fn targets_of(&self, user: &str) -> Result<BTreeSet<Target>, Error> {
         self.query(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             Ok(rights::grants_of(reader, &user.id)?.into_iter().map(|grant| grant.target).collect())
         })
         .await
@@ -98,7 +98,7 @@ impl Identity {
     /// Whether a user has a role on the system.
     pub async fn has_system_role(&self, user: &str) -> Result<bool, Error> {
         self.query(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             Ok(!rights::roles_at(reader, &user.id, &Target::System)?.is_empty())
         })
         .await
@@ -118,7 +118,8 @@ impl Identity {
 /// Keystone also allows roles on the project that a domain acts as. Here that project owns nothing, so such a role
 /// would be useless.
 fn refuse_domain(reader: &Reader<'_>, id: &ProjectId) -> Result<(), Error> {
-    let is_domain = reader.entry(&Project::key_of(id)).is_none() && reader.entry(&Domain::key_of(id)).is_some();
+    let is_domain =
+        reader.entry(&Project::key_of(id)).is_none() && reader.entry(&Domain::key_of_text(id.as_str())).is_some();
     if is_domain {
         return Err(Error::Refused(format!("The project {id} acts as a domain: assign the role on the domain {id}.")));
     }

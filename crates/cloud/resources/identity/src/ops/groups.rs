@@ -2,8 +2,8 @@
 
 use store::{Reader, Record, Txn};
 
-use super::{claim, depend_on, rename, set};
-use crate::commit::{Decision, require};
+use super::{claim, depend_on, depend_on_by_text, rename, set};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::MEMBERS_BY_GROUP;
 use crate::record::extra::Members;
@@ -36,7 +36,7 @@ impl Identity {
         extra: &Members,
     ) -> Result<Group, Error> {
         self.change(|reader| {
-            let (mut group, revision) = require::<Group>(reader, "group", &id)?;
+            let (mut group, revision) = require_by_text::<Group>(reader, "group", id)?;
             let old = group.name.clone();
             set(&mut group.name, &name);
             set(&mut group.description, &description);
@@ -65,8 +65,8 @@ impl Identity {
     pub async fn add_member(&self, group: &str, user: &str) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let group = depend_on::<Group>(reader, &mut txn, &group)?.id;
-            let user = depend_on::<User>(reader, &mut txn, &user)?.id;
+            let group = depend_on_by_text::<Group>(reader, &mut txn, group)?.id;
+            let user = depend_on_by_text::<User>(reader, &mut txn, user)?.id;
             let membership = Membership { user, group };
             if reader.entry(&membership.key()).is_some() {
                 return Decision::nothing(());
@@ -80,8 +80,8 @@ impl Identity {
     /// Removes a member from a group.
     pub async fn remove_member(&self, group: &str, user: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (group, _) = require::<Group>(reader, "group", &group)?;
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (group, _) = require_by_text::<Group>(reader, "group", group)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             let key = Membership { user: user.id, group: group.id }.key();
             let Some(entry) = reader.entry(&key) else {
                 return Err(Error::not_found("user in the group", user.name));
@@ -96,7 +96,7 @@ impl Identity {
     /// The users of a group.
     pub async fn members(&self, group: &str) -> Result<Vec<User>, Error> {
         self.query(|reader| {
-            let (group, _) = require::<Group>(reader, "group", &group)?;
+            let (group, _) = require_by_text::<Group>(reader, "group", group)?;
             let mut users = Vec::new();
             for found in reader.by::<Membership>(MEMBERS_BY_GROUP, group.id.as_str()) {
                 users.extend(reader.get::<User>(&found?.0.user)?.map(|(user, _)| user));
@@ -109,8 +109,8 @@ impl Identity {
     /// Whether a user is in a group.
     pub async fn is_member(&self, group: &str, user: &str) -> Result<bool, Error> {
         self.query(|reader| {
-            let (group, _) = require::<Group>(reader, "group", &group)?;
-            let Some((user, _)) = reader.get::<User>(&user)? else { return Ok(false) };
+            let (group, _) = require_by_text::<Group>(reader, "group", group)?;
+            let Some((user, _)) = reader.get_by_text::<User>(&user)? else { return Ok(false) };
             Ok(reader.entry(&Membership { user: user.id, group: group.id }.key()).is_some())
         })
         .await
@@ -119,7 +119,7 @@ impl Identity {
     /// The groups of a user.
     pub async fn groups_of(&self, user: &str) -> Result<Vec<Group>, Error> {
         self.query(|reader| {
-            let (user, _) = require::<User>(reader, "user", &user)?;
+            let (user, _) = require_by_text::<User>(reader, "user", user)?;
             let mut groups = Vec::new();
             for group in rights::groups_of(reader, &user.id)? {
                 groups.extend(reader.get::<Group>(&group)?.map(|(group, _)| group));

@@ -2,7 +2,7 @@
 
 use store::{DecodeError, Reader};
 
-use crate::commit::require;
+use crate::commit::{require, require_by_text};
 use crate::error::Error;
 use crate::index::{PROJECTS, Term};
 use crate::record::{Domain, Project};
@@ -39,9 +39,9 @@ pub struct Branch {
 impl Identity {
     /// The project with this id, or the domain.
     pub async fn node(&self, id: &str) -> Result<Node, Error> {
-        self.query(|reader| match reader.get::<Project>(&id)? {
+        self.query(|reader| match reader.get_by_text::<Project>(&id)? {
             Some((project, _)) => Ok(Node::Project(project)),
-            None => Ok(Node::Domain(require::<Domain>(reader, "project", &id)?.0)),
+            None => Ok(Node::Domain(require_by_text::<Domain>(reader, "project", id)?.0)),
         })
         .await
     }

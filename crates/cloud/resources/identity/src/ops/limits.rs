@@ -58,7 +58,7 @@ impl Identity {
 
     /// The record of a registered limit with its revision, or a synthesized record without one.
     fn find_registered(&self, reader: &Reader<'_>, id: &str) -> Result<(RegisteredLimit, Option<Revision>), Error> {
-        if let Some((limit, revision)) = reader.get::<RegisteredLimit>(&id)? {
+        if let Some((limit, revision)) = reader.get::<RegisteredLimit>(id)? {
             return Ok((limit, Some(revision)));
         }
         let shown = ledger_limits::all(self.ledgers).find(|quota| quota.default_id() == id);

@@ -7,7 +7,7 @@ use store::{Record, Txn};
 use world::Wall;
 
 use crate::check;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::record::User;
 use crate::record::options::{IGNORE_EXPIRY, IGNORE_FIRST_USE, LOCK_PASSWORD};
@@ -101,7 +101,7 @@ impl Identity {
 
     /// Changes a password, given the old one. `false`: the old password is wrong, or there is no such user.
     pub async fn change_password(&self, id: &str, old: &str, new: &str) -> Result<bool, Error> {
-        let user = self.query(|reader| Ok(reader.get::<User>(&id)?)).await?;
+        let user = self.query(|reader| Ok(reader.get_by_text::<User>(&id)?)).await?;
         let user = user.map(|(user, _)| user).filter(|user| user.enabled && !user.deleting);
         // As for logins, this takes equally long for an unknown user.
         if !self.is_password_of(user.as_ref(), old).await? {
@@ -122,7 +122,7 @@ impl Identity {
         }
         let hash = self.hash(Some(new)).await?.ok_or(Error::Busy)?;
         self.change(|reader| {
-            let (mut user, revision) = require::<User>(reader, "user", &id)?;
+            let (mut user, revision) = require_by_text::<User>(reader, "user", id)?;
             if user.password_hash != known.password_hash {
                 // The password was changed concurrently, so the old one is no longer valid.
                 return Decision::nothing(false);

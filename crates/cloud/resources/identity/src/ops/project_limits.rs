@@ -10,7 +10,7 @@ use auth::{DomainId, ProjectId};
 use store::{DecodeError, Key, Reader, Record, Txn};
 
 use super::limits::{BATCH_MAX, require_scope};
-use super::{depend_on, set};
+use super::{depend_on, depend_on_by_text, set};
 use crate::commit::Decision;
 use crate::error::Error;
 use crate::gather::Source;
@@ -132,7 +132,7 @@ impl Identity {
     }
 
     fn find_limit(&self, reader: &Reader<'_>, id: &str) -> Result<Limit, Error> {
-        if let Some((limit, _)) = reader.get::<Limit>(&id)?.filter(|(limit, _)| limit.limit.is_some()) {
+        if let Some((limit, _)) = reader.get::<Limit>(id)?.filter(|(limit, _)| limit.limit.is_some()) {
             return Ok(limit);
         }
         for quota in ledger_limits::all(self.ledgers) {
@@ -297,7 +297,7 @@ fn owner(reader: &Reader<'_>, txn: &mut Txn, requested: &LimitOwner) -> Result<L
         },
         LimitOwner::Domain(id) => id.as_str(),
     };
-    match depend_on::<Domain>(reader, txn, &domain) {
+    match depend_on_by_text::<Domain>(reader, txn, domain) {
         Ok(domain) => Ok(LimitOwner::Domain(domain.id)),
         // A missing resource named in the body is a bad request, not a 404.
         Err(Error::NotFound { .. }) => {

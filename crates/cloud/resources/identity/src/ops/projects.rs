@@ -4,7 +4,7 @@ use store::{Reader, Record, Txn};
 
 use super::{claim, depend_on, link, rename, require_no_link, set};
 use crate::check;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_PROJECT, GRANTS_BY_TARGET, PROJECTS, SECRETS_BY_PROJECT, TRUSTS, Term, TrustTerm};
 use crate::record::extra::Members;
@@ -53,7 +53,7 @@ impl Identity {
     /// Changes a project.
     pub async fn update_project(&self, id: &str, patch: &ProjectPatch) -> Result<Project, Error> {
         self.change(|reader| {
-            let (mut project, revision) = require::<Project>(reader, "project", &id)?;
+            let (mut project, revision) = require_by_text::<Project>(reader, "project", id)?;
             let before = project.clone();
             set(&mut project.name, &patch.name);
             set(&mut project.description, &patch.description);

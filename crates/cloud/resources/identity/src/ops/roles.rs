@@ -2,8 +2,8 @@
 
 use store::{Reader, Record, Txn};
 
-use super::{claim, depend_on, rename, set};
-use crate::commit::{Decision, require};
+use super::{claim, depend_on, depend_on_by_text, rename, set};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::GRANTS_BY_ROLE;
 use crate::record::extra::Members;
@@ -45,7 +45,7 @@ impl Identity {
     /// Changes a role.
     pub async fn update_role(&self, id: &str, patch: &RolePatch) -> Result<Role, Error> {
         self.change(|reader| {
-            let (mut role, revision) = require::<Role>(reader, "role", &id)?;
+            let (mut role, revision) = require_by_text::<Role>(reader, "role", id)?;
             let before = role.clone();
             set(&mut role.name, &patch.name);
             set(&mut role.description, &patch.description);
@@ -92,8 +92,8 @@ impl Identity {
     pub async fn imply(&self, prior: &str, implied: &str) -> Result<(Role, Role), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let prior = depend_on::<Role>(reader, &mut txn, &prior)?;
-            let implied = depend_on::<Role>(reader, &mut txn, &implied)?;
+            let prior = depend_on_by_text::<Role>(reader, &mut txn, prior)?;
+            let implied = depend_on_by_text::<Role>(reader, &mut txn, implied)?;
             if implied.domain.is_some() && prior.domain.is_none() {
                 let text = "a global role cannot imply a domain-specific role";
                 return Err(Error::Refused(text.to_owned()));
@@ -120,8 +120,8 @@ impl Identity {
     /// Removes the implication from `prior` to `implied`.
     pub async fn unimply(&self, prior: &str, implied: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (prior, _) = require::<Role>(reader, "role", &prior)?;
-            let (implied, _) = require::<Role>(reader, "role", &implied)?;
+            let (prior, _) = require_by_text::<Role>(reader, "role", prior)?;
+            let (implied, _) = require_by_text::<Role>(reader, "role", implied)?;
             let key = Implication { prior: prior.id.clone(), implied: implied.id.clone() }.key();
             let Some(entry) = reader.entry(&key) else {
                 return Err(Error::not_found("implied role", implied.id));

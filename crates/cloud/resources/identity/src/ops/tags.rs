@@ -3,7 +3,7 @@
 use store::{Record, Txn};
 
 use crate::check;
-use crate::commit::{Decision, require};
+use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::record::{Domain, Project};
 use crate::service::Identity;
@@ -35,9 +35,9 @@ impl TagChange {
 impl Identity {
     /// The tags of a project, or of a domain.
     pub async fn tags(&self, id: &str) -> Result<Vec<String>, Error> {
-        self.query(|reader| match reader.get::<Project>(&id)? {
+        self.query(|reader| match reader.get_by_text::<Project>(&id)? {
             Some((project, _)) => Ok(project.tags),
-            None => Ok(require::<Domain>(reader, "project", &id)?.0.tags),
+            None => Ok(require_by_text::<Domain>(reader, "project", id)?.0.tags),
         })
         .await
     }
@@ -46,13 +46,13 @@ impl Identity {
     pub async fn change_tags(&self, id: &str, change: &TagChange) -> Result<Vec<String>, Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let tags = if let Some((mut project, revision)) = reader.get::<Project>(&id)? {
+            let tags = if let Some((mut project, revision)) = reader.get_by_text::<Project>(&id)? {
                 check::mutable(project.immutable, "project", id)?;
                 change.apply(&mut project.tags)?;
                 txn.replace(project.key(), revision, project.encode());
                 project.tags
             } else {
-                let (mut domain, revision) = require::<Domain>(reader, "project", &id)?;
+                let (mut domain, revision) = require_by_text::<Domain>(reader, "project", id)?;
                 check::mutable(domain.immutable, "domain", id)?;
                 change.apply(&mut domain.tags)?;
                 txn.replace(domain.key(), revision, domain.encode());

@@ -145,7 +145,7 @@ impl Identity {
 
 /// Loads the trust to redelegate from, and requires it to be unchanged so that a concurrent deletion conflicts.
 fn parent(reader: &Reader<'_>, txn: &mut Txn, id: &str, now: Wall) -> Result<Trust, Error> {
-    let trust = depend_on::<Trust>(reader, txn, &id)?;
+    let trust = depend_on::<Trust>(reader, txn, id)?;
     if trust.has_expired(now) { Err(Error::not_found("trust", id)) } else { Ok(trust) }
 }
 

@@ -112,7 +112,7 @@ impl Identity {
     pub async fn update_user_credential(&self, id: &str, patch: &UserCredentialPatch) -> Result<UserCredential, Error> {
         let now = self.world.wall();
         self.change(|reader| {
-            let (mut credential, revision) = require::<UserCredential>(reader, KIND, &id)?;
+            let (mut credential, revision) = require::<UserCredential>(reader, KIND, id)?;
             let mut txn = Txn::new();
             if let Some(user) = patch.user.as_ref().filter(|user| **user != credential.user) {
                 depend_on::<User>(reader, &mut txn, user)?;
@@ -144,7 +144,7 @@ impl Identity {
     /// Deletes a credential, which invalidates the tokens obtained with it.
     pub async fn delete_user_credential(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
-            let (credential, revision) = require::<UserCredential>(reader, KIND, &id)?;
+            let (credential, revision) = require::<UserCredential>(reader, KIND, id)?;
             let mut txn = Txn::new();
             txn.remove(credential.key(), revision);
             Decision::rights("a credential was removed", txn, ())

@@ -7,7 +7,7 @@ use world::Wall;
 use super::passwords::SetBy;
 use super::{claim, depend_on, rename, set};
 use crate::check;
-use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require_by_text};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_USER, SECRETS_BY_USER, TRUSTS, TrustTerm};
 use crate::record::extra::Members;
@@ -103,7 +103,7 @@ impl Identity {
         let hash = self.hash(patch.password.as_deref()).await?;
         let (now, rules) = (self.world.wall(), self.password_rules());
         self.change(|reader| {
-            let (mut user, revision) = require::<User>(reader, "user", &id)?;
+            let (mut user, revision) = require_by_text::<User>(reader, "user", id)?;
             let old = user.clone();
             set(&mut user.name, &patch.name);
             set(&mut user.description, &patch.description);

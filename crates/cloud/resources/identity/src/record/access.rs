@@ -39,6 +39,7 @@ impl Record for Role {
     const ABOUT: About<Role> = About::new("role", WrittenBy::Api, RecordLimit::Operators)
         .with_events(keystone_events("identity.role", &[("name", |it| Some(it.name.clone()))]));
     type Stored = stored::Role;
+    type Id = RoleId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -75,6 +76,7 @@ impl Record for Implication {
     const TABLE: &'static str = "role-implies/";
     const ABOUT: About<Implication> = About::new("implied role", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Implication;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.prior, self.implied)
@@ -179,6 +181,7 @@ impl Record for Grant {
     const ABOUT: About<Grant> =
         About::new("role assignment", WrittenBy::Api, RecordLimit::Bytes(OwnerField::in_key(OwnerKind::User, 1)));
     type Stored = stored::Grant;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}/{}", self.actor.part(), self.target.part(), self.role)
@@ -235,6 +238,7 @@ impl Record for Membership {
     const ABOUT: About<Membership> =
         About::new("membership", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
     type Stored = stored::Membership;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.user, self.group)

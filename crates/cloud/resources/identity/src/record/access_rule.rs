@@ -38,6 +38,7 @@ impl Record for AccessRules {
     const ABOUT: About<AccessRules> =
         About::new("list of access rules", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
     type Stored = stored::AccessRules;
+    type Id = UserId;
 
     fn id(&self) -> String {
         self.user.to_string()

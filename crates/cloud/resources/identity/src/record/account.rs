@@ -36,6 +36,7 @@ impl Record for Domain {
     const ABOUT: About<Domain> = About::new("domain", WrittenBy::Api, RecordLimit::Operators)
         .with_events(keystone_events("identity.domain", &[("name", |it| Some(it.name.clone()))]));
     type Stored = stored::Domain;
+    type Id = DomainId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -96,6 +97,7 @@ impl Record for Project {
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
     ));
     type Stored = stored::Project;
+    type Id = ProjectId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -177,6 +179,7 @@ impl Record for User {
     ));
     const VERSION: u8 = 2;
     type Stored = stored::User;
+    type Id = UserId;
 
     fn id(&self) -> String {
         self.id.to_string()
@@ -260,6 +263,7 @@ impl Record for Group {
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
     ));
     type Stored = stored::Group;
+    type Id = GroupId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -34,6 +34,7 @@ impl Record for Region {
     const TABLE: &'static str = "region/";
     const ABOUT: About<Region> = About::new("region", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Region;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -73,6 +74,7 @@ impl Record for Service {
     const TABLE: &'static str = "service/";
     const ABOUT: About<Service> = About::new("service", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Service;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -172,6 +174,7 @@ impl Record for Endpoint {
     const TABLE: &'static str = "endpoint/";
     const ABOUT: About<Endpoint> = About::new("endpoint", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Endpoint;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()

@@ -24,6 +24,7 @@ impl Record for DomainConfig {
     const TABLE: &'static str = "domain-config/";
     const ABOUT: About<DomainConfig> = About::new("domain configuration", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::DomainConfig;
+    type Id = DomainId;
 
     fn id(&self) -> String {
         self.domain.to_string()

@@ -28,6 +28,7 @@ impl Record for Consumer {
     const TABLE: &'static str = "oauth-consumer/";
     const ABOUT: About<Consumer> = About::new("OAuth consumer", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::Consumer;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()

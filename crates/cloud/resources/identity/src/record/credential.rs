@@ -73,6 +73,7 @@ impl Record for UserCredential {
         RecordLimit::Count { setting: "limits.credentials", owner: OwnerField::user(&[2]), has_quota: None },
     );
     type Stored = stored::UserCredential;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -124,6 +125,7 @@ impl Record for FailedLogins {
     const ABOUT: About<FailedLogins> =
         About::new("count of failed logins", WrittenBy::Api, RecordLimit::Parent("one per user"));
     type Stored = stored::FailedLogins;
+    type Id = UserId;
 
     fn id(&self) -> String {
         self.user.to_string()

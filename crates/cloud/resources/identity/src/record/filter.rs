@@ -49,6 +49,7 @@ impl Record for EndpointGroup {
     const TABLE: &'static str = "endpoint-group/";
     const ABOUT: About<EndpointGroup> = About::new("endpoint group", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::EndpointGroup;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -110,6 +111,7 @@ impl Record for ProjectEndpoint {
     const TABLE: &'static str = "project-endpoint/";
     const ABOUT: About<ProjectEndpoint> = About::new("endpoint of a project", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::ProjectEndpoint;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.project, self.selector.part())

@@ -47,6 +47,7 @@ impl Record for RegisteredLimit {
     const TABLE: &'static str = "registered-limit/";
     const ABOUT: About<RegisteredLimit> = About::new("registered limit", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::RegisteredLimit;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -119,6 +120,7 @@ impl Record for Limit {
     const ABOUT: About<Limit> =
         About::new("limit", WrittenBy::Api, RecordLimit::Parent("one per project and resource"));
     type Stored = stored::Limit;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()

@@ -18,7 +18,7 @@ pub struct OperatorPass {
 impl OperatorPass {
     /// The key of a pass that expires in this second. Keys sort by expiry.
     pub(crate) fn key_for(name: &str, second: u64) -> Key {
-        OperatorPass::key_of(&format_args!("{second:010}-{name}"))
+        OperatorPass::key_of_text(&format_args!("{second:010}-{name}"))
     }
 }
 
@@ -26,6 +26,7 @@ impl Record for OperatorPass {
     const TABLE: &'static str = "operator-pass/";
     const ABOUT: About<OperatorPass> = About::new("operator's pass", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::OperatorPass;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{:010}-{}", self.expires.as_secs(), self.name)

@@ -60,6 +60,7 @@ impl Record for ApplicationCredential {
     );
     const VERSION: u8 = 3;
     type Stored = stored::ApplicationCredential;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()
@@ -136,6 +137,7 @@ impl Record for TokenKey {
     const TABLE: &'static str = "token-key/";
     const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::TokenKey;
+    type Id = str;
 
     fn id(&self) -> String {
         hex::encode(self.id)
@@ -180,6 +182,7 @@ impl Record for TokenKeySet {
     const TABLE: &'static str = "token-key-set/";
     const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::TokenKeySet;
+    type Id = str;
 
     fn id(&self) -> String {
         TokenKeySet::ID.to_owned()
@@ -206,7 +209,7 @@ pub struct RevokedToken {
 impl RevokedToken {
     /// The key for a token. Keys sort by expiry.
     pub fn key_for(audit_id: &str, expires: Wall) -> Key {
-        RevokedToken::key_of(&format_args!("{:010}-{audit_id}", expires.as_secs()))
+        RevokedToken::key_of_text(&format_args!("{:010}-{audit_id}", expires.as_secs()))
     }
 }
 
@@ -218,6 +221,7 @@ impl Record for RevokedToken {
         RecordLimit::Expiring { setting: "limits.revoked_tokens", owner: OwnerField::user(&[3]) },
     );
     type Stored = stored::RevokedToken;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{:010}-{}", self.expires.as_secs(), self.audit_id)

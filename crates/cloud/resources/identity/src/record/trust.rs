@@ -77,6 +77,7 @@ impl Record for Trust {
         RecordLimit::Count { setting: "limits.trusts", owner: OwnerField::user(&[2]), has_quota: None },
     );
     type Stored = stored::Trust;
+    type Id = str;
 
     fn id(&self) -> String {
         self.id.clone()

@@ -22,10 +22,10 @@ fn remove_garbage(reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError>
     let unreferenced: Vec<_> = pages.filter(|(id, ..)| reader.keys_by(BY_PAGE, id).next().is_none()).collect();
     for group in unreferenced.chunk_by(|one, next| creator(one.0) == creator(next.0)) {
         let image = creator(group[0].0);
-        match reader.get::<Image>(&image)? {
+        match reader.get_by_text::<Image>(&image)? {
             Some((image, _)) if image.pending_packs().is_some() => continue,
             Some((image, revision)) => txn.unchanged(image.key(), revision),
-            None => txn.absent(Image::key_of(&image)),
+            None => txn.absent(Image::key_of_text(&image)),
         };
         for (_, key, revision) in group.iter().take(REMOVED_AT_ONCE) {
             txn.remove(Key::clone(key), *revision);

@@ -12,6 +12,7 @@ impl Record for Namespace {
     const ABOUT: About<Namespace> =
         About::new("namespace of metadata definitions", WrittenBy::Api, RecordLimit::Operators);
     type Stored = stored::MetadefNamespace;
+    type Id = str;
 
     fn id(&self) -> String {
         self.name.clone()

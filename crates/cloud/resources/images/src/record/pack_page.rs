@@ -14,6 +14,7 @@ impl Record for PackPage {
         RecordLimit::Parent("one per 256 packs of a volume backup"),
     );
     type Stored = stored::PackPage;
+    type Id = str;
 
     fn id(&self) -> String {
         format!("{}/{}", self.image, self.name)

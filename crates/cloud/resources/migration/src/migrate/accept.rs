@@ -204,7 +204,7 @@ fn check_destination(reader: &Reader<'_>, server: &Server, host: Option<&str>) -
         let unknown = || AcceptError::Invalid("The requested availability zone is not available".into());
         return is_known.then_some(()).ok_or_else(unknown);
     };
-    let node = reader.get::<Node>(&host)?.map(|(node, _)| node).filter(|node| !node.is_retired());
+    let node = reader.get::<Node>(host)?.map(|(node, _)| node).filter(|node| !node.is_retired());
     let node = node.ok_or_else(|| AcceptError::Invalid(format!("Compute host {host:.64} could not be found.")))?;
     if server.node.as_deref() == Some(host) {
         return Err(AcceptError::Invalid(format!("The server is on {host} already.")));
@@ -218,7 +218,7 @@ fn check_destination(reader: &Reader<'_>, server: &Server, host: Option<&str>) -
 /// The flavor with this id, if `server` can be resized to it.
 fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str) -> Result<Flavor, AcceptError> {
     let invalid = |text: &str| Err(AcceptError::Invalid(text.to_owned()));
-    let flavor = reader.get::<Flavor>(&id)?.map(|(flavor, _)| flavor);
+    let flavor = reader.get::<Flavor>(id)?.map(|(flavor, _)| flavor);
     let Some(flavor) = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(&server.project))) else {
         return invalid(&format!("Flavor {id:.64} could not be found."));
     };
@@ -230,7 +230,7 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     if !server.boots_from_volume() && bytes(&flavor) < bytes(&server.flavor) {
         return invalid("The flavor's disk is smaller than the server's, and disks cannot be shrunk.");
     }
-    let image = reader.get::<Image>(&server.content.image)?;
+    let image = reader.get_by_text::<Image>(&server.content.image)?;
     if image.is_some_and(|(image, _)| flavor.ram_mib < u64::from(image.min_ram_mib)) {
         return invalid("Flavor's memory is too small for requested image.");
     }

@@ -194,7 +194,7 @@ impl Claim {
         let mut records = MigrationRecords::of(cx, reader).map_err(PlacementError::Final)?;
         let gone = || PlacementError::Unsuitable(format!("the node {host} no longer exists"));
         let (node, _) =
-            reader.get::<Node>(&host).map_err(damaged)?.filter(|(it, _)| !it.is_retired()).ok_or_else(gone)?;
+            reader.get::<Node>(host).map_err(damaged)?.filter(|(it, _)| !it.is_retired()).ok_or_else(gone)?;
         let (from, migration_type) =
             (records.server.node.clone().unwrap_or_default(), records.migration.migration_type);
         let volumes = volumes_of(reader, &records.server).map_err(damaged)?;
@@ -290,7 +290,7 @@ impl Claim {
                 volume.id
             ));
         }
-        let source = reader.get::<Node>(&records.server.node.as_deref().unwrap_or_default()).map_err(damaged)?;
+        let source = reader.get::<Node>(records.server.node.as_deref().unwrap_or_default()).map_err(damaged)?;
         let facts = source.map(|(source, _)| source.facts).unwrap_or_default();
         // A guest with host CPU passthrough needs the same CPU model.
         let has_own = facts.get("processor").is_some_and(|processor| processor == "host");

@@ -61,7 +61,7 @@ fn find(plan: &Plan<'_>, which: PoolChoice) -> Result<(SubnetPool, Revision), Ne
     };
     let key = keys::default_pool(ipv6);
     let id = plan.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
-    let found = id.map(|id| plan::visible::<SubnetPool>(plan.reader, plan.requester, &id));
+    let found = id.map(|id| plan::visible::<SubnetPool>(plan.reader, plan.requester, &SubnetPoolId::from_uuid(id)));
     match found {
         // A pool that the caller cannot see counts as missing.
         None | Some(Err(NetError::NotFound { .. })) => {

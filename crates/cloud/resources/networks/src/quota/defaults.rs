@@ -20,7 +20,7 @@ impl DefaultQuota {
 
     /// The default limits, and the revision of their record if there is one.
     pub fn read(reader: &Reader<'_>) -> Result<(DefaultQuota, Option<Revision>), DecodeError> {
-        let found = reader.get::<DefaultQuota>(&DefaultQuota::ID)?;
+        let found = reader.get::<DefaultQuota>(DefaultQuota::ID)?;
         Ok(found.map_or_else(Default::default, |(defaults, revision)| (defaults, Some(revision))))
     }
 
@@ -39,7 +39,7 @@ impl DefaultQuota {
 
     /// Requires in `txn` that the defaults are unchanged since `revision`.
     pub(super) fn require_unchanged(revision: Option<Revision>, txn: &mut Txn) {
-        let key = DefaultQuota::key_of(&DefaultQuota::ID);
+        let key = DefaultQuota::key_of(DefaultQuota::ID);
         match revision {
             Some(revision) => txn.unchanged(key, revision),
             None => txn.absent(key),
@@ -51,6 +51,7 @@ impl Record for DefaultQuota {
     const TABLE: &'static str = "net-quota-default/";
     const ABOUT: About<DefaultQuota> = About::new("default network quota", WrittenBy::Both, RecordLimit::Operators);
     type Stored = pb::DefaultQuota;
+    type Id = str;
 
     fn id(&self) -> String {
         DefaultQuota::ID.to_owned()

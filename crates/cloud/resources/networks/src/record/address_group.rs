@@ -29,6 +29,7 @@ impl Record for AddressGroup {
     )
     .with_events(events("address_group"));
     type Stored = pb::AddressGroup;
+    type Id = AddressGroupId;
 
     fn id(&self) -> String {
         self.id.to_string()

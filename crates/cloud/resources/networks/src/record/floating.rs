@@ -124,6 +124,7 @@ impl Record for FloatingIp {
             [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
         });
     type Stored = pb::FloatingIp;
+    type Id = FloatingIpId;
 
     fn id(&self) -> String {
         self.id.to_string()

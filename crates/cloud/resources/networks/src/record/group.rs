@@ -147,6 +147,7 @@ impl Record for SecurityGroup {
                 vec![(Resource::SecurityGroup.use_key(project), 1), rules]
             });
     type Stored = pb::SecurityGroup;
+    type Id = GroupId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -58,6 +58,7 @@ impl Record for Network {
         .counted(|it| vec![(Resource::Network.use_key(&it.standard.project), 1)]);
     const VERSION: u8 = 2;
     type Stored = pb::Network;
+    type Id = NetworkId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -118,6 +118,7 @@ impl Record for Policy {
     .with_events(EVENTS)
     .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)]);
     type Stored = pb::Policy;
+    type Id = PolicyId;
 
     fn id(&self) -> String {
         self.id.to_string()

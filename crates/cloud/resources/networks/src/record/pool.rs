@@ -62,6 +62,7 @@ impl Record for SubnetPool {
         own.into_iter().chain(it.scope.map(|scope| (keys::scope_use(scope), 1))).collect()
     });
     type Stored = pb::SubnetPool;
+    type Id = SubnetPoolId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -412,6 +412,7 @@ impl Record for Port {
         About::new("port", WrittenBy::Both, quota_limit(Resource::Port)).with_events(events("port"));
     const VERSION: u8 = 2;
     type Stored = pb::Port;
+    type Id = PortId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -113,6 +113,7 @@ impl Record for QosPolicy {
         // It adds 0, so that its counter has an owner.
         .counted(|it| vec![(keys::qos_use(it.id), 0)]);
     type Stored = pb::QosPolicy;
+    type Id = QosPolicyId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -48,6 +48,7 @@ impl Record for Router {
         .counted(|it| vec![(Resource::Router.use_key(&it.standard.project), 1), (keys::floating_use(it.id), 0)]);
     const VERSION: u8 = 2;
     type Stored = pb::Router;
+    type Id = RouterId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -43,6 +43,7 @@ impl Record for AddressScope {
     // It adds 0, so that a counter at 0 still has an owner.
     .counted(|it| vec![(keys::scope_use(it.id), 0)]);
     type Stored = pb::AddressScope;
+    type Id = AddressScopeId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -134,6 +134,7 @@ impl Record for Subnet {
         });
     const VERSION: u8 = 3;
     type Stored = pb::Subnet;
+    type Id = SubnetId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -35,6 +35,7 @@ impl Record for Trunk {
     .with_events(events("trunk"))
     .counted(|it| vec![(Resource::Trunk.use_key(&it.standard.project), 1)]);
     type Stored = pb::Trunk;
+    type Id = TrunkId;
 
     fn id(&self) -> String {
         self.id.to_string()

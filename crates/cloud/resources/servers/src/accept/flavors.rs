@@ -30,7 +30,7 @@ fn missing(id: &str) -> AcceptError {
 
 /// The flavor with this id.
 pub fn required(reader: &Reader<'_>, id: &str) -> Result<(Flavor, Revision), AcceptError> {
-    reader.get::<Flavor>(&id)?.ok_or_else(|| missing(id))
+    reader.get::<Flavor>(id)?.ok_or_else(|| missing(id))
 }
 
 impl Servers {

@@ -65,7 +65,7 @@ pub(crate) fn resolve(
     }
     let key = key(reader, caller, new.key_name.as_deref())?;
     if let Some(group) = &new.group {
-        let found = reader.get::<ServerGroup>(group)?;
+        let found = reader.get_by_text::<ServerGroup>(group)?;
         if found.is_none_or(|(group, _)| group.project != *project) {
             return Err(missing("Instance group", group));
         }

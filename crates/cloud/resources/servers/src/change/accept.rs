@@ -203,7 +203,8 @@ fn new_disk(
     }
     let mut content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
     check_host(reader, server, &content)?;
-    input.properties = reader.get::<Image>(&content.image)?.map(|(image, _)| image.properties).unwrap_or_default();
+    input.properties =
+        reader.get_by_text::<Image>(&content.image)?.map(|(image, _)| image.properties).unwrap_or_default();
     let attached = reader.get::<volumes::Attachment>(&root.id)?.map(|(it, _)| it.bus).unwrap_or_default();
     bus::retain_root(attached, &server.content.hardware, &input.properties, &mut content.hardware)
         .map_err(AcceptError::Invalid)?;
@@ -222,7 +223,7 @@ fn check_host(reader: &Reader<'_>, server: &Server, content: &Content) -> Result
     }
     let node = server.node.as_deref().unwrap_or_default();
     let obstacle = |(node, _): (placement::Node, _)| crate::cpu::obstacle(&content.hardware, &server.flavor, &node);
-    if reader.get::<placement::Node>(&node)?.and_then(obstacle).is_some() {
+    if reader.get::<placement::Node>(node)?.and_then(obstacle).is_some() {
         let text = "The image needs more vCPU ids or physical address bits than the server's host has.";
         return Err(AcceptError::Invalid(text.into()));
     }

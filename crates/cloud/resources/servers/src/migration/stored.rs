@@ -26,6 +26,7 @@ impl Record for Migration {
                     .collect()
             });
     type Stored = stored::Migration;
+    type Id = str;
 
     fn id(&self) -> String {
         id(self.server, self.number)

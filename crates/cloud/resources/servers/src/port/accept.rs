@@ -176,7 +176,7 @@ pub fn is_attaching(reader: &Reader<'_>, port: PortId) -> bool {
 pub fn is_releasing(reader: &Reader<'_>, port: PortId) -> bool {
     let server = || {
         let server = reader.get::<Port>(&port).ok()??.0.server()?;
-        Some(reader.get::<Server>(&server).ok()??.0)
+        Some(reader.get::<Server>(&server.into()).ok()??.0)
     };
     is_detaching(reader, port) || server().is_some_and(|server| server.task == Some(Task::Deleting))
 }

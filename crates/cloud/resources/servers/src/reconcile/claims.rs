@@ -18,7 +18,7 @@ impl Reconciler {
         }
         let hosted = self.view.read_skipping_unreadable(|reader| {
             let find = |id: &Uuid| {
-                let (server, revision) = reader.get::<Server>(id).ok().flatten()?;
+                let (server, revision) = reader.get::<Server>(&crate::ServerId::from_uuid(*id)).ok().flatten()?;
                 let (claim, _) = reader.get::<Claim>(&server.id.consumer()).ok().flatten()?;
                 let was_idle = is_idle(reader, &server);
                 (server.node.as_deref() == Some(node)).then_some((server, revision, claim.groups, was_idle))

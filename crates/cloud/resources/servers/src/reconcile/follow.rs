@@ -46,7 +46,7 @@ impl Reconciler {
             |server: Option<(Server, Revision)>| server.is_some_and(|(it, _)| it.node.as_deref() == Some(node));
         let unknown = self.sessions.unknown_guests(node).into_iter().map(|it| it.guest);
         let known: Vec<String> =
-            unknown.filter(|id| self.view.peek(|reader| reader.get(id).is_ok_and(is_here))).collect();
+            unknown.filter(|id| self.view.peek(|reader| reader.get_by_text(id).is_ok_and(is_here))).collect();
         self.sessions.recognize(node, |guest| known.iter().any(|id| id == guest));
         result
     }
@@ -122,7 +122,9 @@ fn misplaced(
 ) -> (BTreeMap<String, MisplacedResources>, bool) {
     let known: Vec<Migration> = reader.by::<Migration>(BY_STALE_COPY, node).flatten().map(|(it, _)| it).collect();
     let (mut found, mut is_pending) = (BTreeMap::<String, MisplacedResources>::new(), false);
-    for (server, revision) in guests.iter().filter_map(|id| reader.get::<Server>(id).ok().flatten()) {
+    for (server, revision) in
+        guests.iter().filter_map(|id| reader.get::<Server>(&crate::ServerId::from_uuid(*id)).ok().flatten())
+    {
         let Some(recorded) = server.node.clone().filter(|recorded| recorded != node) else { continue };
         if matches!(Migration::open(reader, server.id), Ok(None)) && known.iter().all(|it| it.server != server.id) {
             found.entry(recorded).or_default().servers.push((server, revision));
@@ -130,7 +132,9 @@ fn misplaced(
             is_pending = true;
         }
     }
-    for (volume, revision) in volumes.iter().filter_map(|id| reader.get::<VolumeRecord>(id).ok().flatten()) {
+    for (volume, revision) in
+        volumes.iter().filter_map(|id| reader.get::<VolumeRecord>(&node_spec::VolumeId::from_uuid(*id)).ok().flatten())
+    {
         let Some(recorded) = volume.host().filter(|recorded| *recorded != node).map(str::to_owned) else { continue };
         if known.iter().filter_map(|it| it.stale_copy.as_ref()).any(|it| it.volumes.contains(&volume.id)) {
             is_pending = true;

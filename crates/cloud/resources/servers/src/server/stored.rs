@@ -19,6 +19,7 @@ impl Record for Server {
     );
     const VERSION: u8 = 3;
     type Stored = stored::Server;
+    type Id = ServerId;
 
     fn id(&self) -> String {
         self.id.to_string()

@@ -97,7 +97,7 @@ fn damaged(error: DecodeError) -> PlacementError {
 /// record with each manifest serializes them.
 fn check_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) -> Result<(), PlacementError> {
     let Some(group) = &server.group else { return Ok(()) };
-    let Some((group, revision)) = reader.get::<ServerGroup>(group).map_err(damaged)? else { return Ok(()) };
+    let Some((group, revision)) = reader.get_by_text::<ServerGroup>(group).map_err(damaged)? else { return Ok(()) };
     // A soft policy is a preference.
     if group.policy.starts_with("soft-") {
         return Ok(());

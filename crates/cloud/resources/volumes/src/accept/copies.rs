@@ -205,7 +205,7 @@ fn add_copy(
     txn.unchanged(from.key(), revision);
     let input = VolumeOperation { source: bytes(from.id.as_uuid()), is_quiesced, ..VolumeOperation::default() };
     if let Some(name) = from.host() {
-        let node = reader.get::<Node>(&name)?.map(|(node, _)| node);
+        let node = reader.get::<Node>(name)?.map(|(node, _)| node);
         let node =
             node.ok_or_else(|| VolumeError::Conflict(format!("Host {name}, which has the data, no longer exists.")))?;
         if let Some(zone) = copy.zone.as_ref().filter(|zone| **zone != node.zone && copy.zone != from.zone) {

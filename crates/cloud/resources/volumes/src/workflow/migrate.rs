@@ -196,7 +196,7 @@ fn return_to(reader: &Reader<'_>, (volume, revision): (&VolumeRecord, Revision),
     }
 }
 
-async fn end_export(context: &Context, cx: &StepCx, source: &String) -> Result<Advance, StepError> {
+async fn end_export(context: &Context, cx: &StepCx, source: &str) -> Result<Advance, StepError> {
     if is_member(cx, source).await? {
         let end = VolumeExport { attachment_epoch: cx.created.as_u64(), key: None, node: String::new() };
         send(context, cx, source, Action::Export((&end).into())).await?.done_or_retry()?;
@@ -209,7 +209,7 @@ async fn send(context: &Context, cx: &StepCx, node: &str, action: Action) -> Res
 }
 
 /// Sends a command whose failure ends the migration. A node may have done a part of a command that it refuses.
-async fn attempt(context: &Context, cx: &StepCx, node: &String, action: Action) -> Result<u32, StepError> {
+async fn attempt(context: &Context, cx: &StepCx, node: &str, action: Action) -> Result<u32, StepError> {
     if !is_member(cx, node).await? {
         return Err(StepError::fatal(format!("node {node} was removed")));
     }
@@ -219,7 +219,7 @@ async fn attempt(context: &Context, cx: &StepCx, node: &String, action: Action) 
     }
 }
 
-async fn erase(context: &Context, cx: &StepCx, node: &String) -> Result<Advance, StepError> {
+async fn erase(context: &Context, cx: &StepCx, node: &str) -> Result<Advance, StepError> {
     if !cx.restored && is_member(cx, node).await? {
         send(context, cx, node, Action::Erase(wire::Erase::default())).await?.done_or_retry()?;
     }

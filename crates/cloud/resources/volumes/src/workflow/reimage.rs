@@ -44,7 +44,9 @@ impl Step<()> for Verify {
         let (volume, _) = step::required_volume(cx).await?;
         let id = uuid(&step::input(cx)?.image).map_err(StepError::refused)?;
         let blobs = cx.view.read(|reader| {
-            let usable = reader.get::<Image>(&id)?.filter(|(image, _)| origin(image, volume.gib).is_ok());
+            let usable = reader
+                .get::<Image>(&images::ImageId::from_uuid(id))?
+                .filter(|(image, _)| origin(image, volume.gib).is_ok());
             usable.map(|(image, _)| packs::blobs(reader, &image)).ok_or_else(|| StepError::refused(UNUSABLE))
         });
         for blob in blobs.await?? {
@@ -68,7 +70,9 @@ impl Step<()> for ResetToImage {
         let (volume, revision) = step::required_volume(cx).await?;
         let (id, now) = (uuid(&step::input(cx)?.image).map_err(StepError::fatal)?, cx.cx.world().wall());
         let decided = cx.view.read(|reader| {
-            let found = reader.get::<Image>(&id)?.and_then(|found| Some((stored_origin(&found.0)?, found)));
+            let found = reader
+                .get::<Image>(&images::ImageId::from_uuid(id))?
+                .and_then(|found| Some((stored_origin(&found.0)?, found)));
             let (origin, (image, image_revision)) =
                 found.ok_or_else(|| StepError::fatal(format!("the image {id} has no data")))?;
             let mut txn = Txn::new();

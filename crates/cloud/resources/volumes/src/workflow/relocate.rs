@@ -95,7 +95,7 @@ impl Host {
         }
         let server = servers.find(reader, attachment.server)?;
         let server = server.filter(|server| server.is_idle && attachment.phase == Phase::Attached);
-        let node = volume.server_node(attachment).map(|node| reader.get::<Node>(&node)).transpose()?.flatten();
+        let node = volume.server_node(attachment).map(|node| reader.get::<Node>(node)).transpose()?.flatten();
         match (server, node) {
             (Some(server), Some((node, _))) if !node.is_retired() => Ok(Ok(Host { node, server })),
             _ => refused("its server must be active, paused, suspended or stopped"),
@@ -147,7 +147,7 @@ async fn own_attachment(cx: &StepCx) -> Result<Option<(Attachment, Revision)>, S
 }
 
 /// A transaction that puts the volume's claim on `node`; none if that was removed.
-fn claim_on(reader: &Reader<'_>, volume: &VolumeRecord, node: &String) -> Result<Txn, ClaimError> {
+fn claim_on(reader: &Reader<'_>, volume: &VolumeRecord, node: &str) -> Result<Txn, ClaimError> {
     let mut txn = Txn::new();
     if let Some((node, _)) = reader.get::<Node>(node)? {
         placement::claim::relocate(reader, &claim::claim(&Manifest::new(reader), volume, &node)?, &mut txn)?;

@@ -60,7 +60,7 @@ impl Step<VolumeOperation> for Verify {
         let blobs = cx.view.read(|reader| {
             let (backup, _) = reader.get::<VolumeRecord>(&backup)?.ok_or_else(|| refused("it was deleted"))?;
             let Some(image) = backup.backing_image() else { return Ok(Vec::new()) };
-            let (image, _) = reader.get::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
+            let (image, _) = reader.get_by_text::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
             Ok::<_, StepError>(packs::blobs(reader, &image))
         });
         let mut blobs = blobs.await??;

@@ -95,7 +95,7 @@ impl Step<()> for Switch {
             }
             if let Some(host) = next.host() {
                 let (node, _) =
-                    reader.get::<Node>(&host)?.ok_or_else(|| StepError::refused("its host no longer exists"))?;
+                    reader.get::<Node>(host)?.ok_or_else(|| StepError::refused("its host no longer exists"))?;
                 let mut manifest = Manifest::new(reader);
                 claim::take(&mut manifest, &next, &node).map_err(StepError::refused)?;
                 txn.merge(manifest.finish());

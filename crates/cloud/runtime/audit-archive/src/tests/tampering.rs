@@ -157,7 +157,7 @@ fn truncated_only_replica_continues_and_keeps_the_gap() {
 fn forged_expiry_stays_a_finding_after_later_blocks() {
     world_sim::run(async {
         let mut cluster = cluster(1).await;
-        let key = Head::key_of(&Head::ID);
+        let key = Head::key_of(Head::ID);
         let (mut head, revision) = Head::decode_entry(&cluster.store.get(&key).await.unwrap().unwrap()).unwrap();
         let mut fields = head.header.fields.clone();
         (fields.expired_below, fields.retained) = (7, Vec::new());

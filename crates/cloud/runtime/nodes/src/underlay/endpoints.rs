@@ -240,7 +240,7 @@ mod tests {
             ["b", "unknown"].iter().for_each(|name| endpoints.write_peer(name, &mut packed));
             assert_eq!(decode_peers(&packed).unwrap().iter().map(|it| &**it.name()).collect::<Vec<_>>(), ["b"]);
 
-            let mut moved = view.read(|reader| reader.get::<Node>(&"b").unwrap().unwrap().0).await.unwrap();
+            let mut moved = view.read(|reader| reader.get::<Node>("b").unwrap().unwrap().0).await.unwrap();
             moved.zone = "other".to_owned();
             let mut changes = EndpointChanges::default();
             endpoints.note(&moved, view.revision(), &mut changes);

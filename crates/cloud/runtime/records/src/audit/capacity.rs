@@ -44,7 +44,12 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
     check_parts(snapshot, ledger);
     for missing in snapshot.migration_claims.iter().filter(|claim| !snapshot.claims.contains_key(claim)) {
         let text = "a migration refers to this claim, which does not exist".to_owned();
-        ledger.report(FindingKind::NotHeld, Claim::key_of(missing), text, Vec::new());
+        ledger.report(
+            FindingKind::NotHeld,
+            Claim::key_of(&placement::ConsumerId::from_uuid(*missing)),
+            text,
+            Vec::new(),
+        );
     }
     for (id, volume) in &snapshot.volumes {
         if let Some(node) = volume.host().filter(|_| !snapshot.claims.contains_key(id)) {

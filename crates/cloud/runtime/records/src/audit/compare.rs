@@ -122,7 +122,7 @@ impl Comparer<'_> {
 
     /// Checks that a guest with a process or a disk here is placed here.
     fn check_placed(&mut self, guest: GuestId) -> Result<(), DecodeError> {
-        let server = self.reader.get::<Server>(&guest)?.map(|(server, _)| server);
+        let server = self.reader.get::<Server>(&guest.into())?.map(|(server, _)| server);
         let placed_on = server.as_ref().and_then(|server| server.node.as_deref());
         if placed_on == Some(self.node) {
             return Ok(());
@@ -229,7 +229,7 @@ impl Comparer<'_> {
 
     /// Describes the holder and the node of a guest's claim.
     fn holder(&self, guest: GuestId) -> String {
-        let Ok(Some((claim, _))) = self.reader.get::<Claim>(&guest) else {
+        let Ok(Some((claim, _))) = self.reader.get::<Claim>(&servers::ServerId::from(guest).consumer()) else {
             return format!("there is no claim for the server {guest}");
         };
         let node = claim.node(self.reader).ok().flatten().map_or_else(|| "no node".to_owned(), |node| node.name);

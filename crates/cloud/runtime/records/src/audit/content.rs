@@ -78,7 +78,7 @@ pub fn describe_volume(reader: &Reader<'_>, volume: &VolumeRecord) -> String {
 
 /// Names are tenants' text, and are quoted and escaped.
 fn describe(reader: &Reader<'_>, (noun, name, id): (&str, &str, &dyn std::fmt::Display), project: &str) -> String {
-    let known = reader.get::<Project>(&project).ok().flatten();
+    let known = reader.get_by_text::<Project>(&project).ok().flatten();
     let project = known.map_or_else(|| project.to_owned(), |(project, _)| project.name);
     format!("{noun} {name:?} ({id}) of project {project:?}")
 }

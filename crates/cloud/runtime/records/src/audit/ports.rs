@@ -90,7 +90,7 @@ pub(crate) fn count(key: &Key, owner: &Bytes, ledger: &mut Ledger) {
     if !claims.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes())) {
         return;
     }
-    let port = Uuid::from_slice(owner).map(|port| Port::key_of(&port.hyphenated()));
+    let port = Uuid::from_slice(owner).map(|port| Port::key_of(&networks::PortId::from_uuid(port)));
     let account = ledger.accounts.get_mut(key);
     let known = account.is_some_and(|account| {
         account.count = 1;

@@ -284,9 +284,9 @@ fn findings_name_the_holders_involved() {
     );
     // Claims whose holder is gone, on another node, or the wrong one.
     let consumer = |id| ConsumerId::from_uuid(Uuid::from_u128(id));
-    breaks(|cell| cell.remove(Operation::key_of(&id(12))), FindingKind::NoHolder, "p/claim/", &id(12));
-    breaks(|cell| cell.remove(Server::key_of(&id(1))), FindingKind::NoHolder, "p/claim/", &id(1));
-    breaks(|cell| cell.remove(Operation::key_of(&id(13))), FindingKind::NoHolder, "srv/server/", &id(3));
+    breaks(|cell| cell.remove(Operation::key_of_text(&id(12))), FindingKind::NoHolder, "p/claim/", &id(12));
+    breaks(|cell| cell.remove(Server::key_of_text(&id(1))), FindingKind::NoHolder, "p/claim/", &id(1));
+    breaks(|cell| cell.remove(Operation::key_of_text(&id(13))), FindingKind::NoHolder, "srv/server/", &id(3));
     breaks(|cell| cell.remove(Claim::key_of(&consumer(1))), FindingKind::NotHeld, "srv/server/", "n1");
     breaks(|cell| cell.put(&server(1, compute::VmState::Active, "n2")), FindingKind::NoHolder, "p/claim/", "n2");
     breaks(
@@ -299,8 +299,8 @@ fn findings_name_the_holders_involved() {
     breaks(|cell| cell.mark(Key::from("addr/x/1".to_owned()), 7), FindingKind::NoHolder, "addr/x/1", &id(7));
     breaks(|cell| cell.mark(Key::from(format!("addr/{SUBNET}/{ADDRESS}")), 8), FindingKind::NoHolder, ADDRESS, &id(8));
     breaks(|cell| cell.remove(Key::from(format!("addr/{SUBNET}/{ADDRESS}"))), FindingKind::Unbalanced, ADDRESS, &id(7));
-    breaks(|cell| cell.remove(Port::key_of(&id(9))), FindingKind::NoHolder, "mac/", &id(9));
-    breaks(|cell| cell.remove(Port::key_of(&id(8))), FindingKind::NotHeld, "srv/server/", "0 of its 1 ports");
+    breaks(|cell| cell.remove(Port::key_of_text(&id(9))), FindingKind::NoHolder, "mac/", &id(9));
+    breaks(|cell| cell.remove(Port::key_of_text(&id(8))), FindingKind::NotHeld, "srv/server/", "0 of its 1 ports");
     breaks(|cell| cell.mark(Key::from("srv/aggregate/1".to_owned()), 1), FindingKind::Damaged, "srv/aggregate/1", "");
 }
 
@@ -346,10 +346,20 @@ fn audit_counts_claims_of_clients() {
         );
     };
     // Leaks are still found: of a counter, a provider, a generation and a name.
-    breaks(&|cell| cell.remove(Claim::key_of(&consumer)), FindingKind::Unbalanced, "/DISK_GB", "says 40");
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::NoHolder, "p/claim/", &disks);
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::Unexplained, "p/generation/", "stands at 2");
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::NoHolder, "p/name/disks", &disks);
+    breaks(
+        &|cell| cell.remove(Claim::key_of(&ConsumerId::from_uuid(consumer))),
+        FindingKind::Unbalanced,
+        "/DISK_GB",
+        "says 40",
+    );
+    breaks(&|cell| cell.remove(Provider::key_of_text(&disks)), FindingKind::NoHolder, "p/claim/", &disks);
+    breaks(
+        &|cell| cell.remove(Provider::key_of_text(&disks)),
+        FindingKind::Unexplained,
+        "p/generation/",
+        "stands at 2",
+    );
+    breaks(&|cell| cell.remove(Provider::key_of_text(&disks)), FindingKind::NoHolder, "p/name/disks", &disks);
     // A server's claim must not be marked as a placement client's.
     let own = |cell: &mut Cell| {
         let mut claim = claim(&server(1, compute::VmState::Active, "n1"), Holder::Consumer);

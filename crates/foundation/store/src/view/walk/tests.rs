@@ -27,6 +27,7 @@ impl Record for Pet {
     const TABLE: &'static str = "pet/";
     const ABOUT: About<Pet> = About::new("pet", WrittenBy::Both, crate::RecordLimit::Operators);
     type Stored = String;
+    type Id = str;
 
     fn id(&self) -> String {
         self.0.split(' ').next().unwrap().to_owned()
@@ -162,12 +163,12 @@ fn typed_indexes_and_shared_reads_decode_once() {
         set(&mut state, pet.key(), Some(pet.encode()));
     }
     assert_eq!(DECODED.get(), 3);
-    let shared = |state: &State| state.read(|reader| reader.shared::<Pet>(&"a").unwrap().unwrap().0.0.clone());
+    let shared = |state: &State| state.read(|reader| reader.shared::<Pet>("a").unwrap().unwrap().0.0.clone());
     assert_eq!([shared(&state), shared(&state)], ["a red red"; 2]);
     assert_eq!(DECODED.get(), 4);
 
-    set(&mut state, Pet::key_of(&"a"), Some(Pet("a big".to_owned()).encode()));
-    set(&mut state, Pet::key_of(&"b"), None);
+    set(&mut state, Pet::key_of("a"), Some(Pet("a big".to_owned()).encode()));
+    set(&mut state, Pet::key_of("b"), None);
     assert_eq!(shared(&state), "a big");
     state.read(|reader| {
         assert_eq!(reader.shared_by::<Pet>("word", "red").count(), 0);

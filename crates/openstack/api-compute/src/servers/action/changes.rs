@@ -181,7 +181,7 @@ impl ActionContext<'_> {
 
     /// The administrator user that a server's image names.
     async fn administrator_of(&self, server: &Server) -> Result<Option<String>, Fault> {
-        let image = self.cloud.view.read(|reader| reader.get::<images::Image>(&server.content.image)).await??;
+        let image = self.cloud.view.read(|reader| reader.get_by_text::<images::Image>(&server.content.image)).await??;
         Ok(image.and_then(|(mut image, _)| image.properties.remove("os_admin_user")))
     }
 }

@@ -42,7 +42,7 @@ async fn cell_of(nodes: &[(&str, u64)]) -> Cell {
         let inventories = BTreeMap::from([(VCPU.to_owned(), Inventory::plain(*vcpus, 1000))]);
         let provider = Provider { inventories, ..Provider::new(id, *name) };
         txn.create(provider.key(), provider.encode());
-        txn.create(Node::key_of(&name), Node::new(*name, id).encode());
+        txn.create(Node::key_of(name), Node::new(*name, id).encode());
         view.store().commit(std::mem::take(&mut txn)).await.unwrap();
     }
     let flavor = Flavor::plain("f", "one", 1, 0, 0);
@@ -138,7 +138,7 @@ impl Cell {
     /// Removes the capacity of the node `name`.
     async fn shrink(&self, name: &str) {
         let shrunk = self.view.decide(|reader, txn| {
-            let (node, _) = reader.get::<Node>(&name).unwrap().unwrap();
+            let (node, _) = reader.get::<Node>(name).unwrap().unwrap();
             let (provider, revision) = reader.get::<Provider>(&node.provider).unwrap().unwrap();
             txn.replace(provider.key(), revision, Provider { inventories: BTreeMap::new(), ..provider }.encode());
             Ok::<_, String>(())
@@ -355,7 +355,7 @@ fn incomplete_reservation_is_unusable_and_is_undone() {
 fn reservation_claims_each_device_of_a_host() {
     world_sim::run(async {
         let cell = cell_of(&[("n1", 1000)]).await.upgraded().await;
-        let root = cell.view.read(|reader| reader.get::<Node>(&"n1").unwrap().unwrap().0.provider).await.unwrap();
+        let root = cell.view.read(|reader| reader.get::<Node>("n1").unwrap().unwrap().0.provider).await.unwrap();
         let mut txn = Txn::new();
         for number in 0..64 {
             let inventories = BTreeMap::from([("CUSTOM_CARD".to_owned(), Inventory::plain(3, 1000))]);
