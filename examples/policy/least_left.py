@@ -12,6 +12,7 @@ in place of scheduler.program and look at `mainstay sched shadow`.
 import sys
 from concurrent import futures
 from pathlib import Path
+from typing import Any
 
 import grpc
 
@@ -19,22 +20,22 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "proto"))
 messages, services = grpc.protos_and_services("mainstay/scheduler/policy/v1/policy.proto")
 
 
-class LeastLeft(services.PolicyServiceServicer):
+class LeastLeft(services.PolicyServiceServicer):  # type: ignore[name-defined, misc]  # Generated at run time.
     """Best fit: Johnson's rule for packing bins, over all resources at once."""
 
-    def Choose(self, request, context):
+    def Choose(self, request: Any, context: grpc.ServicerContext) -> Any:
         return messages.ChooseResponse(scores=[self.score(request, at) for at in range(len(request.hosts))])
 
-    def score(self, request, at):
+    def score(self, request: Any, at: int) -> float:
         """From 0, for a nearly empty host, to 1, for one that the server fills completely."""
-        left = [
+        left: list[float] = [
             (column.free[at] - request.resources[column.resource]) / max(column.size[at], 1)
             for column in request.columns
         ]
         return 1 - sum(left) / max(len(left), 1)
 
 
-def main():
+def main() -> None:
     address = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7070"
     server = grpc.server(futures.ThreadPoolExecutor(max_workers=4))
     services.add_PolicyServiceServicer_to_server(LeastLeft(), server)

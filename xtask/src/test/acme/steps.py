@@ -14,9 +14,14 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
-MAINSTAY = os.path.abspath(sys.argv[1])
+Found = TypeVar("Found")
+
+MAINSTAY = str(Path(sys.argv[1]).absolute())
 NAME = "cloud.example.test"
 PORT = 8774
 # No proxy and no other setting of the caller reaches the programs.
@@ -29,22 +34,23 @@ ENVIRONMENT = {
 CHAIN = Path(f"lego/certificates/{NAME}.crt")
 KEY = CHAIN.with_suffix(".key")
 DEV = [MAINSTAY, "dev", "--home", "home", "--driver", "fake", "--nodes", "0", "--listen", f"127.0.0.1:{PORT}"]
-DEV += ["--public-url", f"https://{NAME}:{PORT}", "--tls-cert", CHAIN, "--tls-key", KEY]
+DEV += ["--public-url", f"https://{NAME}:{PORT}", "--tls-cert", str(CHAIN), "--tls-key", str(KEY)]
 
 
-def run(*words):
+def run(*words: str | Path) -> str:
     done = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
     return done.stdout
 
 
-def start(log, *words):
-    with open(log, "w") as file:
+def start(log: str, *words: str | Path) -> subprocess.Popen[bytes]:
+    with Path(log).open("w") as file:
         return subprocess.Popen(words, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
 
-def until(description, attempt):
-    deadline, last = time.monotonic() + 90, None
+def until(description: str, attempt: Callable[[], Found]) -> Found:
+    deadline = time.monotonic() + 90
+    last: Found | OSError | None = None
     while time.monotonic() < deadline:
         try:
             if last := attempt():
@@ -56,7 +62,7 @@ def until(description, attempt):
     raise AssertionError(f"not reached: {description}; last result: {last!r}")
 
 
-def connect(cafile, host=NAME, port=PORT):
+def connect(cafile: str, host: str = NAME, port: int = PORT) -> http.client.HTTPSConnection:
     connection = http.client.HTTPSConnection(host, port, context=ssl.create_default_context(cafile=cafile), timeout=30)
     connection.connect()
     # A connection that the server has closed must fail, not reopen.
@@ -64,46 +70,62 @@ def connect(cafile, host=NAME, port=PORT):
     return connection
 
 
-def request(connection, path, body=None):
-    connection.request("POST" if body else "GET", path, body and json.dumps(body), {"content-type": "application/json"})
+def request(connection: http.client.HTTPSConnection, path: str, body: dict[str, object] | None = None) -> str:
+    connection.request(
+        "POST" if body else "GET", path, json.dumps(body) if body else None, {"content-type": "application/json"}
+    )
     response = connection.getresponse()
     text = response.read().decode()
     assert response.status in (200, 201), f"{path}: {response.status} {text}"
     return text
 
 
-def lego(*words):
-    server = ["--server", "https://127.0.0.1:14000/dir", "--accept-tos", "--email", f"operator@{NAME}", "--path", "lego"]
+def lego(*words: str) -> None:
+    server = [
+        "--server",
+        "https://127.0.0.1:14000/dir",
+        "--accept-tos",
+        "--email",
+        f"operator@{NAME}",
+        "--path",
+        "lego",
+    ]
     run("lego", *server, "--domains", NAME, "--http", "--http.port", "127.0.0.1:5002", *words)
 
 
-def renew(*options, key_type="ec256"):
+def renew(*options: str, key_type: str = "ec256") -> None:
     lego("--key-type", key_type, "renew", "--days", "9999", "--no-random-sleep", *options)
 
 
-def issued():
+def issued() -> bytes:
     end = "-----END CERTIFICATE-----"
     return ssl.PEM_cert_to_DER_cert(CHAIN.read_text().split(end)[0].strip() + "\n" + end)
 
 
-def served():
+def served() -> bytes | None:
     return connect("root.crt").sock.getpeercert(binary_form=True)
 
 
-def problems():
+def serves_renewal(before: bytes) -> bool:
+    return served() == issued() != before
+
+
+def problems() -> list[str]:
     words = [MAINSTAY, "status", "--home", "home", "--output", "json"]
     status = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, timeout=60).stdout
     return [problem for problem in json.loads(status)["troubles"] if "certificate" in problem]
 
 
-def start_cell(*options):
+def start_cell(*options: str) -> subprocess.Popen[bytes]:
     cell = start("cell.log", *DEV, *options)
     until("the cell is ready", lambda: "ready https://" in Path("cell.log").read_text())
     return cell
 
 
-def log_in_with_openrc():
-    variables = dict(line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines())
+def log_in_with_openrc() -> None:
+    variables = dict(
+        line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines()
+    )
     assert variables["OS_AUTH_URL"] == f"https://{NAME}:{PORT}/identity/v3", variables["OS_AUTH_URL"]
     cacert = variables["OS_CACERT"]
     assert f"cacert: {cacert}\n" in Path("home/clouds.yaml").read_text()
@@ -115,16 +137,28 @@ def log_in_with_openrc():
     print("openrc, clouds.yaml and the console name a CA file that works", flush=True)
 
 
-def isolate():
+def isolate() -> None:
     assert os.getpid() == 1 and [name for _, name in socket.if_nameindex()] == ["lo"], "run this through its suite"
     run("ip", "link", "set", "lo", "up")
     Path("hosts").write_text(f"127.0.0.1 localhost {NAME}\n")
     run("mount", "--bind", "hosts", "/etc/hosts")
 
 
-def start_pebble():
+def start_pebble() -> None:
     subject = ["-subj", "/CN=pebble", "-addext", "subjectAltName=IP:127.0.0.1"]
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-keyout", "pebble.key", "-out", "pebble.crt", *subject)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-noenc",
+        "-keyout",
+        "pebble.key",
+        "-out",
+        "pebble.crt",
+        *subject,
+    )
     addresses = {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000"}
     files = {"certificate": "pebble.crt", "privateKey": "pebble.key"}
     Path("pebble.json").write_text(json.dumps({"pebble": {**addresses, **files, "httpPort": 5002, "tlsPort": 5001}}))
@@ -137,13 +171,15 @@ def start_pebble():
 class Load(threading.Thread):
     """Requests on one connection that stays open, and on new connections."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         super().__init__(daemon=True)
-        self.stopped, self.rounds, self.failure = threading.Event(), 0, None
+        self.stopped = threading.Event()
+        self.rounds = 0
+        self.failure: Exception | None = None
         self.open = connect("root.crt")
         self.start()
 
-    def run(self):
+    def run(self) -> None:
         try:
             while not self.stopped.wait(0.02):
                 request(self.open, "/identity/v3")
@@ -152,14 +188,14 @@ class Load(threading.Thread):
         except Exception as failure:
             self.failure = failure
 
-    def finish(self):
+    def finish(self) -> None:
         self.stopped.set()
         self.join()
         assert self.failure is None and self.rounds > 0, repr(self.failure)
         print(f"{2 * self.rounds} requests, none failed", flush=True)
 
 
-def steps():
+def steps() -> None:
     isolate()
     start_pebble()
     lego("run")
@@ -172,7 +208,7 @@ def steps():
     for key_type in ["ec384", "rsa2048"]:
         before = issued()
         renew(key_type=key_type)
-        until(f"a renewal with a new {key_type} key is served", lambda: served() == issued() != before)
+        until(f"a renewal with a new {key_type} key is served", partial(serves_renewal, before))
     before = issued()
     renew("--no-bundle")
     until("status reports a missing intermediate", lambda: "lacks an intermediate" in "".join(problems()))

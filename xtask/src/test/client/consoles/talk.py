@@ -3,10 +3,11 @@
 import sys
 from pathlib import Path
 
-import chromium
-from chromium import until
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
+
+import chromium
+from chromium import until
 
 SCREEN, SERIAL, PICTURES = sys.argv[1], sys.argv[2], Path(sys.argv[3])
 WITHIN = 60

@@ -20,15 +20,21 @@ _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 settings = json.loads(sys.stdin.readline())
 tls = ssl.create_default_context(cafile=settings["authority"])
-body = json.dumps({"server": {"name": "flood", "flavorRef": "1", "imageRef": settings["image"], "networks": "none"}}).encode()
-headers = {"X-Auth-Token": settings["token"], "Content-Type": "application/json", "OpenStack-API-Version": "compute 2.37"}
+body = json.dumps(
+    {"server": {"name": "flood", "flavorRef": "1", "imageRef": settings["image"], "networks": "none"}}
+).encode()
+headers = {
+    "X-Auth-Token": settings["token"],
+    "Content-Type": "application/json",
+    "OpenStack-API-Version": "compute 2.37",
+}
 counts = collections.Counter(accepted=0, refused=0, without_retry_after=0)
 lock = threading.Lock()
 # With hundreds of handshakes at once, this process would miss the deadline of each.
 handshakes = threading.Semaphore(8)
 
 
-def create(connection, obeys):
+def create(connection: http.client.HTTPSConnection, obeys: bool) -> tuple[str, float]:
     """Sends one request. Returns its outcome, and the pause before the next."""
     try:
         if connection.sock is None:
@@ -50,7 +56,7 @@ def create(connection, obeys):
     return "refused", int(retry_after) if obeys else PAUSE_S
 
 
-def client(obeys):
+def client(obeys: bool) -> None:
     connection = http.client.HTTPSConnection("127.0.0.1", settings["port"], context=tls)
     while True:
         outcome, pause = create(connection, obeys)
@@ -62,7 +68,7 @@ def client(obeys):
 threading.stack_size(256 * 1024)
 for number in range(settings["connections"]):
     threading.Thread(target=client, args=(number % 2 == 0,), daemon=True).start()
-for _ in sys.stdin:
+for _line in sys.stdin:
     with lock:
         report = json.dumps(counts)
     print(report, flush=True)

@@ -1,6 +1,6 @@
 """Heat's engine and its API in one process, which lets them use the in-memory message transport.
 
-    service.py PORT --config-file HEAT_CONF
+service.py PORT --config-file HEAT_CONF
 """
 
 import sys

@@ -131,7 +131,9 @@ def settle(tenant: Connection, stack: str, action: str) -> dict[str, str]:
 
     found = wait_for(f"the end of {action}", finished)
     status = found["stack_status"]
-    expect(f"stack {action.lower()}", found["stack_status_reason"] if "FAILED" in status else status, f"{action}_COMPLETE")
+    expect(
+        f"stack {action.lower()}", found["stack_status_reason"] if "FAILED" in status else status, f"{action}_COMPLETE"
+    )
     return {output["output_key"]: output["output_value"] for output in found.get("outputs", [])}
 
 
@@ -140,7 +142,9 @@ def signal(admin: Connection, tenant: Connection, port: int) -> None:
     command = shlex.split(base64.b64decode(admin.compute.get_server(server.id).user_data).decode())
     expect("the signal's address", command[-1].split("/")[2], f"127.0.0.1:{port}")
     body = json.dumps({"status": "SUCCESS", "id": "shop", "data": "ready"})
-    subprocess.run([*command, "--noproxy", "*", "--fail", "--silent", "-o", "/dev/null", "--data-binary", body], check=True)
+    subprocess.run(
+        [*command, "--noproxy", "*", "--fail", "--silent", "-o", "/dev/null", "--data-binary", body], check=True
+    )
 
 
 def check_resources(tenant: Connection, address: str, size: int, algorithm: str, member_port: int) -> None:
@@ -149,7 +153,11 @@ def check_resources(tenant: Connection, address: str, size: int, algorithm: str,
     (balancer,), (pool,) = tenant.load_balancer.load_balancers(), tenant.load_balancer.pools()
     expect("load balancer", (balancer.provisioning_status, pool.lb_algorithm), ("ACTIVE", algorithm))
     expect("members", [member.protocol_port for member in tenant.load_balancer.members(pool)], [member_port])
-    expect("floating IP", [(it.floating_ip_address, it.port_id) for it in tenant.network.ips()], [(address, balancer.vip_port_id)])
+    expect(
+        "floating IP",
+        [(it.floating_ip_address, it.port_id) for it in tenant.network.ips()],
+        [(address, balancer.vip_port_id)],
+    )
 
 
 def walk(admin: Connection, tenant: Connection, port: int) -> None:
@@ -171,7 +179,12 @@ def walk(admin: Connection, tenant: Connection, port: int) -> None:
     settle(tenant, stack, "DELETE")
     domain = admin.identity.find_domain("heat").id
     expect("stack users", [user.name for user in admin.identity.users(domain_id=domain)], ["heat_domain_admin"])
-    remaining = [tenant.compute.servers(), tenant.block_storage.volumes(), tenant.load_balancer.load_balancers(), tenant.network.ports()]
+    remaining = [
+        tenant.compute.servers(),
+        tenant.block_storage.volumes(),
+        tenant.load_balancer.load_balancers(),
+        tenant.network.ports(),
+    ]
     expect("remaining resources", [resource.id for kind in remaining for resource in kind], [])
 
 

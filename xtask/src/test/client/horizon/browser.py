@@ -4,11 +4,12 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-import chromium
-from chromium import until
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
+
+import chromium
+from chromium import until
 
 # The timeout for cloud operations; a loaded page responds sooner.
 WITHIN = 60
@@ -79,7 +80,9 @@ class Browser:
 
     def press(self, selector: str, label: str = "") -> None:
         """Clicks on the first that has this label, or on the first."""
-        until(f"'{label or selector}'", lambda: self.click(one for one in self.all(selector) if label in ("", text(one))))
+        until(
+            f"'{label or selector}'", lambda: self.click(one for one in self.all(selector) if label in ("", text(one)))
+        )
         self.settle()
 
     def click(self, ones: Iterable[WebElement]) -> bool:
@@ -173,7 +176,9 @@ class Browser:
 
     def becomes(self, path: str, name: str, *said: str) -> None:
         """Waits until the row contains all these texts."""
-        self.comes_to(path, f"{said} at '{name}'", lambda: (row := self.row(name)) and all(one in text(row) for one in said))
+        self.comes_to(
+            path, f"{said} at '{name}'", lambda: (row := self.row(name)) and all(one in text(row) for one in said)
+        )
 
     def comes_to(self, path: str, description: str, found: Callable[[], object]) -> None:
         """Reloads a page until the condition holds."""

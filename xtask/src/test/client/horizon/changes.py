@@ -3,7 +3,8 @@
 import re
 from collections.abc import Callable
 
-from browser import Browser, text, until
+from browser import Browser, text
+from chromium import until
 from member import INSTANCES, change, launch
 
 VOLUMES, ALL_INSTANCES = "/project/volumes/", "/admin/instances/"

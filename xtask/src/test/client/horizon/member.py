@@ -3,12 +3,26 @@
 from collections.abc import Callable
 
 from administrator import FIRST_PASSWORD, FLAVOR, QUOTA, USER
-from browser import Browser, until
+from browser import Browser
+from chromium import until
 
-KEYS, GROUPS, IMAGES, NETWORKS = "/project/key_pairs/", "/project/server_groups/", "/project/images/", "/project/networks/"
+KEYS, GROUPS, IMAGES, NETWORKS = (
+    "/project/key_pairs/",
+    "/project/server_groups/",
+    "/project/images/",
+    "/project/networks/",
+)
 ROUTERS, SECURITY, INSTANCES = "/project/routers/", "/project/security_groups/", "/project/instances/"
 CREDENTIALS = "/identity/application_credentials/"
-KEY, GROUP, IMAGE, NETWORK, SUBNET, ROUTER, RULES = "ann-key", "spread", "shop-image", "shop-net", "shop-subnet", "gate", "web"
+KEY, GROUP, IMAGE, NETWORK, SUBNET, ROUTER, RULES = (
+    "ann-key",
+    "spread",
+    "shop-image",
+    "shop-net",
+    "shop-subnet",
+    "gate",
+    "web",
+)
 CREDENTIAL, SERVER, RENAMED, SNAPSHOT = "robot", "shop-1", "shop-one", "shop-1-saved"
 PASSWORD = "second-of-ann"
 IMAGE_BYTES = 1 << 20
@@ -199,5 +213,7 @@ CLEARS = {
     "delete the security group": lambda ann: ann.remove(SECURITY, RULES, "Delete Security Group"),
     "delete the server group": lambda ann: ann.remove(GROUPS, GROUP, "Delete Server Group"),
     "delete the key pair": lambda ann: ann.remove(KEYS, KEY, "Delete Key Pair"),
-    "delete the application credential": lambda ann: ann.remove(CREDENTIALS, CREDENTIAL, "Delete Application Credential"),
+    "delete the application credential": lambda ann: ann.remove(
+        CREDENTIALS, CREDENTIAL, "Delete Application Credential"
+    ),
 }

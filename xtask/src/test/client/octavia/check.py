@@ -50,14 +50,14 @@ class Recorder(unittest.TestResult):
     def record(self, test: object, outcome: str, message: str) -> None:
         self.results.setdefault(getattr(test, "_testMethodName", None), (outcome, message))
 
-    def addSuccess(self, test):
+    def addSuccess(self, test: unittest.TestCase) -> None:
         self.record(test, "passed", "")
 
-    def addSkip(self, test, reason):
+    def addSkip(self, test: unittest.TestCase, reason: str) -> None:
         self.record(test, "skipped", reason)
 
-    def addError(self, test, err):
-        self.record(test, "failed", self._exc_info_to_string(err, test))
+    def addError(self, test: unittest.TestCase, err: object) -> None:
+        self.record(test, "failed", self._exc_info_to_string(err, test))  # type: ignore[attr-defined]  # Not in the stubs.
 
     addFailure = addError
 
@@ -76,7 +76,7 @@ def run_class(selection: tuple[type, list[str]]) -> list[Result]:
 
 def select(pattern: str) -> list[tuple[type, list[str]]]:
     """The classes with selected tests, the largest first. Tempest reads its configuration during these imports."""
-    selected = []
+    selected: list[tuple[type, list[str]]] = []
     for found in iter_modules(import_module(PACKAGE).__path__):
         module = import_module(f"{PACKAGE}.{found.name}")
         for case in vars(module).values():
@@ -90,8 +90,8 @@ def select(pattern: str) -> list[tuple[type, list[str]]]:
 @contextmanager
 def cell(binary: Path) -> Iterator[dict[str, str]]:
     """Runs a cell in the current directory, and yields the variables of its `openrc`."""
-    command = [binary, "dev", "--home", "home", "--driver", "fake", "--nodes", "2", "--listen", "127.0.0.1:8774"]
-    with open("cell.log", "w") as log:
+    command = [str(binary), "dev", "--home", "home", "--driver", "fake", "--nodes", "2", "--listen", "127.0.0.1:8774"]
+    with Path("cell.log").open("w") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
         deadline = time.monotonic() + WAIT_SECONDS
@@ -110,7 +110,7 @@ def differences(results: list[Result], is_complete: bool) -> Iterator[str]:
     """Compares each result with the first line of `expected.txt` that names its test."""
     lines = [line for line in (HERE / "expected.txt").read_text().splitlines() if line and not line.startswith("#")]
     expectations = [Result(test, outcome, text) for outcome, test, text in (line.split(None, 2) for line in lines)]
-    used = Counter()
+    used: Counter[Result] = Counter()
     for result in results:
         expected = next((it for it in expectations if fnmatchcase(result.test, it.test)), Result("*", "passed", ""))
         used[expected] += 1

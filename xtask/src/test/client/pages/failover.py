@@ -7,7 +7,6 @@ import time
 from contextlib import suppress
 
 from chromium import until
-
 from cloud import Cloud
 from person import Person
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-import chromium
-from chromium import until
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
+import chromium
+from chromium import until
 from cloud import PASSWORD, Cloud
 
 # Runs before each page, and records script errors and injections.

@@ -10,7 +10,6 @@ import tempfile
 from pathlib import Path
 
 from chromium import until
-
 from cloud import Cloud
 from look import look
 from person import Person

@@ -9,9 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from statistics import median
 
-from chromium import until
-
 import areas
+from chromium import until
 from cloud import PASSWORD, Api, Cloud
 from look import TWO_SCREENS, selected, tour
 from person import Person

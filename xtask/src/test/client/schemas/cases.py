@@ -2,15 +2,18 @@
 
 A body has the properties of all microversions. Those that the original does not know at a microversion are removed.
 """
+
 import dataclasses
+from typing import Any
 
 from fixtures import CERTIFICATE, PUBLIC_KEY
+from originals import Json
 
 
 @dataclasses.dataclass
 class Case:
     line: str
-    body: dict | None = None
+    body: Json | None = None
     # Fixtures that the request needs without naming them.
     needs: str = ""
     # The first and the last minor version for which the request is meaningful.
@@ -28,7 +31,7 @@ class Case:
         return is_update or self.line.endswith(("metadata", "extra_specs")) or "{migration}" in self.line
 
 
-def reads(paths: str, needs: str = "", **more) -> list[Case]:
+def reads(paths: str, needs: str = "", **more: Any) -> list[Case]:
     return [Case(f"GET {path}", needs=needs, **more) for path in paths.split()]
 
 
@@ -36,7 +39,7 @@ def deletes(paths: str) -> list[Case]:
     return [Case(f"DELETE {path}") for path in paths.split()]
 
 
-def actions(path: str, bodies: dict) -> list[Case]:
+def actions(path: str, bodies: Json) -> list[Case]:
     return [Case(f"POST {path}/action", {name: body}) for name, body in bodies.items()]
 
 
@@ -44,9 +47,11 @@ def in_turns(*cases: Case) -> list[Case]:
     return [dataclasses.replace(case, follows=case is not cases[0]) for case in cases]
 
 
-def there_and_back(action: dict, status: str, reverse: str) -> list[Case]:
+def there_and_back(action: Json, status: str, reverse: str) -> list[Case]:
     """An action that gives an active server `status`, and the action that ends it."""
-    return in_turns(*actions("/servers/{ACTIVE}", action), *actions(f"/servers/{{{status}}}", dict.fromkeys(reverse.split())))
+    return in_turns(
+        *actions("/servers/{ACTIVE}", action), *actions(f"/servers/{{{status}}}", dict.fromkeys(reverse.split()))
+    )
 
 
 def metadata(path: str) -> list[Case]:
@@ -59,16 +64,23 @@ def metadata(path: str) -> list[Case]:
 SERVER = {"name": "web", "imageRef": "{image}", "flavorRef": "{flavor}", "networks": [{"uuid": "{network}"}]}
 MAPPING = {"source_type": "blank", "destination_type": "volume", "volume_size": 1}
 PERIOD = "?start=2020-01-01T00:00:00&end=2100-01-01T00:00:00"
-ALL_SERVERS = "server stopped shelved rescued resized migrated locked failed volume_backed attached associated_address deleted"
+ALL_SERVERS = (
+    "server stopped shelved rescued resized migrated locked failed volume_backed attached associated_address deleted"
+)
 
 COMPUTE = [
-    *reads("/ /versions/v2.1 /extensions /extensions/os-keypairs /limits /os-availability-zone /os-availability-zone/detail"),
+    *reads(
+        "/ /versions/v2.1 /extensions /extensions/os-keypairs /limits /os-availability-zone /os-availability-zone/detail"
+    ),
     *reads("/flavors /flavors/detail", "own_flavor", marker="{flavor}"),
     *reads("/flavors/{flavor} /flavors/{own_flavor} /flavors/{own_flavor}/os-flavor-access", "own_flavor"),
     *reads("/flavors/{own_flavor}/os-extra_specs /flavors/{own_flavor}/os-extra_specs/key"),
     Case("POST /flavors", {"flavor": {"name": "{unique}", "ram": 128, "vcpus": 1, "disk": 1}}),
     Case("PUT /flavors/{own_flavor}", {"flavor": {"description": "text"}}),
-    *actions("/flavors/{own_flavor}", {"addTenantAccess": {"tenant": "{other_project}"}, "removeTenantAccess": {"tenant": "{project}"}}),
+    *actions(
+        "/flavors/{own_flavor}",
+        {"addTenantAccess": {"tenant": "{other_project}"}, "removeTenantAccess": {"tenant": "{project}"}},
+    ),
     Case("POST /flavors/{own_flavor}/os-extra_specs", {"extra_specs": {"key": "other"}}),
     Case("PUT /flavors/{own_flavor}/os-extra_specs/key", {"key": "other"}),
     *deletes("/flavors/{own_flavor} /flavors/{own_flavor}/os-extra_specs/key"),
@@ -79,7 +91,9 @@ COMPUTE = [
     Case("POST /os-aggregates", {"aggregate": {"name": "{unique}"}}),
     Case("PUT /os-aggregates/{aggregate}", {"aggregate": {"name": "{unique}"}}),
     Case("POST /os-aggregates/{aggregate}/images", {"cache": [{"id": "{image}"}]}),
-    *actions("/os-aggregates/{aggregate}", {"add_host": {"host": "{host}"}, "remove_host": {"host": "{aggregate_host}"}}),
+    *actions(
+        "/os-aggregates/{aggregate}", {"add_host": {"host": "{host}"}, "remove_host": {"host": "{aggregate_host}"}}
+    ),
     *actions("/os-aggregates/{aggregate}", {"set_metadata": {"metadata": {"key": "other"}}}),
     *deletes("/os-aggregates/{aggregate}"),
     *reads("/os-floating-ip-pools /os-floating-ips /os-floating-ips/{floating_ip}", "associated_address"),
@@ -104,7 +118,9 @@ COMPUTE = [
     *deletes("/servers/{stranded}/migrations/{migration}"),
     *actions("/servers/{stranded}", {"evacuate": {"onSharedStorage": False}}),
     *reads("/os-networks /os-networks/{network} /os-tenant-networks /os-tenant-networks/{network}"),
-    *reads("/os-quota-class-sets/default /os-quota-sets/{project} /os-quota-sets/{project}/defaults /os-quota-sets/{project}/detail"),
+    *reads(
+        "/os-quota-class-sets/default /os-quota-sets/{project} /os-quota-sets/{project}/defaults /os-quota-sets/{project}/detail"
+    ),
     Case("PUT /os-quota-class-sets/default", {"quota_class_set": {"cores": 1000}}),
     Case("PUT /os-quota-sets/{other_project}", {"quota_set": {"cores": 1000}}),
     *deletes("/os-quota-sets/{other_project}"),
@@ -113,20 +129,43 @@ COMPUTE = [
     Case("PUT /os-security-groups/{security_group}", {"security_group": {"name": "{unique}", "description": "text"}}),
     Case(
         "POST /os-security-group-rules",
-        {"security_group_rule": {"parent_group_id": "{security_group}", "ip_protocol": "tcp", "from_port": 1, "to_port": 1000}},
+        {
+            "security_group_rule": {
+                "parent_group_id": "{security_group}",
+                "ip_protocol": "tcp",
+                "from_port": 1,
+                "to_port": 1000,
+            }
+        },
     ),
     *deletes("/os-security-groups/{security_group} /os-security-group-rules/{rule}"),
     *reads("/os-server-groups /os-server-groups/{server_group}", "server_group"),
-    Case("POST /os-server-groups", {"server_group": {"name": "group", "policies": ["anti-affinity"], "policy": "anti-affinity"}}),
+    Case(
+        "POST /os-server-groups",
+        {"server_group": {"name": "group", "policies": ["anti-affinity"], "policy": "anti-affinity"}},
+    ),
     *deletes("/os-server-groups/{server_group}"),
     *reads("/os-services"),
     Case("PUT /os-services/disable", {"host": "{host}", "binary": "nova-compute"}, until=52),
-    Case("PUT /os-services/disable-log-reason", {"host": "{host}", "binary": "nova-compute", "disabled_reason": "text"}, until=52),
-    Case("PUT /os-services/force-down", {"host": "{host}", "binary": "nova-compute", "forced_down": False}, since=11, until=52),
+    Case(
+        "PUT /os-services/disable-log-reason",
+        {"host": "{host}", "binary": "nova-compute", "disabled_reason": "text"},
+        until=52,
+    ),
+    Case(
+        "PUT /os-services/force-down",
+        {"host": "{host}", "binary": "nova-compute", "forced_down": False},
+        since=11,
+        until=52,
+    ),
     Case("PUT /os-services/enable", {"host": "{host}", "binary": "nova-compute"}, until=52),
     Case("PUT /os-services/{service}", {"status": "disabled"}, since=53),
     *deletes("/os-services/{service}"),
-    *reads(f"/os-simple-tenant-usage{PERIOD}&detailed=1 /os-simple-tenant-usage/{{project}}{PERIOD}", "server deleted", marker="{server}"),
+    *reads(
+        f"/os-simple-tenant-usage{PERIOD}&detailed=1 /os-simple-tenant-usage/{{project}}{PERIOD}",
+        "server deleted",
+        marker="{server}",
+    ),
     *reads("/os-snapshots /os-snapshots/detail /os-snapshots/{snapshot}", "snapshot"),
     *reads("/os-volumes /os-volumes/detail /os-volumes/{volume} /os-volumes/{attached}", "attached"),
     Case("POST /os-snapshots", {"snapshot": {"volume_id": "{volume}"}}),
@@ -137,7 +176,9 @@ COMPUTE = [
     *reads("/servers/{server}/diagnostics /servers/{server}/ips /servers/{server}/ips/schemas", "associated_address"),
     *reads("/servers/{server}/os-instance-actions /servers/{server}/os-instance-actions/{request}", marker="{request}"),
     *reads("/servers/{server}/os-interface /servers/{server}/os-interface/{server_port}"),
-    *reads("/servers/{server}/os-security-groups /servers/{server}/os-server-password /servers/{server}/tags /servers/{server}/tags/tag"),
+    *reads(
+        "/servers/{server}/os-security-groups /servers/{server}/os-server-password /servers/{server}/tags /servers/{server}/tags/tag"
+    ),
     *reads("/servers/{server}/os-volume_attachments /servers/{server}/os-volume_attachments/{attached}", "attached"),
     Case("POST /servers", {"server": SERVER}),
     Case("POST /servers", {"server": {**SERVER, "return_reservation_id": True}}),
@@ -149,7 +190,9 @@ COMPUTE = [
     Case("POST /servers/{server}/os-volume_attachments", {"volumeAttachment": {"volumeId": "{volume}"}}),
     Case("PUT /servers/{server}/os-volume_attachments/{attached}", {"volumeAttachment": {"volumeId": "{attached}"}}),
     Case("POST /servers/{ACTIVE}/remote-consoles", {"remote_console": {"protocol": "vnc", "type": "novnc"}}),
-    *deletes("/servers/{server} /servers/{ACTIVE}/tags /servers/{ACTIVE}/tags/tag /servers/{ACTIVE}/os-server-password"),
+    *deletes(
+        "/servers/{server} /servers/{ACTIVE}/tags /servers/{ACTIVE}/tags/tag /servers/{ACTIVE}/os-server-password"
+    ),
     *deletes("/servers/{server}/os-interface/{server_port} /servers/{server}/os-volume_attachments/{attached}"),
     *actions(
         "/servers/{server}",
@@ -162,7 +205,7 @@ COMPUTE = [
     *actions(
         "/servers/{ACTIVE}",
         {
-            **dict.fromkeys("injectNetworkInfo migrate restore trigger_crash_dump".split()),
+            **dict.fromkeys(["injectNetworkInfo", "migrate", "restore", "trigger_crash_dump"]),
             "changePassword": {"adminPass": "secret"},
             "createBackup": {"name": "backup", "backup_type": "daily", "rotation": 1},
             "createImage": {"name": "image"},
@@ -178,7 +221,12 @@ COMPUTE = [
             "removeFloatingIp": {"address": "{associated_address}"},
         },
     ),
-    *in_turns(*actions("/servers/{ACTIVE}", {"removeSecurityGroup": {"name": "{added_group}"}, "addSecurityGroup": {"name": "default"}})),
+    *in_turns(
+        *actions(
+            "/servers/{ACTIVE}",
+            {"removeSecurityGroup": {"name": "{added_group}"}, "addSecurityGroup": {"name": "default"}},
+        )
+    ),
     *there_and_back({"lock": None}, "ACTIVE", "unlock"),
     *there_and_back({"os-stop": None}, "SHUTOFF", "os-start"),
     *there_and_back({"pause": None}, "PAUSED", "unpause"),
@@ -190,15 +238,21 @@ COMPUTE = [
 ]
 
 ALL_VOLUMES = "volume bootable attached encrypted"
-CONNECTOR = {"connector": {}}
+CONNECTOR: Json = {"connector": {}}
 
 VOLUME = [
-    *reads("/ /extensions /extensions/backups /limits /os-availability-zone /os-hosts /os-hosts/{backend} /os-services /resource_filters"),
+    *reads(
+        "/ /extensions /extensions/backups /limits /os-availability-zone /os-hosts /os-hosts/{backend} /os-services /resource_filters"
+    ),
     *reads("/capabilities/{backend} /scheduler-stats/get_pools /scheduler-stats/get_pools?detail=true"),
     *reads("/attachments /attachments/detail /attachments/{attachment}", "attached"),
     Case("POST /attachments", {"attachment": {"volume_uuid": "{volume}"}}),
-    *reads("/clusters /clusters/none /consistencygroups /consistencygroups/detail /default-types /default-types/{project} /group_types"),
-    *reads("/groups /groups/detail /group_snapshots /group_snapshots/detail /cgsnapshots /cgsnapshots/detail /clusters/detail"),
+    *reads(
+        "/clusters /clusters/none /consistencygroups /consistencygroups/detail /default-types /default-types/{project} /group_types"
+    ),
+    *reads(
+        "/groups /groups/detail /group_snapshots /group_snapshots/detail /cgsnapshots /cgsnapshots/detail /clusters/detail"
+    ),
     *reads("/backups /backups/detail /backups/{backup}", "backup"),
     Case("POST /backups", {"backup": {"volume_id": "{volume}"}}),
     Case("PUT /backups/{backup}", {"backup": {"name": "other"}}),
@@ -207,7 +261,9 @@ VOLUME = [
     *deletes("/backups/{backup}"),
     *reads("/messages /messages/{message}", "message"),
     *deletes("/messages/{message}"),
-    *reads("/os-quota-class-sets/default /os-quota-sets/{project} /os-quota-sets/{project}?usage=true /os-quota-sets/{project}/defaults"),
+    *reads(
+        "/os-quota-class-sets/default /os-quota-sets/{project} /os-quota-sets/{project}?usage=true /os-quota-sets/{project}/defaults"
+    ),
     Case("PUT /os-quota-class-sets/default", {"quota_class_set": {"volumes": 1000}}),
     Case("PUT /os-quota-sets/{other_project}", {"quota_set": {"volumes": 1000}}),
     *deletes("/os-quota-sets/{other_project}"),
@@ -221,7 +277,10 @@ VOLUME = [
             Case(f"DELETE {path}/{{transfer}}"),
         ]
     ),
-    *reads("/qos-specs /qos-specs/{qos} /qos-specs/{qos}/associate?vol_type_id={volume_type} /qos-specs/{associated_qos}/associations", "qos"),
+    *reads(
+        "/qos-specs /qos-specs/{qos} /qos-specs/{qos}/associate?vol_type_id={volume_type} /qos-specs/{associated_qos}/associations",
+        "qos",
+    ),
     *reads("/qos-specs/{qos}/disassociate?vol_type_id={volume_type} /qos-specs/{qos}/disassociate_all"),
     Case("POST /qos-specs", {"qos_specs": {"name": "{unique}", "consumer": "front-end"}}),
     Case("PUT /qos-specs/{qos}", {"qos_specs": {"total_iops_sec": "200"}}),
@@ -231,7 +290,10 @@ VOLUME = [
     Case("POST /snapshots", {"snapshot": {"volume_id": "{volume}"}}),
     Case("PUT /snapshots/{snapshot}", {"snapshot": {"name": "other"}}),
     *metadata("/snapshots/{snapshot}"),
-    *actions("/snapshots/{snapshot}", {"os-force_delete": {}, "os-reset_status": {"status": "available"}, "os-unmanage": None}),
+    *actions(
+        "/snapshots/{snapshot}",
+        {"os-force_delete": {}, "os-reset_status": {"status": "available"}, "os-unmanage": None},
+    ),
     *actions("/snapshots/{snapshot}", {"os-update_snapshot_status": {"status": "available"}}),
     *deletes("/snapshots/{snapshot}"),
     *reads("/types /types/default /types/{volume_type} /types/{volume_type}/os-volume-type-access", "volume_type"),
@@ -239,13 +301,21 @@ VOLUME = [
     *reads("/types/{encrypted_type}/encryption /types/{encrypted_type}/encryption/provider"),
     Case("POST /types", {"volume_type": {"name": "{unique}"}}),
     Case("PUT /types/{volume_type}", {"volume_type": {"name": "{unique}", "description": "text"}}),
-    *actions("/types/{volume_type}", {"addProjectAccess": {"project": "{other_project}"}, "removeProjectAccess": {"project": "{project}"}}),
+    *actions(
+        "/types/{volume_type}",
+        {"addProjectAccess": {"project": "{other_project}"}, "removeProjectAccess": {"project": "{project}"}},
+    ),
     Case("POST /types/{volume_type}/extra_specs", {"extra_specs": {"key": "other"}}),
     Case("PUT /types/{volume_type}/extra_specs/key", {"key": "other"}),
     Case("POST /types/{volume_type}/encryption", {"encryption": {"provider": "luks", "control_location": "front-end"}}),
     Case("PUT /types/{encrypted_type}/encryption/{encryption}", {"encryption": {"provider": "luks"}}),
-    *deletes("/types/{volume_type} /types/{volume_type}/extra_specs/key /types/{encrypted_type}/encryption/{encryption}"),
-    *reads("/volumes /volumes/detail /volumes/summary /volumes?limit=1 /volumes/{attached} /volumes/{bootable}", ALL_VOLUMES),
+    *deletes(
+        "/types/{volume_type} /types/{volume_type}/extra_specs/key /types/{encrypted_type}/encryption/{encryption}"
+    ),
+    *reads(
+        "/volumes /volumes/detail /volumes/summary /volumes?limit=1 /volumes/{attached} /volumes/{bootable}",
+        ALL_VOLUMES,
+    ),
     *reads("/volumes/{encrypted} /volumes/{encrypted}/encryption /volumes/{encrypted}/encryption/provider"),
     Case("POST /volumes", {"volume": {"size": 1}}),
     Case("PUT /volumes/{volume}", {"volume": {"name": "other"}}),
@@ -254,7 +324,17 @@ VOLUME = [
     *actions(
         "/volumes/{volume}",
         {
-            **dict.fromkeys("os-force_delete os-reserve os-unreserve os-begin_detaching os-roll_detaching os-unmanage".split(), {}),
+            **dict.fromkeys(
+                [
+                    "os-force_delete",
+                    "os-reserve",
+                    "os-unreserve",
+                    "os-begin_detaching",
+                    "os-roll_detaching",
+                    "os-unmanage",
+                ],
+                {},
+            ),
             "os-attach": {"instance_uuid": "{server}", "mountpoint": "/dev/vdb"},
             "os-detach": {},
             "os-extend": {"new_size": 2},
@@ -286,7 +366,7 @@ class Together:
     """A value that is only valid with these changes to the property's siblings."""
 
     value: object
-    siblings: dict = dataclasses.field(repr=False)
+    siblings: Json = dataclasses.field(repr=False)
 
     def __str__(self) -> str:
         return str(self.value)
@@ -295,14 +375,17 @@ class Together:
 HINTS = ("os:scheduler_hints", "OS-SCH-HNT:scheduler_hints")
 
 # A first item for the lists that a case lacks. Variants change its properties.
-ITEMS = {"block_device_mapping": {"volume_id": "{volume}", "device_name": "vdb"}, "block_device_mapping_v2": MAPPING}
+ITEMS: dict[str | int, object] = {
+    "block_device_mapping": {"volume_id": "{volume}", "device_name": "vdb"},
+    "block_device_mapping_v2": MAPPING,
+}
 
-VOLUME_QUOTAS = "volumes snapshots gigabytes backups backup_gigabytes per_volume_gigabytes groups".split()
+VOLUME_QUOTAS = ["volumes", "snapshots", "gigabytes", "backups", "backup_gigabytes", "per_volume_gigabytes", "groups"]
 TIME = "2020-01-01T00:00:00Z"
 
 # Values by the end of a property's path. They replace the generated values, apart from null. `?name` is a
 # query parameter.
-SAMPLES = {
+SAMPLES: dict[str, list[Any]] = {
     **dict.fromkeys(["imageRef", "image_id", "image_ref", "rescue_image_ref", "image"], ["{image}"]),
     **dict.fromkeys(["changes-since", "changes-before", "created_at", "launched_at", "terminated_at", "start"], [TIME]),
     **dict.fromkeys(["tenant_id", "project_id"], ["{project}"]),
@@ -376,7 +459,7 @@ SAMPLES = {
 }
 
 # The API reference lists these properties as refused for some values only. All other values must be accepted.
-REFUSED_VALUES = {
+REFUSED_VALUES: dict[str, list[Any]] = {
     "hostname": ["web_1"],
     "preserve_ephemeral": [True, "1"],
     "forced_down": [True, "1"],

@@ -5,6 +5,7 @@
 The cell in HOME needs two fake nodes or more and the physical network `schemas`, and is unusable for anything else. `--quick` sends a
 request only at the microversions around each change of the original's contract. PATTERN selects cases by their route or action.
 """
+
 import collections
 import dataclasses
 import itertools
@@ -13,6 +14,8 @@ import re
 import sys
 import urllib.parse
 import warnings
+from collections.abc import Iterator
+from typing import Any
 
 import jsonschema
 from tempest.lib.common import jsonschema_validator as tempests
@@ -23,7 +26,7 @@ import probes
 from cloud import Cloud, Scope, wait
 from differences import DIFFERENCES
 from fixtures import FIXTURES, discard_ended_migration, permanent
-from originals import Cinder, Contract, Nova, Tempest, Version, best_match, text
+from originals import Cinder, Contract, Json, Nova, Tempest, Version, best_match, text
 
 # Stands for each resource when a body is checked against the original's schema.
 SOME_ID = "00000000-0000-4000-8000-000000000001"
@@ -37,7 +40,10 @@ def describe(error: jsonschema.ValidationError) -> list[str]:
         by_alternative = collections.defaultdict(list)
         for inner in error.context:
             by_alternative[inner.relative_schema_path[0]].append(inner)
-        nearest = min(by_alternative.values(), key=lambda all: (any(it.validator == "type" and not it.path for it in all), len(all)))
+        nearest = min(
+            by_alternative.values(),
+            key=lambda all: (any(it.validator == "type" and not it.path for it in all), len(all)),
+        )
         return [line for inner in nearest for line in describe(inner)]
     path = ".".join(part for part in error.absolute_path if isinstance(part, str)) or "the body"
     if error.validator == "additionalProperties":
@@ -49,8 +55,8 @@ def describe(error: jsonschema.ValidationError) -> list[str]:
 
 
 def ranges(versions: set[Version]) -> str:
-    runs = itertools.groupby(enumerate(sorted(versions)), lambda it: it[1][1] - it[0])
-    runs = ([version for _, version in run] for _, run in runs)
+    groups = itertools.groupby(enumerate(sorted(versions)), lambda it: it[1][1] - it[0])
+    runs = ([version for _, version in run] for _, run in groups)
     return ", ".join(text(run[0]) + (f"-{text(run[-1])}" if len(run) > 1 else "") for run in runs)
 
 
@@ -63,7 +69,7 @@ class Subject:
     path: str
     action: str | None
     route: str
-    operation: dict
+    operation: Json
     # The original's contract at each microversion.
     contracts: dict[Version, Contract | None]
     # The resources of the previous request, if the next one can use them.
@@ -79,14 +85,21 @@ class Subject:
 
 
 class Checker:
-    def __init__(self, cloud: Cloud, service: str, is_quick: bool):
+    def __init__(self, cloud: Cloud, service: str, is_quick: bool) -> None:
         self.cloud, self.service, self.is_quick = cloud, service, is_quick
+        self.original: Nova | Cinder
         if service == "compute":
             package = "tempest.lib.services.compute"
-            self.original, self.tempest = Nova(), Tempest(package, f"{package}.base_compute_client", "COMPUTE_MICROVERSION")
+            self.original, self.tempest = (
+                Nova(),
+                Tempest(package, f"{package}.base_compute_client", "COMPUTE_MICROVERSION"),
+            )
         else:
             package = "tempest.lib.services.volume"
-            self.original, self.tempest = Cinder(), Tempest(f"{package}.v3", f"{package}.base_client", "VOLUME_MICROVERSION")
+            self.original, self.tempest = (
+                Cinder(),
+                Tempest(f"{package}.v3", f"{package}.base_client", "VOLUME_MICROVERSION"),
+            )
         root = cloud.ok(service, "GET /")
         announced = root.get("version") or root["versions"][0]
         (major, least), (_, most) = (map(int, announced[key].split(".")) for key in ("min_version", "version"))
@@ -95,9 +108,13 @@ class Checker:
         self.paths = {path: methods for path, methods in paths.items() if not path.startswith("/{project_id}")}
         self.permanent = permanent(cloud)
         cloud.keep_existing()
-        self.shared, self.validators, self.valid = self.scope(), {}, set()
-        self.findings, self.examples = collections.defaultdict(set), {}
-        self.reached, self.counts = set(), collections.Counter()
+        self.shared = self.scope()
+        self.validators: dict[int, jsonschema.protocols.Validator] = {}
+        self.valid: set[tuple[int, int]] = set()
+        self.findings: dict[str, set[Version]] = collections.defaultdict(set)
+        self.examples: dict[str, str] = {}
+        self.reached: set[str] = set()
+        self.counts: collections.Counter[str] = collections.Counter()
 
     def scope(self) -> Scope:
         return Scope(self.cloud, FIXTURES, self.permanent)
@@ -105,22 +122,25 @@ class Checker:
     def subject(self, case: cases.Case) -> Subject:
         method, path = case.line.split(" ")
         route = best_match(self.paths, path)
-        action = next(iter(case.body)) if path.endswith("/action") else None
+        assert route is not None, f"openapi.json has no route for {case.line}"
+        action = next(iter(case.body or {})) if path.endswith("/action") else None
         meaningful = (it for it in self.versions if case.since <= it[1] <= case.until)
         contracts = {it: self.original.contract(method, path, action, it) for it in meaningful}
         return Subject(case, method, path, action, route, self.paths[route][method.lower()], contracts)
 
-    def report(self, subject: Subject, finding: str, version: Version, example="") -> None:
+    def report(self, subject: Subject, finding: str, version: Version, example: object = "") -> None:
         self.findings[f"{subject}: {finding}"].add(version)
         self.examples.setdefault(f"{subject}: {finding}", str(example)[:300])
 
-    def errors(self, schema: dict, document, is_tempests: bool = False) -> list:
+    def errors(self, schema: Json, document: Any, is_tempests: bool = False) -> list[jsonschema.ValidationError]:
         key = (id(schema), hash(json.dumps(document)))
         if key in self.valid:
             return []
         if id(schema) not in self.validators:
             if is_tempests:
-                self.validators[id(schema)] = tempests.JSONSCHEMA_VALIDATOR(schema, format_checker=tempests.FORMAT_CHECKER)
+                self.validators[id(schema)] = tempests.JSONSCHEMA_VALIDATOR(
+                    schema, format_checker=tempests.FORMAT_CHECKER
+                )
             else:
                 self.validators[id(schema)] = self.original.validator(schema)
         errors = list(self.validators[id(schema)].iter_errors(document))
@@ -128,34 +148,48 @@ class Checker:
             self.valid.add(key)
         return errors
 
-    def send(self, subject: Subject, version: Version, body, query: str = "", token: str = "") -> tuple[int, object]:
+    def send(
+        self, subject: Subject, version: Version, body: object, query: str = "", token: str = ""
+    ) -> tuple[int, object]:
         """Sends a request. Reads share their resources. A change gets new ones, unless the previous request left them usable."""
         scope = self.shared if subject.method == "GET" else subject.scope or self.scope()
 
-        def attempt():
+        def attempt() -> tuple[int, object] | None:
             for name in subject.case.needs.split():
                 scope[name]
-            status, answer = self.cloud.send(self.service, scope.fill(subject.case.line + query), scope.fill(body), version, token)
-            missed_migration = "{stranded}/migrations" in subject.path and (status in (400, 404) or answer == {"migrations": []})
+            status, answer = self.cloud.send(
+                self.service, scope.fill(subject.case.line + query), scope.fill(body), version, token
+            )
+            missed_migration = "{stranded}/migrations" in subject.path and (
+                status in (400, 404) or answer == {"migrations": []}
+            )
             return None if missed_migration and discard_ended_migration(self.cloud, scope) else (status, answer)
 
         status, answer = wait("a migration that outlasts a request", attempt)
         # Other cases change the shared server, so its fixtures run again. A request that does not exist needs none of their effects.
-        is_shared_server = self.cloud.reused and self.cloud.reused == scope.known.get("server") and subject.contracts[version]
+        is_shared_server = (
+            self.cloud.reused and self.cloud.reused == scope.known.get("server") and subject.contracts[version]
+        )
         subject.scope = scope if (status >= 400 or subject.case.is_repeatable) and not is_shared_server else None
         return status, answer
 
     def check_version(self, subject: Subject, version: Version) -> None:
         """Sends a case at one microversion, and checks the response."""
 
-        def expectations(version):
-            return subject.contracts.get(version), self.tempest.expectation(subject.method, subject.path, subject.action, version)
+        def expectations(version: Version) -> tuple[Contract | None, Json | None]:
+            return subject.contracts.get(version), self.tempest.expectation(
+                subject.method, subject.path, subject.action, version
+            )
 
         neighbours = [(version[0], version[1] + step) for step in (-1, 1)]
-        if self.is_quick and all(it in subject.contracts and expectations(it) == expectations(version) for it in neighbours):
+        if self.is_quick and all(
+            it in subject.contracts and expectations(it) == expectations(version) for it in neighbours
+        ):
             return
         contract = subject.contracts[version]
-        status, answer = self.send(subject, version, probes.conform(subject.case.body, contract and contract.body))
+        status, answer = self.send(
+            subject, version, probes.conform(subject.case.body, contract.body if contract else None)
+        )
         if not contract:
             self.counts["requests that the original lacks"] += 1
             if status < 400 or status in FAULTS:
@@ -170,7 +204,7 @@ class Checker:
         else:
             self.report(subject, f"fails with {status}", version, answer)
 
-    def check_read(self, subject: Subject, version: Version, answer) -> None:
+    def check_read(self, subject: Subject, version: Version, answer: object) -> None:
         if isinstance(answer, dict) and list(answer.values()) == [[]]:
             self.report(subject, "the list is empty, so no entry is checked", version)
         # Members see fewer attributes, and lack the permission for some routes and resources.
@@ -180,9 +214,13 @@ class Checker:
         elif status not in (403, 404):
             self.report(subject, f"fails for a member with {status}", version, answer)
 
-    def check_response(self, subject: Subject, version: Version, status: int, answer) -> None:
-        contract, expected = subject.contracts[version], self.tempest.expectation(subject.method, subject.path, subject.action, version) or {}
+    def check_response(self, subject: Subject, version: Version, status: int, answer: object) -> None:
+        contract, expected = (
+            subject.contracts[version],
+            self.tempest.expectation(subject.method, subject.path, subject.action, version) or {},
+        )
         self.reached.update([str(subject), f"{subject.method} {subject.route}"])
+        assert contract, "only responses to the original's requests are checked"
         statuses = [contract.status] if contract.status else expected.get("status_code", [status])
         if status not in statuses:
             self.report(subject, f"status {status} instead of {statuses[0]}", version)
@@ -196,12 +234,22 @@ class Checker:
             for error in self.errors(schema, answer, source == "Tempest") if schema else []:
                 for violation in describe(error):
                     self.report(subject, f"{source}: {violation}", version, error.message)
-        self.counts["responses checked against a schema" if any(schema for _, schema in schemas) else "responses without a schema"] += 1
+        self.counts[
+            "responses checked against a schema"
+            if any(schema for _, schema in schemas)
+            else "responses without a schema"
+        ] += 1
 
     def check_requests(self, subject: Subject) -> None:
         """Sends each variant at both ends of each range of microversions at which the original accepts it."""
-        accepted, known, sent = collections.defaultdict(dict), set(), set(probes.names_in(subject.case.body))
-        for schemas, run in itertools.groupby(subject.contracts.items(), lambda it: it[1] and (it[1].body, it[1].query)):
+        accepted: dict[tuple[probes.Path, str], dict[Version, tuple[object, object, str]]] = collections.defaultdict(
+            dict
+        )
+        known: set[str] = set()
+        sent = set(probes.names_in(subject.case.body))
+        for schemas, run in itertools.groupby(
+            subject.contracts.items(), lambda it: it[1] and (it[1].body, it[1].query)
+        ):
             versions = [version for version, _ in run]
             known.update(probes.name(path) for schema in schemas or [] for path, _ in probes.properties(schema or {}))
             for path, value, body, query in self.variants(subject, *schemas) if schemas else []:
@@ -217,39 +265,54 @@ class Checker:
             for version in ends[-1:] if self.is_quick else ends:
                 self.check_variant(subject, version, path, *requests[version])
 
-    def check_variant(self, subject: Subject, version: Version, path: probes.Path, value, body, query: str) -> None:
+    def check_variant(
+        self, subject: Subject, version: Version, path: probes.Path, value: object, body: object, query: str
+    ) -> None:
         name, subject.scope = probes.name(path), subject.scope if subject.case.is_repeatable else None
         status, answer = self.send(subject, version, body, query)
         self.counts["variants of requests"] += 1
         if status >= 400:
             is_listed = subject.refuses(name) and (name == subject.action or probes.may_be_refused(path, value))
             if status in FAULTS or not is_listed:
-                self.report(subject, f"{name} = {json.dumps(value, default=str):.40} is refused with {status}", version, answer)
+                self.report(
+                    subject, f"{name} = {json.dumps(value, default=str):.40} is refused with {status}", version, answer
+                )
             return
         self.check_response(subject, version, status, answer)
         ours = subject.operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
-        if not (any(it["name"] == name for it in subject.operation.get("parameters", [])) if query else probes.is_declared(ours, path)):
+        if not (
+            any(it["name"] == name for it in subject.operation.get("parameters", []))
+            if query
+            else probes.is_declared(ours, path)
+        ):
             self.report(subject, f"{name} is accepted, and missing from openapi.json", version)
         # The next variant may have the same unique name or id.
         if "{unique}" in str(subject.case.body) and path[-1] in ("name", "id"):
             self.clean(subject)
 
-    def variants(self, subject: Subject, body_schema: dict | None, query_schema: dict | None):
+    def variants(
+        self, subject: Subject, body_schema: Json | None, query_schema: Json | None
+    ) -> Iterator[tuple[probes.Path, object, object, str]]:
         """The variants that the original accepts: their property and value, and their body and query."""
         base = probes.conform(subject.case.body, body_schema)
         for path, schema in probes.properties(body_schema or {}):
             for value in probes.values(path, schema, base):
                 body = probes.replaced(base, path, value)
-                if body != base and self.accepts(body_schema, body):
+                if body != base and self.accepts(body_schema or {}, body):
                     yield path, value, body, ""
         for name, schema in (query_schema or {}).get("properties", {}).items():
             usable = (it for it in probes.query_values(name, subject.case.marker) if self.accepts(schema, [it]))
             listed = [it for it in schema.get("items", {}).get("enum", []) if isinstance(it, str)]
             for value in listed or itertools.islice(usable, 1):
                 if f"{name}=" not in subject.path:
-                    yield (name,), value, base, ("&" if "?" in subject.path else "?") + f"{name}={urllib.parse.quote(value, safe='{}&=')}"
+                    yield (
+                        (name,),
+                        value,
+                        base,
+                        ("&" if "?" in subject.path else "?") + f"{name}={urllib.parse.quote(value, safe='{}&=')}",
+                    )
 
-    def accepts(self, schema: dict, body) -> bool:
+    def accepts(self, schema: Json, body: object) -> bool:
         """Whether the original's schema accepts `body`, with a typical value for each fixture."""
         typical = {name: "192.0.2.1" if name.endswith("address") else SOME_ID for name in FIXTURES}
         filled = Scope(self.cloud, {}, {**typical, "transfer_key": "key", **self.permanent}).fill(body)
@@ -265,7 +328,8 @@ class Checker:
             subject.scope = None
 
     def run(self, selected: list[Subject]) -> None:
-        groups, probed = [], set()
+        groups: list[list[Subject]] = []
+        probed = set()
         for subject in selected:
             if subject.case.follows and groups and groups[-1][0].method != "GET":
                 groups[-1].append(subject)
@@ -277,17 +341,23 @@ class Checker:
             try:
                 if subject.method != "GET" and "{stranded}" not in subject.path:
                     self.clean()
-                for version, subject in itertools.product(subject.contracts, group):
+                for version, subject in itertools.product(group[0].contracts, group):
                     self.check_version(subject, version)
                 for subject in group:
                     # Cases of the same request have the same variants.
-                    kind = (str(subject), subject.path.split("/")[-1] if "{what}" in subject.route else "", subject.case.since)
+                    kind = (
+                        str(subject),
+                        subject.path.split("/")[-1] if "{what}" in subject.route else "",
+                        subject.case.since,
+                    )
                     if kind not in probed:
                         probed.add(kind)
                         self.check_requests(subject)
                 if subject.method == "PUT" and subject.path.startswith(("/os-services", "/os-hosts")):
                     self.cloud.ok("compute", self.scope().fill("PUT /os-hosts/{host}"), {"status": "enable"})
-                    self.cloud.ok("compute", self.scope().fill("PUT /os-services/{service}"), {"status": "enabled"}, (2, 53))
+                    self.cloud.ok(
+                        "compute", self.scope().fill("PUT /os-services/{service}"), {"status": "enabled"}, (2, 53)
+                    )
             except (RuntimeError, TimeoutError) as error:
                 self.report(subject, "a fixture failed", self.versions[0], error)
 
@@ -305,12 +375,18 @@ def main(binary: str, home: str, service: str, *options: str) -> int:
     problems, used = [], set()
     for finding, versions in checker.findings.items():
         example, (_, first) = checker.examples[finding], min(versions)
-        listed = [it for it in DIFFERENCES[service] if it.since <= first and re.search(it.pattern, f"{finding} {example}")]
+        listed = [
+            it for it in DIFFERENCES[service] if it.since <= first and re.search(it.pattern, f"{finding} {example}")
+        ]
         used.update(listed)
         if not listed:
             problems.append(f"{finding} [{ranges(versions)}] {example}")
     if not pattern:
-        problems += [f"a listed difference no longer occurs: {known.pattern}" for known in DIFFERENCES[service] if known not in used]
+        problems += [
+            f"a listed difference no longer occurs: {known.pattern}"
+            for known in DIFFERENCES[service]
+            if known not in used
+        ]
     counts = ", ".join(f"{count} {name}" for name, count in sorted(checker.counts.items()))
     verdict = f"{len(used)} deliberate differences, {len(problems)} problems"
     print(*problems, f"{service} {ranges(set(checker.versions))}: {counts}; {verdict}", sep="\n")

@@ -1,4 +1,6 @@
 """A client of the cell, and the resources that the requests refer to."""
+
+import functools
 import http.client
 import itertools
 import json
@@ -8,12 +10,26 @@ import ssl
 import subprocess
 import time
 import urllib.parse
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 import yaml
 
-from originals import Version, text
+from originals import Json, Version, text
 
-ROOTS = {"compute": "/compute/v2.1", "volume": "/volume/v3", "network": "/network/v2.0", "image": "/image/v2", "identity": "/identity/v3"}
+Found = TypeVar("Found")
+# Aggregates, migrations and early hypervisors have numbers.
+Id = str | int
+# Creates a resource, and returns the value that stands for it in requests.
+Fixture = Callable[["Cloud", "Scope"], object]
+
+ROOTS = {
+    "compute": "/compute/v2.1",
+    "volume": "/volume/v3",
+    "network": "/network/v2.0",
+    "image": "/image/v2",
+    "identity": "/identity/v3",
+}
 # The microversions of the requests that prepare and delete resources.
 USUAL = {"compute": (2, 35), "volume": (3, 68)}
 WAIT_SECONDS = 60
@@ -41,25 +57,33 @@ COLLECTIONS = [
 class Cloud:
     """One connection to a cell, as its administrator."""
 
-    def __init__(self, binary: str, home: str):
+    def __init__(self, binary: str, home: str) -> None:
         self.binary, self.home = binary, home
         cloud = yaml.safe_load(pathlib.Path(home, "clouds.yaml").read_text())["clouds"]["mainstay"]
         auth, trusted = cloud["auth"], ssl.create_default_context(cafile=cloud["cacert"])
-        self.connection = http.client.HTTPSConnection(urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS)
-        self.token, self.last_used = "", 0
+        self.connection = http.client.HTTPSConnection(
+            urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS
+        )
+        self.token, self.last_used = "", 0.0
         # The server that changes share, and the unused servers of a node that is down.
-        self.reused, self.stranded = None, []
+        self.reused: str | None = None
+        self.stranded: list[str] = []
         self.token, self.project, self.user = self.login(auth["username"], auth["password"], auth["project_name"])
 
     def login(self, user: str, password: str, project: str) -> tuple[str, str, str]:
         """A token, and the ids of its project and user."""
         domain = {"name": "Default"}
-        identity = {"methods": ["password"], "password": {"user": {"name": user, "domain": domain, "password": password}}}
+        identity = {
+            "methods": ["password"],
+            "password": {"user": {"name": user, "domain": domain, "password": password}},
+        }
         auth = {"identity": identity, "scope": {"project": {"name": project, "domain": domain}}}
         token = self.ok("identity", "POST /auth/tokens", {"auth": auth})["token"]
         return self.headers["X-Subject-Token"], token["project"]["id"], token["user"]["id"]
 
-    def send(self, service: str, line: str, body=None, version: Version | None = None, token: str = "") -> tuple[int, object]:
+    def send(
+        self, service: str, line: str, body: object = None, version: Version | None = None, token: str = ""
+    ) -> tuple[int, object]:
         method, path = line.split(" ")
         headers = {"X-Auth-Token": token or self.token, "Content-Type": "application/json"}
         if method == "PATCH":
@@ -69,42 +93,59 @@ class Cloud:
         if time.monotonic() - self.last_used > IDLE_SECONDS:
             self.connection.close()
         while True:
-            self.connection.request(method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers)
+            self.connection.request(
+                method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers
+            )
             response = self.connection.getresponse()
             data, self.headers, self.last_used = response.read(), response.headers, time.monotonic()
             if response.status != 429:
-                return response.status, json.loads(data) if "json" in self.headers.get("Content-Type", "") and data else data or None
+                return response.status, json.loads(data) if "json" in self.headers.get(
+                    "Content-Type", ""
+                ) and data else data or None
             time.sleep(int(self.headers["Retry-After"]))
 
-    def ok(self, service: str, line: str, body=None, version: Version | None = None):
+    def ok(self, service: str, line: str, body: object = None, version: Version | None = None) -> Any:
         status, answer = self.send(service, line, body, version)
         if status >= 300:
             raise RuntimeError(f"{line} of {service} failed with {status}: {answer}")
         return answer
 
-    def create(self, service: str, path: str, kind: str, attributes: dict, version: Version | None = None):
-        return self.ok(service, f"POST {path}", {kind: attributes}, version)[kind]["id"]
+    def create(self, service: str, path: str, kind: str, attributes: Json, version: Version | None = None) -> str:
+        return str(self.ok(service, f"POST {path}", {kind: attributes}, version)[kind]["id"])
 
-    def reaches(self, service: str, path: str, status: str | None = None) -> dict:
+    def reaches(self, service: str, path: str, status: str | None = None) -> Json:
         """Waits until a resource has no task, and has `status` if one is given. Returns the resource."""
 
-        def settled():
+        def settled() -> Json | None:
             (shown,) = self.ok(service, f"GET {path}").values()
-            return status in (None, shown["status"]) and not shown.get("OS-EXT-STS:task_state") and shown
+            return shown if status in (None, shown["status"]) and not shown.get("OS-EXT-STS:task_state") else None
 
         return wait(f"{path} to be {status or 'idle'}", settled)
 
-    def start_node(self, name: str) -> subprocess.Popen:
+    def start_node(self, name: str) -> subprocess.Popen[bytes]:
         """Starts one more fake node. It stops when its standard input is closed."""
-        command = [self.binary, "agent", "--home", self.home, "--driver", "fake", "--node", name, "--exit-on-stdin-close"]
+        command = [
+            self.binary,
+            "agent",
+            "--home",
+            self.home,
+            "--driver",
+            "fake",
+            "--node",
+            name,
+            "--exit-on-stdin-close",
+        ]
         agent = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.await_node(name, "up")
         return agent
 
     def await_node(self, name: str, state: str) -> None:
-        wait(f"{name} to be {state}", lambda: any(it["state"] == state for it in self.ok("compute", f"GET /os-services?host={name}")["services"]))
+        wait(
+            f"{name} to be {state}",
+            lambda: any(it["state"] == state for it in self.ok("compute", f"GET /os-services?host={name}")["services"]),
+        )
 
-    def resources(self, service: str, path: str, name: str) -> set:
+    def resources(self, service: str, path: str, name: str) -> set[Id]:
         query = {"/flavors": "?is_public=None", "/types": "?is_public=None", "/images": "?limit=1000"}.get(path, "")
         return {it["id"] for it in self.ok(service, f"GET {path}{query}")[name]}
 
@@ -121,25 +162,25 @@ class Cloud:
             self.send(service, f"PATCH {path}", [{"op": "replace", "path": "/protected", "value": False}])
         self.send(service, f"DELETE {path}" + ("?force=true" if collection == "qos_specs" else ""))
 
+    def delete_others(self, service: str, path: str, name: str, permanent: set[Id]) -> bool:
+        """Tries to delete a collection's resources that are not `permanent`. Returns whether it had none."""
+        left = self.resources(service, path, name) - permanent
+        for one in left:
+            self.delete(service, f"{path}/{urllib.parse.quote(str(one))}", name)
+        return not left
+
     def clean(self) -> None:
         """Deletes the resources of the requests so far."""
         self.reused = None
         for pair in self.ok("compute", "GET /os-keypairs")["keypairs"]:
             self.ok("compute", f"DELETE /os-keypairs/{urllib.parse.quote(pair['keypair']['name'])}")
         for (service, path, name), permanent in self.permanent.items():
-
-            def is_empty():
-                left = self.resources(service, path, name) - permanent
-                for one in left:
-                    self.delete(service, f"{path}/{urllib.parse.quote(str(one))}", name)
-                return not left
-
-            wait(f"the deletion of {name}", is_empty)
+            wait(f"the deletion of {name}", functools.partial(self.delete_others, service, path, name, permanent))
         for port in self.ok("network", "GET /ports?device_owner=")["ports"]:
             self.ok("network", f"DELETE /ports/{port['id']}")
 
 
-def wait(subject: str, check):
+def wait(subject: str, check: Callable[[], Found | None]) -> Found:
     """The first true result of `check`."""
     deadline, pause = time.monotonic() + WAIT_SECONDS, 0.01
     while not (result := check()):
@@ -155,17 +196,17 @@ class Scope:
 
     numbers = itertools.count()
 
-    def __init__(self, cloud: Cloud, fixtures: dict, permanent: dict):
+    def __init__(self, cloud: Cloud, fixtures: dict[str, Fixture], permanent: Json) -> None:
         self.cloud, self.fixtures, self.known = cloud, fixtures, dict(permanent)
 
-    def __getitem__(self, name: str):
+    def __getitem__(self, name: str) -> Any:
         if name == "unique":
             return f"schemas-{next(self.numbers)}"
         if name not in self.known:
             self.known[name] = self.fixtures[name](self.cloud, self)
         return self.known[name]
 
-    def fill(self, value):
+    def fill(self, value: object) -> Any:
         if isinstance(value, dict):
             return {key: self.fill(it) for key, it in value.items()}
         if isinstance(value, list):

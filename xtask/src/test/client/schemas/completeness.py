@@ -1,17 +1,23 @@
 """The routes and actions that the cases miss, and those of the original that Mainstay neither serves nor lists as refused."""
+
 from collections.abc import Iterator
 
-from originals import Cinder, Nova, Version, best_match
+from originals import Cinder, Json, Nova, Version, best_match
 
 
-def gaps(original: Nova | Cinder, versions: list[Version], paths: dict, reached: set[str]) -> Iterator[str]:
+def gaps(original: Nova | Cinder, versions: list[Version], paths: Json, reached: set[str]) -> Iterator[str]:
     """`paths` is from Mainstay's `openapi.json`, and `reached` has the requests with a checked response or a listed refusal."""
 
-    def announced_actions(method, path):
-        return [it for it in original.handlers(method, path) if any(original.contract(method, path, it, version) for version in versions)]
+    def announced_actions(method: str, path: str) -> list[str | None]:
+        return [
+            it
+            for it in original.handlers(method, path)
+            if any(original.contract(method, path, it, version) for version in versions)
+        ]
 
-    def is_refused(path, method):
-        return paths.get(path, {}).get(method.lower(), {}).get("x-support") == "refused"
+    def is_refused(path: str, method: str) -> bool:
+        support: str | None = paths.get(path, {}).get(method.lower(), {}).get("x-support")
+        return support == "refused"
 
     for path, methods in paths.items():
         for method in (it.upper() for it in methods if not is_refused(path, it)):

@@ -1,4 +1,5 @@
 """The findings that are no faults. Each has its reason."""
+
 import dataclasses
 
 
@@ -15,14 +16,38 @@ NO_SCHEMA = "Tempest has no schema for this microversion, and Cinder's view adds
 
 DIFFERENCES = {
     "compute": [
-        Difference(r"^GET /os-hypervisors/(detail|{id}): Tempest", "Tempest has no schema for 2.88, and Nova's is met", since=88),
-        Difference(r"^GET /os-migrations: Tempest: the body: has migrations_links", "Nova sends it, and Tempest omits it", since=59),
-        Difference(r"^GET /servers/{id}/migrations: Tempest: migrations: has uuid", "Tempest's client skips its schema of 2.59", since=59),
-        Difference(r": migrations?: has expected_hold_ms", "release 0.1.0 has this attribute, and the manual documents it", since=23),
-        Difference(r"evacuate: Tempest: the body: dict violates type null", "Tempest compares 2.2 to 2.9 with 2.14 as strings", since=2),
+        Difference(
+            r"^GET /os-hypervisors/(detail|{id}): Tempest",
+            "Tempest has no schema for 2.88, and Nova's is met",
+            since=88,
+        ),
+        Difference(
+            r"^GET /os-migrations: Tempest: the body: has migrations_links",
+            "Nova sends it, and Tempest omits it",
+            since=59,
+        ),
+        Difference(
+            r"^GET /servers/{id}/migrations: Tempest: migrations: has uuid",
+            "Tempest's client skips its schema of 2.59",
+            since=59,
+        ),
+        Difference(
+            r": migrations?: has expected_hold_ms",
+            "release 0.1.0 has this attribute, and the manual documents it",
+            since=23,
+        ),
+        Difference(
+            r"evacuate: Tempest: the body: dict violates type null",
+            "Tempest compares 2.2 to 2.9 with 2.14 as strings",
+            since=2,
+        ),
         Difference(r"hosts_not_run: str violates format uuid", "Nova's schema is wrong: Nova also lists host names"),
-        Difference(r"^GET /servers(/detail)?: \w+ = .*Invalid filter field", "Nova's handler refuses these filters too"),
-        Difference(r"server.networks = \"auto\" .*Multiple possible networks", "Nova also refuses it if there are several"),
+        Difference(
+            r"^GET /servers(/detail)?: \w+ = .*Invalid filter field", "Nova's handler refuses these filters too"
+        ),
+        Difference(
+            r"server.networks = \"auto\" .*Multiple possible networks", "Nova also refuses it if there are several"
+        ),
     ],
     "volume": [
         Difference(r"Tempest: snapshots?: has group_snapshot_id", NO_SCHEMA, since=14),
@@ -40,7 +65,10 @@ DIFFERENCES = {
             "the API reference lists them as always empty",
         ),
         Difference(r"^GET /messages: answers 200", "earlier releases served this list at all microversions"),
-        Difference(r"^GET /default-types/{id}: (fails with 404|has no checked response)", "as in Cinder for a project without a default type"),
+        Difference(
+            r"^GET /default-types/{id}: (fails with 404|has no checked response)",
+            "as in Cinder for a project without a default type",
+        ),
         Difference(r"^GET /clusters/{id}: (fails with 404|has no checked response)", "as in Cinder without clusters"),
         Difference(r"^PUT /os-hosts: is neither served", "Cinder's handler fails without a host in the path"),
         Difference(r": (backup|restore) = null is refused with 400", "Cinder's handler fails on null too"),

@@ -1,15 +1,19 @@
 """The resources that requests name as `{name}`. A fixture may use others through its scope."""
-from cloud import Cloud, Scope, wait
 
-FIXTURES = {}
+from typing import Any
+
+from cloud import Cloud, Fixture, Scope, wait
+from originals import Json
+
+FIXTURES: dict[str, Fixture] = {}
 
 
-def fixture(function):
+def fixture(function: Fixture) -> Fixture:
     FIXTURES[function.__name__] = function
     return function
 
 
-def permanent(cloud: Cloud) -> dict:
+def permanent(cloud: Cloud) -> Json:
     """Creates the resources that all requests share, and lifts the quotas."""
     scope = Scope(cloud, FIXTURES, {})
     project, name = cloud.project, scope["unique"] + "-" + cloud.token[-8:]
@@ -19,12 +23,16 @@ def permanent(cloud: Cloud) -> dict:
         ("volume", "volumes gigabytes snapshots backups backup_gigabytes"),
     ]:
         cloud.ok(service, f"PUT /os-quota-sets/{project}", {"quota_set": dict.fromkeys(resources.split(), -1)})
-    unlimited = dict.fromkeys("port floatingip security_group security_group_rule network subnet router".split(), -1)
+    unlimited = dict.fromkeys(
+        ["port", "floatingip", "security_group", "security_group_rule", "network", "subnet", "router"], -1
+    )
     cloud.ok("network", f"PUT /quotas/{project}", {"quota": unlimited})
 
-    def network(cidr, **more):
+    def network(cidr: str, **more: object) -> tuple[str, str]:
         network = cloud.create("network", "/networks", "network", {"name": "schemas", **more})
-        return network, cloud.create("network", "/subnets", "subnet", {"network_id": network, "cidr": cidr, "ip_version": 4})
+        return network, cloud.create(
+            "network", "/subnets", "subnet", {"network_id": network, "cidr": cidr, "ip_version": 4}
+        )
 
     private, subnet = network("10.50.0.0/20")
     other_project = cloud.create("identity", "/projects", "project", {"name": name})
@@ -38,7 +46,10 @@ def permanent(cloud: Cloud) -> dict:
     cloud.ok("identity", f"PUT /projects/{project}/users/{member}/roles/{role}")
     host = cloud.ok("compute", "GET /os-hypervisors")["hypervisors"][0]["hypervisor_hostname"]
     sizes = {"vcpus": 1, "disk": 1, "swap": 1, "OS-FLV-EXT-DATA:ephemeral": 1}
-    small, large = (cloud.create("compute", "/flavors", "flavor", {"name": f"{name}-{ram}", "ram": ram, **sizes}) for ram in (128, 192))
+    small, large = (
+        cloud.create("compute", "/flavors", "flavor", {"name": f"{name}-{ram}", "ram": ram, **sizes})
+        for ram in (128, 192)
+    )
     return {
         "project": project,
         "user": cloud.user,
@@ -53,16 +64,24 @@ def permanent(cloud: Cloud) -> dict:
     }
 
 
-def request_server(cloud: Cloud, scope: Scope, **more) -> str:
-    server = {"name": "web", "imageRef": "{image}", "flavorRef": "{flavor}", "networks": [{"uuid": "{network}"}], **more}
-    return cloud.create("compute", "/servers", "server", scope.fill({**server, "metadata": {"key": "value"}, "tags": ["tag"]}), (2, 74))
+def request_server(cloud: Cloud, scope: Scope, **more: object) -> str:
+    server = {
+        "name": "web",
+        "imageRef": "{image}",
+        "flavorRef": "{flavor}",
+        "networks": [{"uuid": "{network}"}],
+        **more,
+    }
+    return cloud.create(
+        "compute", "/servers", "server", scope.fill({**server, "metadata": {"key": "value"}, "tags": ["tag"]}), (2, 74)
+    )
 
 
-def boot(cloud: Cloud, scope: Scope, status: str = "ACTIVE", **more) -> str:
-    return cloud.reaches("compute", f"/servers/{request_server(cloud, scope, **more)}", status)["id"]
+def boot(cloud: Cloud, scope: Scope, status: str = "ACTIVE", **more: object) -> str:
+    return str(cloud.reaches("compute", f"/servers/{request_server(cloud, scope, **more)}", status)["id"])
 
 
-def run_action(cloud: Cloud, scope: Scope, server: str, action: dict, status: str) -> None:
+def run_action(cloud: Cloud, scope: Scope, server: str, action: Json, status: str) -> None:
     cloud.ok("compute", f"POST /servers/{server}/action", scope.fill(action))
     cloud.reaches("compute", f"/servers/{server}", status)
 
@@ -71,10 +90,10 @@ FIXTURES["server"] = boot
 LIVE_MIGRATION = {"os-migrateLive": {"host": None, "block_migration": "auto"}}
 
 
-def after(action: dict, status: str):
+def after(action: Json, status: str) -> Fixture:
     """A fixture for a new server that has completed `action`."""
 
-    def create(cloud, scope):
+    def create(cloud: Cloud, scope: Scope) -> str:
         server = boot(cloud, scope)
         run_action(cloud, scope, server, action, status)
         return server
@@ -90,7 +109,7 @@ FIXTURES["resized"] = after({"resize": {"flavorRef": "{large_flavor}"}}, "VERIFY
 FIXTURES["migrated"] = after(LIVE_MIGRATION, "ACTIVE")
 
 # For each status: the action that an active server needs to get it, and the action that ends it.
-TRANSITIONS = {
+TRANSITIONS: dict[str, tuple[Json, Json]] = {
     "SHUTOFF": ({"os-stop": None}, {"os-start": None}),
     "PAUSED": ({"pause": None}, {"unpause": None}),
     "SUSPENDED": ({"suspend": None}, {"resume": None}),
@@ -101,10 +120,10 @@ TRANSITIONS = {
 }
 
 
-def reused(status: str):
+def reused(status: str) -> Fixture:
     """A fixture for the one server that changes share, which is cheaper than a new one. It becomes the scope's `server`."""
 
-    def prepare(cloud, scope):
+    def prepare(cloud: Cloud, scope: Scope) -> str:
         server = scope.known["server"] = cloud.reused = cloud.reused or request_server(cloud, scope)
         shown = cloud.reaches("compute", f"/servers/{server}")
         if shown["status"] not in (status, "ACTIVE"):
@@ -124,13 +143,13 @@ FIXTURES.update({status: reused(status) for status in ["ACTIVE", *TRANSITIONS]})
 
 
 @fixture
-def other_flavor(cloud, scope):
+def other_flavor(cloud: Cloud, scope: Scope) -> object:
     current = cloud.ok("compute", scope.fill("GET /servers/{server}"))["server"]["flavor"]["id"]
     return scope["large_flavor" if current == scope["flavor"] else "flavor"]
 
 
 @fixture
-def deleted(cloud, scope):
+def deleted(cloud: Cloud, scope: Scope) -> object:
     server = boot(cloud, scope)
     cloud.ok("compute", f"DELETE /servers/{server}")
     wait("a deletion", lambda: cloud.send("compute", f"GET /servers/{server}")[0] == 404)
@@ -142,7 +161,7 @@ STRANDED_BATCH = 40
 
 
 @fixture
-def stranded(cloud, scope):
+def stranded(cloud: Cloud, scope: Scope) -> object:
     """An active server whose node is down. It cannot be deleted."""
     if not cloud.stranded:
         node = scope["unique"] + "-" + scope["other_project"][:8]
@@ -155,7 +174,7 @@ def stranded(cloud, scope):
 
 
 @fixture
-def migration(cloud, scope):
+def migration(cloud: Cloud, scope: Scope) -> object:
     """The number of a live migration that waits for its source, and fails after a few seconds."""
     cloud.ok("compute", scope.fill("POST /servers/{stranded}/action"), LIVE_MIGRATION)
     return cloud.ok("compute", scope.fill("GET /os-migrations?instance_uuid={stranded}"))["migrations"][0]["id"]
@@ -170,100 +189,110 @@ def discard_ended_migration(cloud: Cloud, scope: Scope) -> bool:
 
 
 @fixture
-def finished_migration(cloud, scope):
-    return cloud.ok("compute", scope.fill("GET /os-migrations?instance_uuid={migrated}"), version=(2, 59))["migrations"][0]["uuid"]
+def finished_migration(cloud: Cloud, scope: Scope) -> object:
+    return cloud.ok("compute", scope.fill("GET /os-migrations?instance_uuid={migrated}"), version=(2, 59))[
+        "migrations"
+    ][0]["uuid"]
 
 
 @fixture
-def failed(cloud, scope):
-    flavor = cloud.create("compute", "/flavors", "flavor", {"name": scope["unique"], "ram": 1 << 24, "vcpus": 1, "disk": 1})
+def failed(cloud: Cloud, scope: Scope) -> object:
+    flavor = cloud.create(
+        "compute", "/flavors", "flavor", {"name": scope["unique"], "ram": 1 << 24, "vcpus": 1, "disk": 1}
+    )
     return boot(cloud, scope, "ERROR", flavorRef=flavor)
 
 
 @fixture
-def volume_backed(cloud, scope):
+def volume_backed(cloud: Cloud, scope: Scope) -> object:
     root = {"source_type": "image", "destination_type": "volume", "uuid": "{image}", "volume_size": 1, "boot_index": 0}
     return boot(cloud, scope, imageRef="", block_device_mapping_v2=[root], key_name="{key_pair}", config_drive=True)
 
 
 @fixture
-def server_host(cloud, scope):
+def server_host(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("compute", scope.fill("GET /servers/{server}"))["server"]["OS-EXT-SRV-ATTR:host"]
 
 
 @fixture
-def other_host(cloud, scope):
+def other_host(cloud: Cloud, scope: Scope) -> object:
     hosts = [it["hypervisor_hostname"] for it in cloud.ok("compute", "GET /os-hypervisors")["hypervisors"]]
     return next(host for host in hosts if host != scope["server_host"])
 
 
 @fixture
-def fixed_address(cloud, scope):
+def fixed_address(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("network", scope.fill("GET /ports/{server_port}"))["port"]["fixed_ips"][0]["ip_address"]
 
 
 @fixture
-def server_port(cloud, scope):
+def server_port(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("network", scope.fill("GET /ports?device_id={server}"))["ports"][0]["id"]
 
 
 @fixture
-def second_address(cloud, scope):
+def second_address(cloud: Cloud, scope: Scope) -> object:
     cloud.ok("compute", scope.fill("POST /servers/{server}/action"), {"addFixedIp": {"networkId": scope["network"]}})
     return cloud.ok("network", scope.fill("GET /ports/{server_port}"))["port"]["fixed_ips"][-1]["ip_address"]
 
 
 @fixture
-def free_address(cloud, scope):
+def free_address(cloud: Cloud, scope: Scope) -> object:
     return f"10.50.15.{next(scope.numbers) % 250 + 1}"
 
 
 @fixture
-def request(cloud, scope):
-    return cloud.ok("compute", scope.fill("GET /servers/{server}/os-instance-actions"))["instanceActions"][-1]["request_id"]
+def request(cloud: Cloud, scope: Scope) -> object:
+    return cloud.ok("compute", scope.fill("GET /servers/{server}/os-instance-actions"))["instanceActions"][-1][
+        "request_id"
+    ]
 
 
 @fixture
-def port(cloud, scope):
+def port(cloud: Cloud, scope: Scope) -> object:
     return cloud.create("network", "/ports", "port", {"network_id": scope["network"]})
 
 
 @fixture
-def floating_ip(cloud, scope):
+def floating_ip(cloud: Cloud, scope: Scope) -> object:
     return cloud.create("network", "/floatingips", "floatingip", {"floating_network_id": scope["public"]})
 
 
 @fixture
-def floating_address(cloud, scope):
+def floating_address(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("network", scope.fill("GET /floatingips/{floating_ip}"))["floatingip"]["floating_ip_address"]
 
 
 @fixture
-def associated_address(cloud, scope):
+def associated_address(cloud: Cloud, scope: Scope) -> object:
     cloud.ok("network", scope.fill("PUT /floatingips/{floating_ip}"), {"floatingip": {"port_id": scope["server_port"]}})
     return scope["floating_address"]
 
 
 @fixture
-def security_group(cloud, scope):
+def security_group(cloud: Cloud, scope: Scope) -> object:
     return cloud.create("network", "/security-groups", "security_group", {"name": scope["unique"]})
 
 
 @fixture
-def added_group(cloud, scope):
+def added_group(cloud: Cloud, scope: Scope) -> object:
     cloud.ok("compute", scope.fill("POST /servers/{server}/action"), {"addSecurityGroup": {"name": "default"}})
     return "default"
 
 
 @fixture
-def rule(cloud, scope):
+def rule(cloud: Cloud, scope: Scope) -> object:
     rule = {"security_group_id": scope["security_group"], "direction": "ingress", "protocol": "tcp"}
-    return cloud.create("network", "/security-group-rules", "security_group_rule", {**rule, "port_range_min": 1, "port_range_max": 2})
+    return cloud.create(
+        "network", "/security-group-rules", "security_group_rule", {**rule, "port_range_min": 1, "port_range_max": 2}
+    )
 
 
 @fixture
-def key_pair(cloud, scope):
-    return cloud.ok("compute", "POST /os-keypairs", {"keypair": {"name": scope["unique"], "public_key": PUBLIC_KEY}})["keypair"]["name"]
+def key_pair(cloud: Cloud, scope: Scope) -> object:
+    return cloud.ok("compute", "POST /os-keypairs", {"keypair": {"name": scope["unique"], "public_key": PUBLIC_KEY}})[
+        "keypair"
+    ]["name"]
 
 
 PUBLIC_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB"
@@ -281,85 +310,93 @@ IQCOqrWR7JBxGfImACEo8YiIbGP/10JwjRcg9TlR097aOw==
 
 
 @fixture
-def server_group(cloud, scope):
+def server_group(cloud: Cloud, scope: Scope) -> object:
     return cloud.create("compute", "/os-server-groups", "server_group", {"name": "group", "policies": ["affinity"]})
 
 
 @fixture
-def own_flavor(cloud, scope):
-    flavor = {"name": scope["unique"], "ram": 128, "vcpus": 1, "disk": 1, "os-flavor-access:is_public": False}
-    flavor = cloud.create("compute", "/flavors", "flavor", flavor)
+def own_flavor(cloud: Cloud, scope: Scope) -> object:
+    attributes = {"name": scope["unique"], "ram": 128, "vcpus": 1, "disk": 1, "os-flavor-access:is_public": False}
+    flavor = cloud.create("compute", "/flavors", "flavor", attributes)
     cloud.ok("compute", f"POST /flavors/{flavor}/os-extra_specs", {"extra_specs": {"key": "value"}})
     cloud.ok("compute", f"POST /flavors/{flavor}/action", {"addTenantAccess": {"tenant": scope["project"]}})
     return flavor
 
 
 @fixture
-def aggregate(cloud, scope):
+def aggregate(cloud: Cloud, scope: Scope) -> object:
     aggregate = cloud.create("compute", "/os-aggregates", "aggregate", {"name": scope["unique"]})
     cloud.ok("compute", f"POST /os-aggregates/{aggregate}/action", {"set_metadata": {"metadata": {"key": "value"}}})
     return aggregate
 
 
 @fixture
-def aggregate_host(cloud, scope):
+def aggregate_host(cloud: Cloud, scope: Scope) -> object:
     cloud.ok("compute", scope.fill("POST /os-aggregates/{aggregate}/action"), {"add_host": {"host": scope["host"]}})
     return scope["host"]
 
 
 @fixture
-def hypervisor_number(cloud, scope):
+def hypervisor_number(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("compute", "GET /os-hypervisors")["hypervisors"][0]["id"]
 
 
 @fixture
-def hypervisor(cloud, scope):
+def hypervisor(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("compute", "GET /os-hypervisors", version=(2, 53))["hypervisors"][0]["id"]
 
 
 @fixture
-def service(cloud, scope):
+def service(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("compute", "GET /os-services?binary=nova-compute", version=(2, 53))["services"][0]["id"]
 
 
 @fixture
-def own_image(cloud, scope):
+def own_image(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("image", "POST /images", {"name": "own", "key": "value"})["id"]
 
 
-def create_volume(cloud: Cloud, scope: Scope, **more) -> str:
+def create_volume(cloud: Cloud, scope: Scope, **more: object) -> str:
     volume = cloud.create("volume", "/volumes", "volume", scope.fill({"size": 1, "metadata": {"key": "value"}, **more}))
     cloud.reaches("volume", f"/volumes/{volume}", "available")
     return volume
 
 
 FIXTURES["volume"] = create_volume
-FIXTURES["bootable"] = lambda cloud, scope: create_volume(cloud, scope, name="root", description="text", imageRef="{image}")
+FIXTURES["bootable"] = lambda cloud, scope: create_volume(
+    cloud, scope, name="root", description="text", imageRef="{image}"
+)
 FIXTURES["encrypted"] = lambda cloud, scope: create_volume(cloud, scope, volume_type="{encrypted_type}")
 
 
 @fixture
-def attached(cloud, scope):
+def attached(cloud: Cloud, scope: Scope) -> object:
     volume = create_volume(cloud, scope)
-    cloud.ok("compute", scope.fill("POST /servers/{server}/os-volume_attachments"), {"volumeAttachment": {"volumeId": volume}})
+    cloud.ok(
+        "compute",
+        scope.fill("POST /servers/{server}/os-volume_attachments"),
+        {"volumeAttachment": {"volumeId": volume}},
+    )
     cloud.reaches("volume", f"/volumes/{volume}", "in-use")
     return volume
 
 
 @fixture
-def attachment(cloud, scope):
+def attachment(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("volume", scope.fill("GET /volumes/{attached}"))["volume"]["attachments"][0]["attachment_id"]
 
 
 @fixture
-def snapshot(cloud, scope):
-    snapshot = cloud.create("volume", "/snapshots", "snapshot", {"volume_id": scope["volume"], "metadata": {"key": "value"}})
+def snapshot(cloud: Cloud, scope: Scope) -> object:
+    snapshot = cloud.create(
+        "volume", "/snapshots", "snapshot", {"volume_id": scope["volume"], "metadata": {"key": "value"}}
+    )
     cloud.reaches("volume", f"/snapshots/{snapshot}", "available")
     return snapshot
 
 
 @fixture
-def backup(cloud, scope):
+def backup(cloud: Cloud, scope: Scope) -> object:
     backup = cloud.create("volume", "/backups", "backup", {"volume_id": scope["volume"]})
     cloud.reaches("volume", f"/backups/{backup}", "available")
     cloud.reaches("volume", scope.fill("/volumes/{volume}"), "available")
@@ -367,14 +404,16 @@ def backup(cloud, scope):
 
 
 @fixture
-def transfer(cloud, scope):
-    transfer = cloud.ok("volume", "POST /volume-transfers", {"transfer": {"volume_id": create_volume(cloud, scope)}})["transfer"]
+def transfer(cloud: Cloud, scope: Scope) -> object:
+    transfer = cloud.ok("volume", "POST /volume-transfers", {"transfer": {"volume_id": create_volume(cloud, scope)}})[
+        "transfer"
+    ]
     scope.known["transfer_key"] = transfer["auth_key"]
     return transfer["id"]
 
 
 @fixture
-def volume_type(cloud, scope):
+def volume_type(cloud: Cloud, scope: Scope) -> object:
     private = {"name": scope["unique"], "os-volume-type-access:is_public": False, "extra_specs": {"key": "value"}}
     volume_type = cloud.create("volume", "/types", "volume_type", private)
     cloud.ok("volume", f"POST /types/{volume_type}/action", {"addProjectAccess": {"project": scope["project"]}})
@@ -382,40 +421,47 @@ def volume_type(cloud, scope):
 
 
 @fixture
-def plain_type(cloud, scope):
+def plain_type(cloud: Cloud, scope: Scope) -> object:
     return cloud.create("volume", "/types", "volume_type", {"name": scope["unique"]})
 
 
 @fixture
-def encrypted_type(cloud, scope):
+def encrypted_type(cloud: Cloud, scope: Scope) -> object:
     volume_type = plain_type(cloud, scope)
     encryption = {"encryption": {"provider": "luks", "control_location": "front-end"}}
-    scope.known["encryption"] = cloud.ok("volume", f"POST /types/{volume_type}/encryption", encryption)["encryption"]["encryption_id"]
+    scope.known["encryption"] = cloud.ok("volume", f"POST /types/{volume_type}/encryption", encryption)["encryption"][
+        "encryption_id"
+    ]
     return volume_type
 
 
 @fixture
-def qos(cloud, scope):
-    return cloud.create("volume", "/qos-specs", "qos_specs", {"name": scope["unique"], "consumer": "front-end", "total_iops_sec": "100"})
+def qos(cloud: Cloud, scope: Scope) -> object:
+    return cloud.create(
+        "volume", "/qos-specs", "qos_specs", {"name": scope["unique"], "consumer": "front-end", "total_iops_sec": "100"}
+    )
 
 
 @fixture
-def associated_qos(cloud, scope):
+def associated_qos(cloud: Cloud, scope: Scope) -> object:
     specs = qos(cloud, scope)
     cloud.ok("volume", f"GET /qos-specs/{specs}/associate?vol_type_id={plain_type(cloud, scope)}")
     return specs
 
 
 @fixture
-def backend(cloud, scope):
+def backend(cloud: Cloud, scope: Scope) -> object:
     return cloud.ok("volume", "GET /os-services?binary=cinder-volume")["services"][0]["host"]
 
 
 @fixture
-def message(cloud, scope):
+def message(cloud: Cloud, scope: Scope) -> object:
     """The message about an extension that the volume's host has no capacity for."""
     volume = attached(cloud, scope)
     cloud.ok("volume", f"POST /volumes/{volume}/action", {"os-extend": {"new_size": 1 << 30}})
-    messages = lambda: cloud.ok("volume", f"GET /messages?resource_uuid={volume}")["messages"]
+
+    def messages() -> Any:
+        return cloud.ok("volume", f"GET /messages?resource_uuid={volume}")["messages"]
+
     wait("a message", messages)
     return messages()[0]["id"]

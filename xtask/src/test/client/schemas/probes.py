@@ -1,31 +1,34 @@
 """Variants of a valid request: one for each property of the original's schema, and for each kind of its values."""
+
 import copy
 import functools
 import operator
 from collections.abc import Iterator
+from typing import Any
 
 from cases import ABSENT, ITEMS, REFUSED_VALUES, SAMPLES, Together
+from originals import Json
 
 # A property's path: names, and 0 for the items of a list.
 Path = tuple[str | int, ...]
 
 # The values that are tried for each property. The original's schema decides which of them count.
-GENERATED = [None, True, False, "no", 1, "1", 1.5, "t" * 60, "t" * 255, {}, []]
+GENERATED: list[object] = [None, True, False, "no", 1, "1", 1.5, "t" * 60, "t" * 255, {}, []]
 ENUM_VALUES_MAX = 12
 
 
 def name(path: Path) -> str:
-    return ".".join(part for part in path if part != 0)
+    return ".".join(part for part in path if isinstance(part, str))
 
 
-def alternatives(schema: dict) -> Iterator[dict]:
+def alternatives(schema: Json) -> Iterator[Json]:
     yield schema
     for keyword in ("oneOf", "anyOf", "allOf"):
         for one in schema.get(keyword, []):
             yield from alternatives(one)
 
 
-def children(schema: dict) -> Iterator[tuple[str | int, dict]]:
+def children(schema: Json) -> Iterator[tuple[str | int, Json]]:
     for one in alternatives(schema):
         # A few of Cinder's schemas have keywords among their properties.
         yield from ((key, it) for key, it in one.get("properties", {}).items() if isinstance(it, dict))
@@ -34,14 +37,14 @@ def children(schema: dict) -> Iterator[tuple[str | int, dict]]:
                 yield 0, items
 
 
-def properties(schema: dict, path: Path = ()) -> Iterator[tuple[Path, dict]]:
+def properties(schema: Json, path: Path = ()) -> Iterator[tuple[Path, Json]]:
     """Every property and list item, at any depth."""
     for key, child in children(schema):
         yield (*path, key), child
         yield from properties(child, (*path, key))
 
 
-def conform(body, schema: dict | None):
+def conform(body: Any, schema: Json | None) -> Any:
     """`body` without the properties that `schema` forbids."""
     if not isinstance(body, dict) or not schema:
         return body
@@ -50,7 +53,7 @@ def conform(body, schema: dict | None):
     return {key: conform(value, known.get(key)) for key, value in body.items() if key in known or not is_closed}
 
 
-def is_declared(schema: dict, path: Path) -> bool:
+def is_declared(schema: Json, path: Path) -> bool:
     """Whether Mainstay's `schema` names the property, or leaves the content of one of its parents to the handler."""
     found = [child for key, child in children(schema) if key == path[0]]
     if not found:
@@ -58,21 +61,25 @@ def is_declared(schema: dict, path: Path) -> bool:
     return len(path) == 1 or any(is_declared(child, path[1:]) for child in found)
 
 
-def samples(path: Path) -> list | None:
-    endings = sorted((it for it in SAMPLES if f"^{name(path)}".endswith((f"^{it}", "." + it.lstrip(".")))), key=len, reverse=True)
+def samples(path: Path) -> list[Any] | None:
+    endings = sorted(
+        (it for it in SAMPLES if f"^{name(path)}".endswith((f"^{it}", "." + it.lstrip(".")))), key=len, reverse=True
+    )
     return SAMPLES[endings[0]] if endings else None
 
 
-def may_be_refused(path: Path, value) -> bool:
+def may_be_refused(path: Path, value: object) -> bool:
     """Whether the refusal of a property in the API reference covers `value`."""
     listed = [values for ending, values in REFUSED_VALUES.items() if f".{name(path)}".endswith(f".{ending}")]
     return value is not None and (not listed or value in listed[0])
 
 
-def names_in(body, path: Path = ()) -> Iterator[str]:
+def names_in(body: Any, path: Path = ()) -> Iterator[str]:
     """The name of each property that `body` has."""
     yield name(path)
-    for key, value in body.items() if isinstance(body, dict) else [(0, it) for it in body] if isinstance(body, list) else []:
+    for key, value in (
+        body.items() if isinstance(body, dict) else [(0, it) for it in body] if isinstance(body, list) else []
+    ):
         yield from names_in(value, (*path, key))
 
 
@@ -80,10 +87,12 @@ def query_values(parameter: str, marker: str) -> list[str]:
     """The candidates for the value of a query parameter."""
     if parameter == "marker":
         return [marker] if marker else []
-    return SAMPLES.get(f"?{parameter}", [it for it in samples((parameter,)) or [] if isinstance(it, str)] + ["1", "true"])
+    return SAMPLES.get(
+        f"?{parameter}", [it for it in samples((parameter,)) or [] if isinstance(it, str)] + ["1", "true"]
+    )
 
 
-def is_reference(body, path: Path) -> bool:
+def is_reference(body: Any, path: Path) -> bool:
     """Whether `body` names a fixture at `path`."""
     try:
         value = functools.reduce(operator.getitem, path, body)
@@ -92,7 +101,7 @@ def is_reference(body, path: Path) -> bool:
     return isinstance(value, str) and value.startswith("{") and value != "{unique}"
 
 
-def values(path: Path, schema: dict, base) -> list:
+def values(path: Path, schema: Json, base: Any) -> list[Any]:
     """The values to try for a property of the request `base`."""
     if is_reference(base, path):
         return []
@@ -108,7 +117,7 @@ def values(path: Path, schema: dict, base) -> list:
     return [None] if any(children(schema)) else GENERATED
 
 
-def replaced(body, path: Path, value):
+def replaced(body: Any, path: Path, value: object) -> Any:
     """A copy of `body` with `value` at `path`. Missing parents are created."""
     if not path:
         return copy.deepcopy(value)

@@ -10,6 +10,7 @@ Subnets are passed to Nova as its network API converts them from a Neutron with 
 
 import json
 import pathlib
+from typing import Any
 
 from nova.network import model
 from nova.virt import netutils
@@ -17,7 +18,7 @@ from nova.virt import netutils
 CASES = pathlib.Path(__file__).with_name("cases.json")
 
 
-def subnet(case, port):
+def subnet(case: dict[str, Any], port: dict[str, Any]) -> model.Subnet:
     own = [ip for ip in port["fixed_ips"] if ip["subnet"] == case["id"]]
     facts = {"enable_dhcp": True} if case["enable_dhcp"] else {}
     if case["enable_dhcp"]:
@@ -35,14 +36,14 @@ def subnet(case, port):
     return made
 
 
-def vif(port, subnets):
+def vif(port: dict[str, Any], subnets: list[dict[str, Any]]) -> model.VIF:
     used = [each for each in subnets if any(ip["subnet"] == each["id"] for ip in port["fixed_ips"])]
     network = model.Network(id=port["network"], subnets=[subnet(each, port) for each in used], mtu=port["mtu"])
     device = ("tap" + port["id"])[: model.NIC_NAME_LEN]
     return model.VIF(id=port["id"], address=port["mac"], network=network, type="bridge", devname=device)
 
 
-def main():
+def main() -> None:
     cases = json.loads(CASES.read_text())
     for case in cases:
         ports = model.NetworkInfo([vif(port, case["subnets"]) for port in case["ports"]])

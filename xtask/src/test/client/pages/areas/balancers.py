@@ -1,7 +1,6 @@
 """Load balancers."""
 
 from chromium import until
-
 from cloud import Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person

@@ -3,7 +3,6 @@
 import re
 
 from chromium import until
-
 from cloud import Cloud
 from look import TWO_SCREENS, look
 from person import Person

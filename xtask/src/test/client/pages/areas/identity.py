@@ -1,7 +1,6 @@
 """The operator's projects, users, roles, quotas and flavors."""
 
 from chromium import until
-
 from cloud import PASSWORD, Api, Cloud, Json
 from person import Person
 from sample import Sample

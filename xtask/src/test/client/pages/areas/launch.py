@@ -1,7 +1,6 @@
 """From an empty project to an SSH command, and a server's networking."""
 
 from chromium import until
-
 from cloud import KEY, Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person

@@ -1,7 +1,6 @@
 """Networks, routers, floating IPs, security groups and the topology."""
 
 from chromium import until
-
 from cloud import PASSWORD, Api, Cloud, Json
 from person import Person
 from sample import Sample

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from chromium import until
-
 from cloud import Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person

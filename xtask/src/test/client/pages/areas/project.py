@@ -6,7 +6,6 @@ import os
 import subprocess
 
 from chromium import until
-
 from cloud import KEY, Api, Cloud
 from look import TWO_SCREENS, look
 from person import Person

@@ -1,8 +1,8 @@
 """The search box: all kinds of resources by name, id and address."""
 
-from chromium import until
 from selenium.webdriver import Keys
 
+from chromium import until
 from cloud import KEY, Api, Cloud
 from look import TWO_SCREENS, look
 from person import Person

@@ -5,9 +5,9 @@ import hmac
 import os
 import time
 
-from chromium import until
 from selenium.webdriver.common.by import By
 
+from chromium import until
 from cloud import PASSWORD, Cloud
 from person import Person
 

@@ -4,7 +4,6 @@ from calendar import SATURDAY
 from datetime import datetime
 
 from chromium import until
-
 from cloud import Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person

@@ -5,7 +5,6 @@ import tempfile
 from pathlib import Path
 
 from chromium import until
-
 from cloud import Cloud
 from look import TWO_SCREENS, look
 from person import Person
