@@ -4,6 +4,7 @@
 //! can run everything that CI runs with the same commands.
 
 mod bench;
+mod cache;
 mod cell;
 mod chaos;
 mod cloud_image;
@@ -22,6 +23,7 @@ mod qemu;
 mod released;
 mod revision;
 mod run;
+mod scripts;
 mod servers;
 mod sim;
 mod test;
@@ -69,6 +71,12 @@ enum Verb {
     Fix,
     /// Check only the repository conventions: layering, files, wording, dependencies, documents.
     Tidy,
+    /// Check only the Python and TypeScript: format, lints, types, and the console's assets.
+    Scripts {
+        /// First format them, apply automatic fixes and rebuild the assets.
+        #[arg(long)]
+        fix: bool,
+    },
     /// Regenerate the manual's reference pages in `docs/reference`.
     Docs,
     /// Check or freeze the protocols under `proto/`.
@@ -193,6 +201,13 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Client => test::client(),
         Verb::Fix => test::fix(),
         Verb::Tidy => tidy::tidy(),
+        Verb::Scripts { fix } => {
+            if fix {
+                scripts::fix()?;
+            }
+            scripts::check_python()?;
+            scripts::check_typescript()
+        }
         Verb::Docs => docs(),
         Verb::Proto { what: Proto::Check } => proto::check(),
         Verb::Proto { what: Proto::Freeze } => proto::freeze(),

@@ -27,8 +27,8 @@ const CELL: &[&str] = &[
     "wireguard-tools",
 ];
 
-/// Additional packages for the tests: `dig`, `ping`, etcd and NATS, Python virtual environments, userspace WireGuard,
-/// and a C compiler and git for developers.
+/// Additional packages for the tests: `dig`, `ping`, etcd and NATS, userspace WireGuard, and a C compiler and git for
+/// developers.
 const TESTS: &[&str] = &[
     "bind9-dnsutils",
     "etcd-client",
@@ -38,8 +38,6 @@ const TESTS: &[&str] = &[
     "iputils-ping",
     "libc6-dev",
     "nats-server",
-    "python3",
-    "python3-venv",
     "wireguard-go",
 ];
 
@@ -54,9 +52,6 @@ const PACKAGING: &[&str] = &["binutils", "dpkg-dev", "gzip"];
 
 /// A package whose presence shows that apt has package lists. The guest image takes its kernel from it.
 const LISTED: &str = "linux-image-cloud-amd64";
-
-/// Packages that are skipped if a working python3 is installed by other means.
-const PYTHON: &[&str] = &["python3", "python3-venv"];
 
 /// Installs the packages for `cargo xtask up`.
 pub(crate) fn for_a_cell() -> anyhow::Result<()> {
@@ -137,13 +132,27 @@ pub(crate) fn for_browsers() -> anyhow::Result<()> {
     install(BROWSERS.iter().copied().collect())
 }
 
+/// Installs Python with virtual environments, unless it is installed by other means.
+pub(crate) fn for_python() -> anyhow::Result<()> {
+    if run::succeeds(run::command("python3").args(["-c", "import ensurepip, venv"])) {
+        return Ok(());
+    }
+    install(["python3", "python3-venv"].into())
+}
+
+/// Installs Node.js and npm, unless they are installed by other means. They only launch the locked native tools, so
+/// their version does not affect the results.
+pub(crate) fn for_typescript() -> anyhow::Result<()> {
+    if run::succeeds(run::command("npm").arg("--version")) {
+        return Ok(());
+    }
+    install(["nodejs", "npm"].into())
+}
+
 /// Installs the packages for `cargo xtask test`.
 pub(crate) fn for_tests() -> anyhow::Result<()> {
-    let mut wanted: BTreeSet<&str> = CELL.iter().chain(guest_image::PACKAGES).chain(TESTS).copied().collect();
-    if run::succeeds(run::command("python3").args(["-c", "import ensurepip, venv"])) {
-        wanted.retain(|name| !PYTHON.contains(name));
-    }
-    install(wanted)
+    for_python()?;
+    install(CELL.iter().chain(guest_image::PACKAGES).chain(TESTS).copied().collect())
 }
 
 fn install(wanted: BTreeSet<&str>) -> anyhow::Result<()> {
@@ -222,7 +231,7 @@ fn installed(package: &str) -> bool {
 /// A non-interactive apt-get command that runs as root.
 fn apt() -> anyhow::Result<Command> {
     let mut command = as_root("env")?;
-    command.args(["DEBIAN_FRONTEND=noninteractive", "apt-get"]).stdin(Stdio::null());
+    command.args(["DEBIAN_FRONTEND=noninteractive", "apt-get", "-o", "DPkg::Lock::Timeout=300"]).stdin(Stdio::null());
     Ok(command)
 }
 

@@ -3,12 +3,11 @@
 
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
 use super::cell::{self, Cell};
 use crate::{packages, paths, python, run};
 
-const WEB: &str = "crates/openstack/api-console/web";
 const SCRIPTS: &str = "xtask/src/test/client";
 /// The selection that runs only `real_guest.py`.
 const REAL_GUEST: &str = "real-guest";
@@ -21,10 +20,8 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
         std::fs::remove_dir_all(&screenshots)?;
     }
     let selection = std::env::var("MAINSTAY_PARTS").unwrap_or_default();
-    if selection.is_empty() || !paths::root().join(WEB).join("node_modules").exists() {
-        check_sources()?;
-        check_test_scripts()?;
-    }
+    // The accessibility checker is among them.
+    crate::scripts::install_node_modules()?;
     super::super::build()?;
     std::fs::create_dir_all(&screenshots)?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
@@ -46,28 +43,4 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     prepare(visit.env("OPENSTACK", client.join("openstack")), "visit.py");
     visit.arg(cell.home()).arg(&screenshots).args(selection.split_whitespace());
     run::check(&mut visit).with_context(|| cell.log_end())
-}
-
-/// Checks the format, lints and types of this suite's Python.
-fn check_test_scripts() -> anyhow::Result<()> {
-    let (tools, dir) = (python::environment("browser")?, paths::root().join(SCRIPTS).join("pages"));
-    let check = |tool: &str, args: &[&str]| run::check(run::command(tools.join(tool)).current_dir(&dir).args(args));
-    check("ruff", &["format", "--no-cache", "--check"])?;
-    check("ruff", &["check", "--no-cache"])?;
-    check("mypy", &["--cache-dir=/dev/null", "."])
-}
-
-/// Checks the types, lints and format of the scripts, and that the embedded assets were built from them.
-fn check_sources() -> anyhow::Result<()> {
-    let (web, built) = (paths::root().join(WEB), paths::target().join("tmp/assets"));
-    let npm = |words: &[&str]| run::check(run::command("npm").current_dir(&web).arg("--silent").args(words));
-    npm(&["ci", "--ignore-scripts"]).context("the console's scripts need Node.js 20 or later, with npm")?;
-    npm(&["run", "check"])?;
-    npm(&["run", "build", "--", &built.to_string_lossy()])?;
-    for file in std::fs::read_dir(&built)? {
-        let name = file?.file_name();
-        let is_same = std::fs::read(built.join(&name)).ok() == std::fs::read(web.join("../assets").join(&name)).ok();
-        ensure!(is_same, "{} is out of date: run `npm run build` in {WEB}", name.display());
-    }
-    Ok(())
 }
