@@ -1,44 +1,51 @@
-//! Builds Go programs from their modules, for releases that the tests need and Debian lacks.
+//! Builds Go programs from their modules, for releases that neither Debian nor conda-forge has.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
 
-use crate::{paths, run};
+use crate::{cache, conda, run};
+
+/// Debian's Go is too old for these modules.
+const TOOLCHAIN: conda::Package = conda::Package { name: "go-nocgo", version: "1.26.3" };
 
 /// A program: its name, its versioned module, and its package in that module.
+#[derive(Debug)]
 pub(crate) struct Program {
     pub(crate) name: &'static str,
     pub(crate) module: &'static str,
     pub(crate) package: &'static str,
 }
 
-/// Builds the missing programs into a directory below `target/servers`, and returns that directory.
+/// Builds the programs into `target/tools/NAME` if necessary, and returns that directory.
 pub(crate) fn build(name: &str, programs: &[Program]) -> anyhow::Result<PathBuf> {
-    let dir = paths::target().join("servers").join(name);
-    fs::create_dir_all(&dir)?;
-    for program in programs {
-        if !dir.join(program.name).exists() {
-            println!("building {}", program.module);
-            build_one(&dir, program).with_context(|| format!("{} cannot be built; it needs Go", program.module))?;
-        }
-    }
-    Ok(dir)
+    cache::install(name, &format!("Go {}\n{programs:#?}", TOOLCHAIN.version), &|dir| {
+        programs.iter().try_for_each(|program| build_one(dir, program))
+    })
+}
+
+/// Downloads a versioned module, and returns the directory of its sources.
+pub(crate) fn download(module: &str) -> anyhow::Result<PathBuf> {
+    let output = run::output(&mut go(&["mod", "download", "-json", module])?)?;
+    let description: serde_json::Value = serde_json::from_str(&output)?;
+    Ok(description["Dir"].as_str().with_context(|| format!("Go has not downloaded {module}"))?.into())
 }
 
 /// Builds it as a dependency of an empty module, because `go install` rejects modules with `replace` directives.
 fn build_one(dir: &Path, program: &Program) -> anyhow::Result<()> {
-    let operation_dir = dir.join(format!("{}.work", program.name));
-    if operation_dir.exists() {
-        fs::remove_dir_all(&operation_dir)?;
-    }
-    fs::create_dir_all(&operation_dir)?;
-    let go = |args: &[&str]| run::output(run::command("go").current_dir(&operation_dir).args(args)).map(drop);
-    go(&["mod", "init", "programs"])?;
-    go(&["get", program.module])?;
+    println!("building {} of {}", program.name, program.module);
+    let scratch = tempfile::tempdir()?;
+    run::output(go(&["mod", "init", "programs"])?.current_dir(&scratch))?;
+    run::output(go(&["get", program.module])?.current_dir(&scratch))?;
     // The program may need modules that its module's root package does not.
-    go(&["build", "-mod=mod", "-ldflags=-s -w", "-o", "program", program.package])?;
-    fs::rename(operation_dir.join("program"), dir.join(program.name))?;
-    Ok(fs::remove_dir_all(&operation_dir)?)
+    let mut build = go(&["build", "-mod=mod", "-trimpath", "-ldflags=-s -w", "-o"])?;
+    run::output(build.arg(dir.join(program.name)).arg(program.package).current_dir(&scratch)).map(drop)
+}
+
+fn go(args: &[&str]) -> anyhow::Result<Command> {
+    let mut command = run::command(conda::install(&TOOLCHAIN)?.join("go"));
+    // Only the pinned toolchain is used: neither the user's, nor a newer one that a module requests.
+    command.env_remove("GOROOT").env("GOTOOLCHAIN", "local").env("CGO_ENABLED", "0").args(args);
+    Ok(command)
 }

@@ -11,7 +11,6 @@ mod client;
 mod count;
 mod doctests;
 mod executables;
-mod kubernetes;
 mod lints;
 mod passed;
 mod suites;

@@ -10,8 +10,8 @@ use anyhow::bail;
 use steps::Stages;
 
 use super::passed::PassedSuites;
-use super::{acme, built, client, count, doctests, kubernetes};
-use crate::{cloud_image, debian_vm, go, host_image, package, packages, paths, qemu, run, servers, sim, upgrade};
+use super::{acme, built, client, count, doctests};
+use crate::{cloud_image, debian_vm, host_image, package, packages, paths, programs, qemu, run, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
 pub(super) const TARGETS: &[&str] = &[
@@ -68,7 +68,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("storms", "real processes killed, paused and starved under load", || tests(&["chaos"])),
     ("hosts", "a multi-host cell that loses each component", || tests(&["rig"])),
     ("networks", "servers on three hosts with external access, under failures", networks),
-    ("kubernetes", "the cloud controller and the CSI plugin of Kubernetes, with real guests", kubernetes::suite),
+    ("kubernetes", "the cloud controller and the CSI plugin of Kubernetes, with real guests", kubernetes),
     ("migration", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
     ("large-migration", "a live migration that sends more than 70 GB", large_migration),
     ("large-backup", "a restore of 10 GiB, and a backup of more than 64 GiB", large_backup),
@@ -154,17 +154,18 @@ fn tests(targets: &[&str]) -> anyhow::Result<()> {
     count::libtest(&mut command).map(drop)
 }
 
-/// An S3 server, built from its upstream sources.
-const BUCKETS: go::Program = go::Program {
-    name: "versitygw",
-    module: "github.com/versity/versitygw@v1.8.0",
-    package: "github.com/versity/versitygw/cmd/versitygw",
-};
+fn kubernetes() -> anyhow::Result<()> {
+    let mut command = built();
+    programs::kubernetes(&mut command)?;
+    super::build()?;
+    let only = ["test", "--workspace", "--locked", "--test", "networks", "--", "kubernetes::"];
+    count::libtest(command.args(only)).map(drop)
+}
 
 fn buckets() -> anyhow::Result<()> {
     super::build()?;
     let mut command = built();
-    let path = first_in_path(go::build("s3", &[BUCKETS])?)?;
+    let path = first_in_path(programs::s3_server()?)?;
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "buckets"])).map(drop)
 }
 
@@ -262,9 +263,8 @@ const OF_THE_STORE: &[&str] = &["--lib", "--", "tests::conforms", "tests::member
 /// The gate uses Debian's releases.
 fn on_current_servers() -> anyhow::Result<()> {
     super::build()?;
-    for (release, programs) in servers::RELEASES {
-        let dir = servers::build(release, programs)?;
-        println!("with {release}");
+    for dir in programs::current_servers()? {
+        println!("with {}", dir.display());
         let search = first_in_path(dir)?;
         for which in [OF_THE_STORE, &["--test", "nats", "--test", "rig"]] {
             let mut command = built();

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::cell::Cell;
 use super::openstack::{self, Openstack};
 use super::output::text;
-use super::terraform::{self, Terraform};
+use super::terraform::Terraform;
 use crate::{python, run};
 
 const CONFIGURATION: &str = include_str!("flood/main.tf");
@@ -34,7 +34,7 @@ const OF_THE_CLIENT: &str = "lab";
 
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
-    let (programs, provider) = (python::environment("openstack")?, terraform::provider()?);
+    let (programs, provider) = (python::environment("openstack")?, crate::programs::terraform_provider()?);
     let cell = Cell::start("fake", NODES)?;
     walk(&cell, &programs, &provider).with_context(|| cell.log_end())
 }

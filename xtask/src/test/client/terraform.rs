@@ -8,14 +8,8 @@ use anyhow::{Context, bail};
 
 use super::cell::Cell;
 use super::openstack;
-use crate::go::{self, Program};
-use crate::run;
+use crate::{programs, run};
 
-const PROVIDER: Program = Program {
-    name: "terraform-provider-openstack",
-    module: "github.com/terraform-provider-openstack/terraform-provider-openstack/v3@v3.4.0",
-    package: "github.com/terraform-provider-openstack/terraform-provider-openstack/v3",
-};
 const CONFIGURATION: &str = include_str!("terraform/main.tf");
 /// The change that a user makes to the configuration.
 const CHANGED: [&str; 2] = ["-var=stage=live", "-var=open_ports=[22,443,8080]"];
@@ -38,7 +32,7 @@ const IMAGE_BYTES: usize = 1 << 20;
 
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
-    let provider = provider()?;
+    let provider = programs::terraform_provider()?;
     let cell = Cell::start("fake", 2)?;
     let mut terraform = Terraform::new(&cell, &provider, CONFIGURATION, openstack::admin(&cell.home()))?;
     let image = terraform.dir.join("shop.img");
@@ -46,11 +40,6 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     terraform.login.push(("TF_VAR_image_file".to_owned(), image.display().to_string()));
     walk(&terraform).with_context(|| cell.log_end())?;
     cell.settles_empty()
-}
-
-/// Builds the provider if necessary, and returns its directory.
-pub(super) fn provider() -> anyhow::Result<PathBuf> {
-    go::build("terraform", &[PROVIDER])
 }
 
 fn walk(terraform: &Terraform) -> anyhow::Result<()> {
@@ -75,6 +64,7 @@ fn walk(terraform: &Terraform) -> anyhow::Result<()> {
 
 /// Terraform with one configuration and one login.
 pub(super) struct Terraform {
+    program: PathBuf,
     dir: PathBuf,
     login: Vec<(String, String)>,
 }
@@ -104,11 +94,11 @@ impl Terraform {
             ("HOME", dir.display().to_string()),
         ];
         login.extend(own.map(|(name, value)| (name.to_owned(), value)));
-        Ok(Terraform { dir, login })
+        Ok(Terraform { program: programs::terraform()?, dir, login })
     }
 
     fn command(&self, words: &[&str]) -> Command {
-        let mut command = openstack::command("terraform", &self.login);
+        let mut command = openstack::command(&self.program, &self.login);
         command.current_dir(&self.dir).arg(words[0]);
         if words[0] != "state" {
             command.arg("-no-color");
