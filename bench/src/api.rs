@@ -49,10 +49,10 @@ impl Admin {
 
     /// Logs in to the cell of `home`, which listens on `address`.
     pub async fn at(home: &Path, address: SocketAddr) -> anyhow::Result<Admin> {
-        let authority = std::fs::read(home.join("pki/authority.crt"))?;
+        let authority = std::fs::read(harness::home::authority(home))?;
         let endpoint = Endpoint::new(address, &authority)?;
         let mut anonymous = endpoint.connect(None).await?;
-        let answer = anonymous.ask(Method::POST, "/identity/v3/auth/tokens", login(home)?).await?.is(201)?;
+        let answer = anonymous.ask(Method::POST, "/identity/v3/auth/tokens", login(home)).await?.is(201)?;
         let token = subject_token(&answer)?;
         let project = text(&answer.json()?, "/token/project/id")?;
         let mut connection = endpoint.connect(Some(&token)).await?;
@@ -86,7 +86,7 @@ impl Admin {
     }
 
     async fn lift_quotas_of(&mut self, project: &str) -> anyhow::Result<()> {
-        for (path, limits) in no_quotas(project) {
+        for (path, limits) in harness::unlimited_quotas(project) {
             self.send(Method::PUT, &path, &limits).await?;
         }
         Ok(())
@@ -228,15 +228,6 @@ impl Admin {
     }
 }
 
-/// The paths and bodies that lift a project's quotas on servers and on the resources that they use.
-pub fn no_quotas(project: &str) -> [(String, Value); 2] {
-    let compute = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
-    [
-        (format!("/compute/v2.1/os-quota-sets/{project}"), compute),
-        (format!("/network/v2.0/quotas/{project}"), json!({ "quota": { "port": -1 } })),
-    ]
-}
-
 /// The name of the server with this number. It is not part of another such name.
 pub fn server_name(number: usize) -> String {
     format!("server-{number:07}")
@@ -253,14 +244,8 @@ pub fn subject_token(answer: &Answer) -> anyhow::Result<String> {
 }
 
 /// The body of the administrator's request for a token.
-pub fn login(home: &Path) -> anyhow::Result<Bytes> {
-    let password = std::fs::read_to_string(home.join("admin-password")).context("the admin's password")?;
-    let user = json!({ "name": "admin", "password": password.trim(), "domain": { "id": "default" } });
-    let body = json!({ "auth": {
-        "identity": { "methods": ["password"], "password": { "user": user } },
-        "scope": { "project": { "name": "admin", "domain": { "id": "default" } } },
-    }});
-    Ok(body.to_string().into())
+pub fn login(home: &Path) -> Bytes {
+    harness::login_request("admin", &harness::home::admin_password(home), "admin").to_string().into()
 }
 
 /// The string at a JSON pointer.

@@ -1,25 +1,22 @@
-//! A benchmark cell: `mainstay dev` in its own directory, with the PIDs of all its processes.
+//! A benchmark cell: a [`harness::Cell`] with resource probes, and with waits that do not block the load generator.
 //!
 //! [`Cell::end`] kills its processes and removes its directory. Dropping it earlier also kills them, but leaves the
 //! directory for debugging.
 
-use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use anyhow::{Context, bail, ensure};
+use harness::{Driver, Process, Signal, signal};
 use serde_json::Value;
-use tempfile::TempDir;
 use test_servers::etcd::{Etcd, Options};
 use world::os::OsHost;
 
 use crate::probe::{self, Usage};
 use crate::{Settings, StoreBackend};
 
-const READY_WITHIN: Duration = Duration::from_secs(300);
+const READY_WITHIN: Duration = Duration::from_secs(600);
 const NODES_WITHIN: Duration = Duration::from_secs(300);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(2);
@@ -30,8 +27,8 @@ const QUOTA_BYTES: u64 = 8 << 30;
 /// The configuration of a cell.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    /// The hypervisor driver: `fake` or `qemu`.
-    pub driver: &'static str,
+    /// The hypervisor driver.
+    pub driver: Driver,
     /// How many nodes.
     pub nodes: usize,
 }
@@ -39,7 +36,12 @@ pub struct Plan {
 impl Plan {
     /// With fake nodes.
     pub fn fake(nodes: usize) -> Plan {
-        Plan { driver: "fake", nodes }
+        Plan { driver: Driver::Fake, nodes }
+    }
+
+    /// With real guests.
+    pub fn qemu(nodes: usize) -> Plan {
+        Plan { driver: Driver::Qemu, nodes }
     }
 }
 
@@ -48,13 +50,11 @@ pub type Variable = (&'static str, PathBuf);
 
 /// A cell whose processes run, or were killed.
 pub struct Cell {
-    dir: Option<TempDir>,
+    inner: harness::Cell,
     home: PathBuf,
-    binary: PathBuf,
-    plan: Plan,
-    variable: Option<Variable>,
-    address: SocketAddr,
-    dev: Option<Child>,
+    nodes: usize,
+    /// Whether [`Cell::end`] has completed.
+    has_ended: bool,
     agents: Vec<u32>,
     /// The external store, if any. It keeps running while the cell is killed.
     etcd: Option<Etcd>,
@@ -68,13 +68,16 @@ impl Cell {
 
     /// The same, with a variable in the environment of its processes.
     pub async fn with(settings: &Settings, plan: Plan, variable: Option<Variable>) -> anyhow::Result<(Cell, Duration)> {
-        let dir = tempfile::Builder::new().prefix("cell-").tempdir_in(&settings.dir)?;
-        let home = dir.path().join("home");
-        let address = free_address()?;
-        let binary = settings.binary.clone();
-        let etcd = (settings.store == StoreBackend::Etcd).then(|| start_etcd(dir.path()));
-        let mut cell =
-            Cell { home, binary, plan, variable, address, dev: None, agents: Vec::new(), etcd, dir: Some(dir) };
+        let mut inner = harness::Cell::create(&settings.binary, &settings.dir, plan.driver, plan.nodes)?;
+        if let Some((name, value)) = variable {
+            inner.set_variable(name, value.as_os_str());
+        }
+        let etcd = (settings.store == StoreBackend::Etcd).then(|| start_etcd(inner.dir()));
+        if let Some(etcd) = &etcd {
+            inner.set_options(&["--store", &format!("etcd:{}", etcd.endpoints().join(","))]);
+        }
+        let home = inner.home();
+        let mut cell = Cell { inner, home, nodes: plan.nodes, has_ended: false, agents: Vec::new(), etcd };
         let took = cell.start().await?;
         Ok((cell, took))
     }
@@ -88,7 +91,7 @@ impl Cell {
 
     /// The address of its public API.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.inner.address()
     }
 
     /// The address at which other processes reach its control process.
@@ -109,42 +112,22 @@ impl Cell {
 
     /// Starts it and returns the time from exec to `ready`.
     pub async fn start(&mut self) -> anyhow::Result<Duration> {
-        let parent = self.home.parent().context("a home has a parent directory")?;
-        let log = File::options().create(true).append(true).open(parent.join("dev.log"))?;
-        let mut command = Command::new(&self.binary);
-        command.arg("dev").arg("--home").arg(&self.home).args(["--driver", self.plan.driver]);
-        command.args(["--nodes", &self.plan.nodes.to_string(), "--listen", &self.address.to_string()]);
-        if let Some(etcd) = &self.etcd {
-            command.arg("--store").arg(format!("etcd:{}", etcd.endpoints().join(",")));
-        }
-        command.envs(self.variable.clone());
-        let out = parent.join("dev.out");
-        command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(log);
         let begun = Instant::now();
-        self.dev = Some(command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?);
-        loop {
-            if std::fs::read_to_string(&out)?.lines().any(|line| line.starts_with("ready ")) {
-                return Ok(begun.elapsed());
-            }
-            let ended = self.dev.as_mut().and_then(|dev| dev.try_wait().ok().flatten());
-            if ended.is_some() || begun.elapsed() > READY_WITHIN {
-                bail!("the cell did not become ready ({ended:?}): {}", self.log_end());
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        wait_until_ready(self.inner.spawn()?).await?;
+        Ok(begun.elapsed())
     }
 
     /// Waits until all its nodes are connected.
     pub async fn nodes_up(&mut self) -> anyhow::Result<()> {
-        self.connected(self.plan.nodes).await?;
+        self.connected(self.nodes).await?;
         self.find_agents();
         Ok(())
     }
 
     /// Updates the PIDs of the agents that `mainstay dev` has started.
     pub fn find_agents(&mut self) {
-        if self.dev.is_some() {
-            self.agents = self.agents_noted();
+        if self.inner.is_started() {
+            self.agents = harness::home::agent_pids(&self.home);
         }
     }
 
@@ -157,7 +140,7 @@ impl Cell {
                 return Ok(());
             }
             if begun.elapsed() > NODES_WITHIN {
-                bail!("of {count} nodes there are {up:?}: {}", self.log_end());
+                bail!("of {count} nodes there are {up:?}: {}", self.inner.log_end());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -176,8 +159,7 @@ impl Cell {
 
     /// Runs an operator command that must succeed, and returns its output.
     pub async fn run(&self, args: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let mut command = tokio::process::Command::new(&self.binary);
-        let output = command.args(args).arg("--home").arg(&self.home).output().await?;
+        let output = tokio::process::Command::from(self.inner.command(args)).output().await?;
         if !output.status.success() {
             bail!("{args:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
@@ -186,7 +168,8 @@ impl Cell {
 
     /// The PID of the control process.
     pub fn control(&self) -> anyhow::Result<u32> {
-        self.dev.as_ref().map(Child::id).context("the cell does not run")
+        ensure!(self.inner.is_started(), "the cell does not run");
+        Ok(self.inner.dev_pid())
     }
 
     /// The PIDs of its agents. All fake nodes share one process.
@@ -232,21 +215,6 @@ impl Cell {
         self.daemons()?.into_iter().map(probe::memory).sum()
     }
 
-    fn agents_noted(&self) -> Vec<u32> {
-        let notes = std::fs::read_dir(self.home.join("run")).into_iter().flatten().flatten();
-        let notes = notes.filter(|entry| entry.file_name().to_string_lossy().starts_with("agent-"));
-        let pids = notes.filter_map(|entry| {
-            let note: Value = serde_json::from_slice(&std::fs::read(entry.path()).ok()?).ok()?;
-            u32::try_from(note["pid"].as_u64()?).ok()
-        });
-        // PIDs are reused: the process is ours only if its command line names our home.
-        let ours = |pid: &u32| {
-            let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            String::from_utf8_lossy(&line).contains(&*self.home.to_string_lossy())
-        };
-        pids.filter(ours).collect()
-    }
-
     /// `kill -9` of all its daemons at once; returns when they are gone.
     pub async fn kill(&mut self) -> anyhow::Result<()> {
         self.kill_now();
@@ -263,13 +231,13 @@ impl Cell {
 
     /// `kill -9` of only its agents; returns when their replacements are connected.
     pub async fn restart_agents(&mut self) -> anyhow::Result<()> {
-        let (before, begun) = (self.agents_noted(), Instant::now());
+        let (before, begun) = (harness::home::agent_pids(&self.home), Instant::now());
         for pid in &before {
             signal(*pid, Signal::KILL);
         }
-        while self.agents_noted().iter().filter(|pid| !before.contains(pid)).count() < before.len() {
+        while harness::home::agent_pids(&self.home).iter().filter(|pid| !before.contains(pid)).count() < before.len() {
             if begun.elapsed() > NODES_WITHIN {
-                bail!("the agents were not restarted: {}", self.log_end());
+                bail!("the agents were not restarted: {}", self.inner.log_end());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -278,57 +246,45 @@ impl Cell {
 
     fn kill_now(&mut self) {
         self.find_agents();
-        // Kill the control process before the agents, or it would restart them.
-        let mut dev = self.dev.take();
-        if let Some(dev) = &mut dev {
-            // It may have exited already.
-            let _gone = dev.kill();
-        }
-        for pid in &self.agents {
+        // The control process is killed before the agents, or it would restart them. It is awaited after them: a large
+        // process takes long to exit, and the agents would notice.
+        for pid in self.control().iter().chain(&self.agents) {
             signal(*pid, Signal::KILL);
         }
-        if let Some(dev) = &mut dev {
-            let _status = dev.wait();
-        }
+        self.inner.kill();
     }
 
     /// Kills all its daemons and removes all its resources.
     pub async fn end(mut self) -> anyhow::Result<()> {
         self.kill().await?;
-        self.take_guests_down();
-        if let Some(dir) = self.dir.take() {
-            dir.close()?;
-        }
+        self.has_ended = true;
         Ok(())
-    }
-
-    /// Real guests and their networks outlive the daemons.
-    fn take_guests_down(&self) {
-        if self.plan.driver == "qemu" {
-            let down = Command::new(&self.binary).args(["down", "--home"]).arg(&self.home).status();
-            if !down.as_ref().is_ok_and(ExitStatus::success) {
-                eprintln!("    guests in {} may still run: `mainstay down` exited with {down:?}", self.home.display());
-            }
-        }
-    }
-
-    /// The tail of its log.
-    fn log_end(&self) -> String {
-        let log = self.home.with_file_name("dev.log");
-        let text = std::fs::read_to_string(log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(15)..].join("\n")
     }
 }
 
 impl Drop for Cell {
     fn drop(&mut self) {
-        // After `end` there is no directory.
-        let Some(dir) = self.dir.take() else { return };
         self.kill_now();
-        self.take_guests_down();
-        eprintln!("    the cell's directory is retained in {}", dir.keep().display());
+        // Real guests and their networks outlive the daemons.
+        if self.inner.is_real()
+            && let Err(error) = self.inner.take_down()
+        {
+            eprintln!("    {error}");
+        }
+        if !self.has_ended {
+            eprintln!("    the cell's directory is retained in {}", self.inner.retain_dir().display());
+        }
     }
+}
+
+/// Waits for the `ready` line. Unlike [`Process::ready`], it is precise enough to time a start, and does not block the load.
+pub async fn wait_until_ready(process: &mut Process) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    while process.check_ready()?.is_none() {
+        ensure!(begun.elapsed() < READY_WITHIN, "the process did not become ready: {}", process.log_end());
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Starts a single plaintext member on loopback, which is not reachable from outside.
@@ -337,26 +293,12 @@ fn start_etcd(dir: &Path) -> Etcd {
     Etcd::start(&world, &Options::members(1).plain().quota_bytes(QUOTA_BYTES))
 }
 
-fn pid_of(pid: u32) -> Option<Pid> {
-    i32::try_from(pid).ok().and_then(Pid::from_raw)
-}
-
-/// Whether a process that is not our child still exists.
+/// Whether a process that is not our child still exists. Its threads may hold its files while its main thread is a zombie.
 fn runs(pid: u32) -> bool {
-    pid_of(pid).is_some_and(|pid| test_kill_process(pid).is_ok())
+    Path::new("/proc").join(pid.to_string()).exists()
 }
 
-/// Sends a signal to a process that this run started. A process that has already exited is ignored.
-pub fn signal(pid: u32, signal: Signal) {
-    if let Some(pid) = pid_of(pid) {
-        let _gone = kill_process(pid, signal);
-    }
-}
-
-/// An unused loopback port below the kernel's ephemeral range.
-pub fn free_address() -> anyhow::Result<SocketAddr> {
-    let free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    let start = u16::try_from(std::process::id() % 8_000)?;
-    let port = (0..2_000).map(|at| 20_000 + start + at).find(free).context("no port of loopback is free")?;
-    Ok((Ipv4Addr::LOCALHOST, port).into())
+/// An unused loopback address.
+pub fn free_address() -> SocketAddr {
+    SocketAddr::new(Ipv4Addr::LOCALHOST.into(), harness::free_port())
 }

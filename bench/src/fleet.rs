@@ -1,26 +1,22 @@
 //! Individually started processes of a cell, on both sides of a link that can be partitioned.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, bail};
-use cell_tests::IsolatedHost;
+use harness::{IsolatedHost, Process};
 
-use crate::cell::Variable;
+use crate::cell::{Variable, wait_until_ready};
 use crate::probe::{self, Usage};
-
-const READY_WITHIN: Duration = Duration::from_secs(600);
-const PAUSE: Duration = Duration::from_millis(2);
 
 /// The processes of the cell in a home, by name. They are killed on drop.
 pub struct Fleet {
     binary: PathBuf,
     home: PathBuf,
     bootstrap: String,
-    running: BTreeMap<String, Child>,
+    running: BTreeMap<String, Process>,
 }
 
 impl Fleet {
@@ -86,35 +82,22 @@ impl Fleet {
     }
 
     fn spawn(&mut self, name: &str, mut command: Command, args: &[&str]) -> anyhow::Result<()> {
-        let dir = self.home.parent().context("a home has a parent directory")?;
-        let out = dir.join(format!("{name}.out"));
-        let log = File::options().create(true).append(true).open(dir.join(format!("{name}.log")))?;
         command.args(args).arg("--home").arg(&self.home).args(["--bootstrap", &self.bootstrap]);
-        command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(log);
-        let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;
-        self.running.insert(name.to_owned(), child);
+        let log = self.home.with_file_name(format!("{name}.log"));
+        self.running.insert(name.to_owned(), Process::spawn(command, &log)?);
         Ok(())
     }
 
     /// Waits until the process `name` is ready.
     pub async fn ready(&mut self, name: &str) -> anyhow::Result<()> {
-        let dir = self.home.parent().context("a home has a parent directory")?;
-        let out = dir.join(format!("{name}.out"));
-        let begun = Instant::now();
-        while !std::fs::read_to_string(&out)?.lines().any(|line| line.starts_with("ready")) {
-            let ended = self.running.get_mut(name).and_then(|child| child.try_wait().ok().flatten());
-            if ended.is_some() || begun.elapsed() > READY_WITHIN {
-                bail!("{name} did not become ready ({ended:?}); see {}", dir.display());
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        Ok(())
+        let process = self.running.get_mut(name).with_context(|| format!("{name} does not run"))?;
+        wait_until_ready(process).await.with_context(|| format!("{name} did not start"))
     }
 
     /// Fails if one of its processes has exited.
     pub fn check_running(&mut self) -> anyhow::Result<()> {
-        for (name, child) in &mut self.running {
-            if let Some(status) = child.try_wait()? {
+        for (name, process) in &mut self.running {
+            if let Some(status) = process.status() {
                 bail!("{name} has exited: {status}");
             }
         }
@@ -124,9 +107,8 @@ impl Fleet {
     /// `kill -9`. Returns the time just before it.
     pub fn kill(&mut self, name: &str) -> Instant {
         let begun = Instant::now();
-        if let Some(mut child) = self.running.remove(name) {
-            let _gone = child.kill();
-            let _status = child.wait();
+        if let Some(mut process) = self.running.remove(name) {
+            process.kill();
         }
         begun
     }
@@ -138,7 +120,7 @@ impl Fleet {
 
     /// The PIDs of all its processes.
     pub fn pids(&self) -> impl Iterator<Item = u32> {
-        self.running.values().map(Child::id)
+        self.running.values().map(Process::id)
     }
 
     /// The resource usage of the process `name`.
@@ -149,20 +131,11 @@ impl Fleet {
     /// The resource usage of all processes except the named ones.
     pub fn used_by_others(&self, but: &[&str]) -> anyhow::Result<Usage> {
         let mut sum = Usage::default();
-        for (_, child) in self.running.iter().filter(|(name, _)| !but.contains(&name.as_str())) {
-            let used = probe::used(child.id())?;
+        for (_, process) in self.running.iter().filter(|(name, _)| !but.contains(&name.as_str())) {
+            let used = probe::used(process.id())?;
             sum.cpu_ms += used.cpu_ms;
             sum.written_bytes += used.written_bytes;
         }
         Ok(sum)
-    }
-}
-
-impl Drop for Fleet {
-    fn drop(&mut self) {
-        let names: Vec<String> = self.running.keys().cloned().collect();
-        for name in names {
-            self.kill(&name);
-        }
     }
 }

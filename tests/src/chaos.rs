@@ -1,17 +1,17 @@
 //! Chaos test (a storm): injects every fault that this machine allows into a cell under load, heals the cell and
 //! verifies it.
 //!
-//! [`plan`] derives the faults and their targets from a seed. [`harness`] injects them into real processes, while
+//! [`plan`] derives the faults and their targets from a seed. [`testbed`] injects them into real processes, while
 //! [`load`] runs tenants that record every acknowledgement, against which [`verdict`] then checks the cell. Events go
 //! to an [`event_log`] and are counted in a [`Tally`]. A seed reproduces the plan, not the timing.
 //!
 //! There are deliberately no latency bounds: on a busy machine a storm takes longer and is equally valid.
 
 mod event_log;
-mod harness;
 mod load;
 mod plan;
 mod tally;
+mod testbed;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -24,9 +24,9 @@ pub use tally::Tally;
 
 use crate::{SeededRng, pause, until};
 use event_log::EventLog;
-use harness::Harness;
 use load::{Load, Tenant};
 use plan::Fault;
+use testbed::Testbed;
 
 /// Steps that a storm must interrupt: an uninterrupted step is untested.
 const STEPS: [&str; 5] = ["claim manifest", "build on node", "activate server", "destroy on node", "release claims"];
@@ -96,13 +96,13 @@ pub fn any_seed() -> u64 {
 pub fn run(storm: &Storm) -> Tally {
     let event_log = EventLog::new();
     event_log.note("storm", &format!("{} with seed {}", storm.layout.name(), storm.seed));
-    let mut harness = Harness::build(storm.layout, &event_log);
-    let ended = catch_unwind(AssertUnwindSafe(|| run_faults(storm, &mut harness, &event_log)));
+    let mut testbed = Testbed::build(storm.layout, &event_log);
+    let ended = catch_unwind(AssertUnwindSafe(|| run_faults(storm, &mut testbed, &event_log)));
     ended.unwrap_or_else(|panic| {
         if ABORTED.load(Ordering::Relaxed) {
             resume_unwind(panic);
         }
-        let retained = harness.cell.retain_dir();
+        let retained = testbed.cell.retain_dir();
         eprintln!("--- the storm failed; its last events:\n{}", event_log.last());
         eprintln!("--- logs, store and nodes are kept in {}", retained.display());
         eprintln!("--- again: cargo xtask chaos --driver {} --seed {}", storm.layout.driver(), storm.seed);
@@ -110,11 +110,11 @@ pub fn run(storm: &Storm) -> Tally {
     })
 }
 
-fn run_faults(storm: &Storm, harness: &mut Harness<'_>, event_log: &EventLog) -> Tally {
+fn run_faults(storm: &Storm, testbed: &mut Testbed<'_>, event_log: &EventLog) -> Tally {
     let begun = Instant::now();
     let mut dice = SeededRng::new(storm.seed);
-    let tenants = harness.tenants();
-    let before = harness.at_rest();
+    let tenants = testbed.tenants();
+    let before = testbed.at_rest();
     let load = Load::new(event_log);
     let mut tally = Tally::default();
     let (between, steps): (usize, &[&str]) = match storm.layout {
@@ -131,7 +131,7 @@ fn run_faults(storm: &Storm, harness: &mut Harness<'_>, event_log: &EventLog) ->
             let (seed, load) = (storm.seed ^ (number as u64 + 1), &load);
             scope.spawn(move || load.churn(tenant, SeededRng::new(seed)));
         }
-        let (seed, load, admin, all) = (storm.seed, &load, harness.admin.clone(), &tenants);
+        let (seed, load, admin, all) = (storm.seed, &load, testbed.admin.clone(), &tenants);
         scope.spawn(move || load.change_quotas(&admin, all, SeededRng::new(seed)));
 
         let mut moment = SeededRng::new(storm.seed.wrapping_add(1));
@@ -144,8 +144,8 @@ fn run_faults(storm: &Storm, harness: &mut Harness<'_>, event_log: &EventLog) ->
                 }
                 FaultTiming::Deletion => await_deletion(load),
             }
-            harness.inject(fault, tally);
-            harness.assert_guests_unique();
+            testbed.inject(fault, tally);
+            testbed.assert_guests_unique();
         };
         match storm.span {
             None => plan::short(storm.layout, &mut dice)
@@ -175,8 +175,8 @@ fn run_faults(storm: &Storm, harness: &mut Harness<'_>, event_log: &EventLog) ->
     let missed = missed(&tally, steps);
     assert!(missed.is_empty(), "no kill interrupted {missed:?}: these steps are untested");
     tally.requests = load.requests();
-    tally.servers_by_state = verdict::verify(harness, &tenants, event_log);
-    verdict::leave_nothing(harness, &tenants, &before, event_log);
+    tally.servers_by_state = verdict::verify(testbed, &tenants, event_log);
+    verdict::leave_nothing(testbed, &tenants, &before, event_log);
     tally.duration = begun.elapsed();
     tally
 }

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use coordinator::progress::{NextStep, Progress};
 use coordinator::{JournalEntry, Operation};
+use harness::{Cell, SHARED_SUBNET};
+use networks::Subnet;
 use rusqlite::Connection;
 use store::Record;
 
@@ -21,6 +23,12 @@ pub struct Records {
     pub records: BTreeMap<String, Vec<u8>>,
     /// Counters by key.
     pub counters: BTreeMap<String, i64>,
+}
+
+/// Reads the store of a stopped cell.
+pub fn read_stopped(cell: &Cell) -> Records {
+    assert!(!cell.is_started(), "a running cell's store is locked");
+    read(&cell.home())
 }
 
 /// Reads the store of the cell in `home`.
@@ -73,6 +81,14 @@ fn change(home: &Path, statement: &str, with: impl rusqlite::Params + Clone) {
 }
 
 impl Records {
+    /// The IPv4 range of the shared network.
+    pub fn shared_range(&self) -> String {
+        let keys = self.under(Subnet::TABLE).into_iter();
+        let mut subnets = keys.map(|key| Subnet::decode(&self.records[key]).expect("a subnet is readable"));
+        let shared = subnets.find(|subnet| subnet.standard.name == SHARED_SUBNET);
+        shared.expect("the cell has its shared network").cidr.to_string()
+    }
+
     /// Keys that begin with `prefix`.
     pub fn under(&self, prefix: &str) -> Vec<&str> {
         self.records.keys().map(String::as_str).filter(|key| key.starts_with(prefix)).collect()

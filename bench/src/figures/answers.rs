@@ -80,7 +80,7 @@ async fn opened(cell: &Cell, with: &str) -> anyhow::Result<Vec<Row>> {
 async fn apart(settings: &Settings, cell: &Cell, probe: &mut StartupProbe) -> anyhow::Result<()> {
     // The cell's own address is unused at this point but needed later, so it must not be picked as free.
     let taken = std::net::TcpListener::bind(cell.address())?;
-    let live_at = cell::free_address()?.to_string();
+    let live_at = cell::free_address().to_string();
     drop(taken);
     let mut fleet = Fleet::new(&settings.binary, cell.home(), &live_at);
     let listen = cell.address().to_string();

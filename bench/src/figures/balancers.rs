@@ -103,7 +103,7 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ensure!(settings.inside, "this benchmark needs its own network namespace: run it as root");
     let _bridge = Bridge::create()?;
     let members = [traffic::serve(HOST)?, traffic::serve(HOST)?];
-    let cell = Cell::settled(settings, Plan { driver: "qemu", nodes: 2 }).await?;
+    let cell = Cell::settled(settings, Plan::qemu(2)).await?;
     let mut site = Site::new(&cell).await?;
     let (mut balancers, mut seconds) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {

@@ -20,7 +20,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let (mut all_s, mut ready_s) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let begun = Instant::now();
-        let (cell, ready) = Cell::new(settings, Plan { driver: "qemu", nodes: 1 }).await?;
+        let (cell, ready) = Cell::new(settings, Plan::qemu(1)).await?;
         all_s.push(boot(&cell, begun).await?.as_secs_f64());
         ready_s.push(ready.as_secs_f64());
         cell.end().await?;

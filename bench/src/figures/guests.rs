@@ -58,7 +58,7 @@ done
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ensure!(settings.inside, "this benchmark creates a bridge, and needs root for a network namespace of its own");
-    let cell = Cell::settled(settings, Plan { driver: "qemu", nodes: 1 }).await?;
+    let cell = Cell::settled(settings, Plan::qemu(1)).await?;
     let mut admin = Admin::of(&cell).await?;
     let host = text(&cell.operator(&["node", "list"]).await?, "/0/name")?;
     let networks = json!([{ "uuid": network(&mut admin).await? }]);

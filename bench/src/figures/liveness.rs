@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use cell_tests::{Event, IsolatedHost, Partition, Watcher};
+use cell_tests::{Event, Watcher};
+use harness::{IsolatedHost, Partition};
 
 use crate::Settings;
 use crate::cell::{self, Cell, Plan};
@@ -43,7 +44,7 @@ impl Testbed {
         let (mut cell, _) = Cell::new(settings, Plan::fake(1)).await?;
         cell.kill().await?;
         let near = isolated.near();
-        let live_at = format!("{near}:{}", cell::free_address()?.port());
+        let live_at = format!("{near}:{}", cell::free_address().port());
         let mut fleet = Fleet::new(&settings.binary, cell.home(), &live_at);
         let listen = cell.address().to_string();
         fleet.serve("live", "liveness", &["--rpc-listen", &live_at]).await?;

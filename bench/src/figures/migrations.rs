@@ -116,7 +116,7 @@ fn watch_downtime(from: PathBuf, to: PathBuf) -> JoinHandle<anyhow::Result<f64>>
 }
 
 async fn real(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let (mut cell, _) = Cell::new(settings, Plan { driver: "qemu", nodes: 2 }).await?;
+    let (mut cell, _) = Cell::new(settings, Plan::qemu(2)).await?;
     cell.nodes_up().await?;
     let (mut admin, hosts) = (Admin::of(&cell).await?, hosts(&cell).await?);
     let flavor = json!({ "flavor": { "name": "moved", "vcpus": 1, "ram": MEMORY_MIB, "disk": 1 } });

@@ -33,7 +33,7 @@ async fn beats(server: &mut Server) -> anyhow::Result<Vec<f64>> {
 }
 
 pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let (mut cell, _) = Cell::new(settings, Plan { driver: "qemu", nodes: 1 }).await?;
+    let (mut cell, _) = Cell::new(settings, Plan::qemu(1)).await?;
     cell.nodes_up().await?;
     cell.operator(&["config", "set", "compute.vcpu_ratio", &GUESTS.to_string()]).await?;
     let (mut admin, host) = (Admin::of(&cell).await?, text(&cell.operator(&["node", "list"]).await?, "/0/name")?);

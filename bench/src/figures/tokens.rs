@@ -20,7 +20,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let cell = Cell::settled(settings, Plan::fake(1)).await?;
     let admin = Admin::of(&cell).await?;
-    let body = login(cell.home())?;
+    let body = login(cell.home());
     let mut connections = load::connect(&admin.endpoint, None, CLIENTS).await?;
     let ask = (Method::POST, "/identity/v3/auth/tokens", &body);
     load::run(&mut connections, WARM_UP, ask.clone(), |answer| answer.is(201).map(drop)).await?;

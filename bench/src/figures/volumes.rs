@@ -97,7 +97,7 @@ async fn attachments(settings: &Settings, backend: Backend) -> anyhow::Result<Ve
         Backend::Exported => Storage::exported(dir.path())?,
         Backend::Ceph => Storage::pool(dir.path())?,
     };
-    let (mut cell, _) = Cell::with(settings, Plan { driver: "qemu", nodes: 2 }, storage.environment()).await?;
+    let (mut cell, _) = Cell::with(settings, Plan::qemu(2), storage.environment()).await?;
     cell.nodes_up().await?;
     let rows = with_a_guest(&mut cell, &storage, backend).await?;
     cell.end().await?;

@@ -118,7 +118,7 @@ impl Guest {
     /// Migrates it with its disk over TLS to `to`, which was started with `-S -incoming defer`. Before QEMU 9 an
     /// emulated guest must be paused.
     pub fn migrate_to(&mut self, to: &mut Guest) -> anyhow::Result<()> {
-        let disks = crate::cell::free_address()?;
+        let disks = crate::cell::free_address();
         std::fs::write(to.dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
         let dir = to.dir.clone();
         for (guest, endpoint) in [(&mut *self, "client"), (&mut *to, "server")] {
@@ -134,7 +134,7 @@ impl Guest {
             &json!({ "addr": { "type": "inet", "data": { "host": host, "port": port } }, "tls-creds": "server" }),
         )?;
         to.execute("block-export-add", &json!({ "type": "nbd", "id": "disk", "node-name": "disk", "writable": true }))?;
-        let memory = format!("tcp:{}", crate::cell::free_address()?);
+        let memory = format!("tcp:{}", crate::cell::free_address());
         to.execute("migrate-incoming", &json!({ "uri": memory }))?;
         let server = json!({ "type": "inet", "host": host, "port": port });
         self.execute(

@@ -17,7 +17,7 @@ pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
     let identity = Identity::from_pem(&pem.own.certificate_pem, &pem.own.key_pem);
     let authority = Certificate::from_pem(&pem.authority);
     let tls = ServerTlsConfig::new().identity(identity).client_ca_root(authority);
-    let address = free_address()?;
+    let address = free_address();
     let echo = AgentServiceServer::new(Echo { port: address.port() });
     let server = Server::builder().tcp_nodelay(true).tls_config(tls)?.add_service(echo);
     let (leave, left) = tokio::sync::oneshot::channel::<()>();

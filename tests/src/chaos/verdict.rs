@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::Tenants;
 use super::event_log::EventLog;
-use super::harness::Harness;
 use super::load::{Outcome, Tenant};
+use super::testbed::Testbed;
 use crate::records::Records;
 use crate::until;
 
@@ -18,19 +18,19 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(150);
 const TABLES: [&str; 5] = ["w/", "p/claim/", "port/", "srv/server/", "srv/user-data/"];
 
 /// Heals the cell, waits until it is idle, and checks it against the tenants' records. Returns server counts by state.
-pub(super) fn verify(harness: &mut Harness<'_>, tenants: &Tenants, event_log: &EventLog) -> BTreeMap<String, usize> {
-    harness.heal();
+pub(super) fn verify(testbed: &mut Testbed<'_>, tenants: &Tenants, event_log: &EventLog) -> BTreeMap<String, usize> {
+    testbed.heal();
     let all: Vec<Vec<Value>> = until("every operation finishes and every server settles", SETTLES_WITHIN, || {
-        let operations = harness.cell.try_operator(&["work", "list"])?;
+        let operations = testbed.cell.try_operator(&["work", "list"])?;
         let all = tenants.iter().map(settled).collect::<Result<Vec<_>, _>>()?;
         if operations == Value::Array(Vec::new()) { Ok(all) } else { Err(operations.to_string()) }
     });
     event_log.note("storm", "every operation has finished, every server has settled");
-    harness.assert_guests_unique();
+    testbed.assert_guests_unique();
     let mut violations = Vec::new();
     let mut found: BTreeMap<String, usize> = BTreeMap::new();
     let everything: Vec<Value> = all.concat();
-    let guests = harness.guests(&everything);
+    let guests = testbed.guests(&everything);
     for (tenant, servers) in tenants.iter().zip(&all) {
         violations.extend(contradictions(tenant, servers));
         for server in servers {
@@ -52,7 +52,7 @@ pub(super) fn verify(harness: &mut Harness<'_>, tenants: &Tenants, event_log: &E
             ));
         }
     }
-    let bystanders = harness.admin.servers();
+    let bystanders = testbed.admin.servers();
     let ids: BTreeSet<&str> = everything.iter().chain(&bystanders).map(|server| text(server, "id")).collect();
     violations.extend(
         guests
@@ -61,7 +61,7 @@ pub(super) fn verify(harness: &mut Harness<'_>, tenants: &Tenants, event_log: &E
             .map(|guest| format!("{guest} belongs to no server")),
     );
     assert!(violations.is_empty(), "after the storm: {violations:#?}");
-    harness.cell.audits_clean(SETTLES_WITHIN);
+    testbed.cell.audits_clean(SETTLES_WITHIN);
     event_log.note("storm", "all acknowledged requests took effect, servers and guests agree, the audit is clean");
     found
 }
@@ -117,14 +117,14 @@ fn node_mismatch(server: &Value, guest: Option<&(String, String)>) -> Option<Str
 }
 
 /// Deletes everything and checks that the cell is back in its initial state.
-pub(super) fn leave_nothing(harness: &mut Harness<'_>, tenants: &Tenants, before: &Records, event_log: &EventLog) {
-    harness.dismiss_bystander();
+pub(super) fn leave_nothing(testbed: &mut Testbed<'_>, tenants: &Tenants, before: &Records, event_log: &EventLog) {
+    testbed.dismiss_bystander();
     for tenant in tenants {
         let servers = tenant.client.servers();
         servers.iter().for_each(|server| {
             drop(tenant.client.delete(&format!("/compute/v2.1/servers/{}", text(server, "id"))).is(204));
         });
-        drop(harness.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client.project)).is(202));
+        drop(testbed.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client.project)).is(202));
     }
     for tenant in tenants {
         until("all servers are gone", SETTLES_WITHIN, || {
@@ -132,9 +132,9 @@ pub(super) fn leave_nothing(harness: &mut Harness<'_>, tenants: &Tenants, before
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         });
     }
-    harness.is_empty();
-    harness.cell.audits_clean(SETTLES_WITHIN);
-    let after = harness.stopped();
+    testbed.is_empty();
+    testbed.cell.audits_clean(SETTLES_WITHIN);
+    let after = testbed.stopped();
     assert_eq!(after.nonzero_counters(&[""]), before.nonzero_counters(&[""]), "counters");
     for table in TABLES {
         assert_eq!(after.under(table), before.under(table), "records of deleted servers");

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::{ReleasedHome, keep_boot, new_boot, pack, unpack};
-use crate::{Cell, Client, Machine, Storage, signal, until};
+use crate::{Cell, Client, Machine, Storage, records, signal, until};
 
 pub(super) const HOME: &str = "guest.tar.gz";
 const SOURCE: &str = "released/counter.S";
@@ -24,7 +24,7 @@ impl ReleasedHome {
     pub fn unpack_guest(&self) -> Cell {
         let mut cell = Cell::of_guests();
         unpack(&self.dir.join(HOME), &cell);
-        cell.lock_stored_range();
+        cell.lock_range(&records::read_stopped(&cell).shared_range());
         keep_boot(&mut cell);
         cell
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{ANSWERS, HOME, NODES, answers, guest, in_flight, keep_boot, new_boot, pack, script, tables};
-use crate::{Cell, Client, Process, free_port, program, until, use_program};
+use crate::{Cell, Client, Process, free_port, program, records, until, use_program};
 
 const EVERYTHING: &str = "released/everything.txt";
 const WITHIN: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ fn everything(to: &Path, progress: &mut dyn FnMut(&str)) {
         operators.into_iter().map(|args| json!({ "words": args, "said": cell.operator(args) })).collect();
     progress("operations, until some are in flight");
     let interrupted = in_flight::interrupt(&mut cell, &admin);
-    let records = cell.records();
+    let records = records::read_stopped(&cell);
     let known = json!({
         "tables": tables(records.records.keys()),
         "token": admin.token(),

@@ -9,8 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use super::host::{ETCD_PEERS, Host, HostRole, NATS};
-use super::{READY_WITHIN, Rig};
+use super::{ETCD_PEERS, Host, HostRole, NATS, READY_WITHIN, Rig};
 
 /// Checks that node and client certificates grant no access beyond their own.
 ///
@@ -48,7 +47,7 @@ fn probe(
     (authority, own): (&str, &str),
     request: &str,
 ) -> Result<String, String> {
-    let address = rig.net.address(host.octet());
+    let address = rig.address(host);
     let certificate = |name: &str| CertificateDer::from_pem_file(pki.join(name).with_extension("crt"));
     let key = PrivateKeyDer::from_pem_file(pki.join(own).with_extension("key")).expect("a key");
     let mut roots = RootCertStore::empty();

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use super::Net;
 use super::site::Release;
-use crate::process::signal;
-use crate::{Signal, until};
+use crate::{Signal, binary, signal, until};
 
 /// Allows for many units on a busy machine.
 const BOOTS_WITHIN: Duration = Duration::from_secs(90);
@@ -136,7 +135,7 @@ impl BootedHost {
     }
 
     fn boot(&mut self) {
-        let root = target().join("hosts").join(self.release.name());
+        let root = binary::target_dir().join("hosts").join(self.release.name());
         assert!(
             root.join("complete").exists(),
             "the host root file system is missing: build it with cargo xtask host-image"
@@ -200,10 +199,4 @@ fn first_child(parent: u32) -> Option<u32> {
     let child = children.split_whitespace().next()?.parse().ok()?;
     let name = std::fs::read_to_string(format!("/proc/{child}/comm")).ok()?;
     (name.trim() == "systemd").then_some(child)
-}
-
-/// Cargo's target directory.
-pub fn target() -> PathBuf {
-    let program = crate::binary::path();
-    program.ancestors().nth(2).expect("the binary is in target/PROFILE").to_path_buf()
 }

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::host::Daemon;
-use super::{Host, READY_WITHIN, Rig, TenantLoad, command_lines};
+use super::{Daemon, Host, READY_WITHIN, Rig, TenantLoad, command_lines};
 use crate::{Client, Signal, binary, until};
 
 /// Allows for three restarts of etcd on a busy machine.

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::load::{Tally, TenantLoad};
 use super::{Daemon, Host, HostRole, Rig};
-use crate::process::cpu_time;
-use crate::{Client, Partition, SeededRng, Signal, pause, until};
+use crate::{Client, Partition, SeededRng, Signal, cpu_time, pause, until};
 
 /// Maximum time from the end of a failure until writes resume.
 const RESUMES_WITHIN: Duration = Duration::from_secs(60);

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{Daemon, Host, Rig, command_lines};
-use crate::process::Process;
-use crate::{Client, pause, until};
+use crate::{Client, Process, pause, until};
 
 /// The roles, each with the index of its control host and a port.
 const ROLES: [(&str, usize, u16); 5] =

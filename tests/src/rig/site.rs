@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::Net;
-use super::booted::{BootedHost, target};
+use super::booted::BootedHost;
+use crate::binary;
 
 /// The Debian release of the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +44,8 @@ impl Package {
             Package::Previous => ("package/previous", "cargo xtask upgrade"),
             Package::Current => ("package/current", "cargo xtask test --suite installed"),
         };
-        let mut files = std::fs::read_dir(target().join(dir)).into_iter().flatten().flatten().map(|file| file.path());
+        let mut files =
+            std::fs::read_dir(binary::target_dir().join(dir)).into_iter().flatten().flatten().map(|file| file.path());
         let found = files.find(|file| file.extension().is_some_and(|extension| extension == "deb"));
         found.unwrap_or_else(|| panic!("target/{dir} has no package: build it with `{command}`"))
     }

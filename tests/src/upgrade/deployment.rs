@@ -8,8 +8,7 @@ use serde_json::Value;
 
 use super::{Options, SETTLES_WITHIN, text};
 use crate::rig::Rig;
-use crate::wait::retry_connect;
-use crate::{Client, Process, Signal, signal, until};
+use crate::{Client, Process, Signal, retry_connect, signal, until};
 
 /// One of the two binaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -218,10 +217,9 @@ impl Deployment {
 
     /// The administrator at the API of each running member, by the member's name.
     pub(super) fn clients(&self) -> Vec<(String, Client)> {
-        let password = std::fs::read_to_string(self.members[0].home.join("admin-password")).expect("a password");
         let login = |member: &Member| {
-            let client = Client::anonymous(member.url.as_ref()?, &self.authority());
-            Some((member.name.clone(), client.login("admin", password.trim(), "admin")))
+            let client = Client::admin(member.url.as_ref()?, &self.members[0].home);
+            Some((member.name.clone(), client))
         };
         self.members.iter().filter(|member| member.process.is_some()).filter_map(login).collect()
     }

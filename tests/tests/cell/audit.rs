@@ -28,7 +28,7 @@ fn audit_finds_nothing_until_the_store_is_tampered_with() {
 
     cell.stop();
     cell.wait_agents_exit();
-    let stored = cell.records();
+    let stored = records::read_stopped(&cell);
     let cores = stored
         .nonzero_counters(&["quota/used/"])
         .into_iter()

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use cell_tests::records::read_stopped;
 use cell_tests::released::{self, ReleasedHome};
 use cell_tests::{Cell, Client, ProcessSet, SplitCell, Storage, authority, base64, command, until};
 use prost::Message;
@@ -164,7 +165,7 @@ fn stored_secrets(cell: &Cell, volume: &str) -> Vec<Vec<u8>> {
     let longest_line =
         |content: Vec<u8>| content.split(|byte| *byte == b'\n').max_by_key(|line| line.len()).expect("a line").to_vec();
     let mut secrets: Vec<Vec<u8>> = files.map(longest_line).filter(|line| line.len() >= 32).collect();
-    let records = cell.records().records;
+    let records = read_stopped(&cell).records;
     let stored =
         proto::volume::state::v1::Volume::decode(&records[&format!("vol/volume/{volume}")][1..]).expect("a volume");
     secrets.push(stored.encryption.expect("it is encrypted").key.into_bytes());
@@ -303,7 +304,7 @@ fn deleted_failure_is_traced_after_all_restart() {
 fn redacted_records_of_a_released_cell_still_decode() {
     let cell = ReleasedHome::find(released::ALL.last().unwrap()).unpack();
     let mut tables = std::collections::BTreeSet::new();
-    for (key, value) in cell.records().records {
+    for (key, value) in read_stopped(&cell).records {
         let (key, revision) = (key.as_bytes(), store::Revision::ZERO);
         let (redacted, shown) = (redact::record(key, &value), String::from_utf8_lossy(key));
         assert_eq!(redact::record(key, &redacted), redacted, "{shown}");

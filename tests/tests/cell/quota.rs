@@ -3,7 +3,7 @@
 use std::sync::Barrier;
 use std::time::Duration;
 
-use cell_tests::Cell;
+use cell_tests::{Cell, records};
 
 /// Nova's default, which a new project has.
 const LIMIT: usize = 10;
@@ -46,7 +46,7 @@ fn of_200_creates_at_once_exactly_10_are_accepted() {
     assert_eq!(again.len(), LIMIT);
     cell.audits_clean(Duration::from_secs(20));
     cell.stop();
-    let stored = cell.records();
+    let stored = records::read_stopped(&cell);
     let instances = format!("quota/used/{}/instances", admin.project);
     assert_eq!(stored.counters.get(&instances), Some(&10), "{:?}", stored.counters);
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use cell_tests::{Hosts, command, free_port, until};
+use cell_tests::{Hosts, Process, command, free_port, until};
 use serde_json::{Value, json};
-use test_servers::process::Process;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -37,7 +36,7 @@ fn missing_processes_are_problems_until_removed() {
     let home = hosts.home("first").display().to_string();
     let start = |words: &[&str]| {
         let words: Vec<String> = words.iter().chain(&["--home", home.as_str()]).map(|it| (*it).to_owned()).collect();
-        let mut process = cell_tests::Process::start(&words, &hosts.home(&format!("{}.log", words[0])));
+        let mut process = Process::start(&words, &hosts.home(&format!("{}.log", words[0])));
         process.ready();
         process
     };
@@ -101,7 +100,7 @@ fn dead_etcd_member_is_named_without_a_quorum() {
         format!("--key-file={dir}/member.key"),
         "--client-cert-auth=true".to_owned(),
     ];
-    let mut etcd = Process::start("etcd", arguments, &hosts.home("etcd.log"));
+    let mut etcd = Process::start_other("etcd", &arguments, &hosts.home("etcd.log"));
     until("etcd has its users", WITHIN, || hosts.try_operator("first", &["quorum", "users"]));
     hosts.first();
     let status = reports(&hosts, "first", 0, &[]);

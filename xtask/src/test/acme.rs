@@ -8,10 +8,8 @@ use crate::{packages, paths, run};
 /// The suite.
 pub(super) fn suite() -> anyhow::Result<()> {
     packages::for_acme()?;
-    super::build()?;
-    let binary = std::env::var_os("MAINSTAY_BIN").map_or_else(|| paths::target().join("debug/mainstay"), Into::into);
     let mut steps = run::command("unshare");
     steps.args(["--map-root-user", "--net", "--mount-proc", "--pid", "--fork", "--kill-child", "python3"]);
-    steps.arg(paths::root().join("xtask/src/test/acme/steps.py")).arg(binary);
+    steps.arg(paths::root().join("xtask/src/test/acme/steps.py")).arg(harness::binary::path());
     run::check(&mut steps)
 }

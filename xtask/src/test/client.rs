@@ -34,10 +34,6 @@ pub(super) mod schemas;
 pub(super) mod terraform;
 mod walk;
 
-use std::net::{Ipv4Addr, TcpListener};
-
-use anyhow::Context;
-
 use crate::python;
 
 /// Runs the stage. Reports every family that failed, not only the first.
@@ -54,11 +50,4 @@ pub(super) fn client() -> anyhow::Result<()> {
         anyhow::bail!("{} of the client's test groups failed:\n{}", failed.len(), failed.join("\n"));
     }
     Ok(())
-}
-
-/// An unused port. It is below the kernel's ephemeral range, so no outgoing connection can take it before the server
-/// binds it.
-fn free_port() -> anyhow::Result<u16> {
-    let free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    (30_000..32_000).find(free).context("no port from 30000 to 31999 is free")
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
-use cell_tests::rig::{Host, Rig, Shape};
-use cell_tests::{Partition, until};
+use harness::rig::external::{BRIDGE, ExternalNetwork};
+use harness::rig::{Host, Rig, Shape};
+use harness::{Partition, until};
 use serde_json::{Value, json};
 
 use super::traffic::{self, Client, Load};
@@ -28,7 +28,7 @@ struct Site {
 }
 
 pub(super) fn measure(binary: &Path, dir: &Path) -> anyhow::Result<Vec<Row>> {
-    cell_tests::use_program(&std::path::absolute(binary)?);
+    harness::use_program(&std::path::absolute(binary)?);
     let dir = tempfile::Builder::new().prefix("hosts-").tempdir_in(std::path::absolute(dir)?)?;
     let mut site = Site::new(dir.path())?;
     let outages = (0..ROUNDS).map(|_| site.lose_host()).collect::<anyhow::Result<Vec<f64>>>()?;

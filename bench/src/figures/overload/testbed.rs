@@ -70,7 +70,7 @@ impl Testbed {
 
     /// Restarts the cell with the embedded store in a process of its own, and returns that process.
     async fn separate_store(&mut self, settings: &Settings, nodes: usize) -> anyhow::Result<u32> {
-        let (listen, liveness) = (self.cell.address().to_string(), cell::free_address()?.to_string());
+        let (listen, liveness) = (self.cell.address().to_string(), cell::free_address().to_string());
         self.cell.kill().await?;
         let mut fleet = Fleet::new(&settings.binary, self.cell.home(), &liveness);
         fleet.serve("live", "liveness", &["--rpc-listen", &liveness]).await?;
@@ -125,9 +125,9 @@ impl Pauses {
         let seen = Arc::clone(&stopped);
         let cycle = move || {
             while !seen.load(Ordering::Relaxed) {
-                cell::signal(pid, Signal::STOP);
+                harness::signal(pid, Signal::STOP);
                 std::thread::park_timeout(paused);
-                cell::signal(pid, Signal::CONT);
+                harness::signal(pid, Signal::CONT);
                 if !seen.load(Ordering::Relaxed) {
                     std::thread::park_timeout(running);
                 }

@@ -219,7 +219,7 @@ async fn project(
     let id = create(connection, "/identity/v3/projects", "project", fields).await?;
     send(connection, Method::PUT, &format!("/identity/v3/projects/{id}/users/{user}/roles/{role}"), Value::Null)
         .await?;
-    for (path, limits) in api::no_quotas(&id) {
+    for (path, limits) in harness::unlimited_quotas(&id) {
         send(connection, Method::PUT, &path, limits).await?;
     }
     let identity = json!({ "methods": ["token"], "token": { "id": unscoped } });

@@ -1,6 +1,6 @@
 //! The processes of a large cell: one control process, further API processes, several agent processes and the store.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -46,13 +46,7 @@ impl Testbed {
         for (key, value) in LIMITS {
             cell.run(&["config", "set", key, value]).await?;
         }
-        // An address is free until it is bound.
-        let mut reserved = Vec::new();
-        for _ in 0..apis {
-            reserved.push(TcpListener::bind(cell::free_address()?)?);
-        }
-        let mut addresses = reserved.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
-        drop(reserved);
+        let mut addresses: Vec<_> = (0..apis).map(|_| cell::free_address()).collect();
         let rpc_address = std::mem::replace(&mut addresses[0], cell.address()).to_string();
         cell.kill().await?;
         let fleet = Fleet::new(&settings.binary, cell.home(), &rpc_address);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use cell_tests::{ProcessSet, use_program};
+use harness::{ProcessSet, use_program};
 
 use crate::Settings;
 use crate::api::Admin;

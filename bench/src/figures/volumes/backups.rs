@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use cell_tests::ceph::POOL;
+use harness::ceph::POOL;
 use rustix::fs::{Advice, fadvise};
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use cell_tests::Client;
-use cell_tests::ceph::POOL;
+use harness::Client;
+use harness::ceph::POOL;
 use serde_json::{Value, json};
 
 use super::options::{Backend, PIECE_MIB, size, volume_gib};

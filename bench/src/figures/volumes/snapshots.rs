@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use cell_tests::ceph::POOL;
+use harness::ceph::POOL;
 use serde_json::json;
 
 use super::options::{Backend, size, volume_gib};

@@ -2,7 +2,7 @@
 //!
 //! The data is spread evenly over each volume. The two sizes alternate.
 
-use cell_tests::ceph::POOL;
+use harness::ceph::POOL;
 use serde_json::json;
 
 use super::options::{Backend, size, volume_gib};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use anyhow::Context;
-use cell_tests::ceph::{Ceph, POOL};
+use harness::ceph::{Ceph, POOL};
 use http::Method;
 use serde_json::{Value, json};
 

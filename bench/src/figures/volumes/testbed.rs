@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use cell_tests::ceph::{Ceph, POOL};
+use harness::ceph::{Ceph, POOL};
 use tempfile::TempDir;
 
 use super::options::Backend;
@@ -39,7 +39,7 @@ impl Testbed {
         let dir = tempfile::Builder::new().prefix("storage-").tempdir_in(&settings.dir)?;
         let ceph = (backend == Backend::Ceph).then(|| start_ceph(dir.path(), data_mib << 20)).transpose()?;
         let variable = ceph.as_ref().map(|ceph| ("CEPH_CONF", ceph.conf_anywhere()));
-        let (cell, _) = Cell::new(settings, Plan { driver: "qemu", nodes: 0 }).await?;
+        let (cell, _) = Cell::new(settings, Plan::qemu(0)).await?;
         let mut agent = Fleet::new(&settings.binary, cell.home(), &cell.rpc_address()?);
         agent.real_agent(NODE, &["--disk-gib", &DISK_GIB.to_string()], variable).await?;
         cell.connected(1).await?;

@@ -13,7 +13,6 @@ use rpc::tls::Credentials;
 use serde_json::{Map, json};
 use server::Server;
 use telemetry::metrics::Metrics;
-use test_servers::process;
 use world::World;
 
 fn draft(world: &World, kind: &str) -> Draft {
@@ -25,7 +24,7 @@ fn draft(world: &World, kind: &str) -> Draft {
 async fn signed_events_arrive_and_resume_after_restart() {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
     let authority = Authority::create(&world, "c.mainstay").unwrap();
-    let port = process::free_port(std::net::Ipv4Addr::LOCALHOST.into());
+    let port = harness::free_port();
     let mut server = Server::start(&world, &authority, port);
     let identity = |name: &str| Identity { cell: "c.mainstay".into(), role: Role::Api, name: name.into() };
     let credentials = |name: &str| {

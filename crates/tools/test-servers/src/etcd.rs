@@ -8,12 +8,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use harness::etcd::unit_flags;
+use harness::{Process, free_port_on, until};
 use pki::{Authority, Identity, IssuedCertificate, PkiError, Role};
 use tempfile::TempDir;
 use world::World;
-
-use crate::process::{Process, free_port};
-use crate::wait::until;
 
 /// An election can be slow on a busy machine's disk.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
@@ -23,15 +22,6 @@ const STARTS_MAX: usize = 5;
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Defragmenting a member takes a moment.
 const ADMINISTERED_WITHIN: Duration = Duration::from_secs(20);
-
-const UNIT: &str = include_str!("../../../../packaging/systemd/mainstay-etcd.service");
-
-/// The timing and the quota of the product's unit, as flags. As in the unit, `ETCD_` variables override them.
-pub fn unit_flags() -> Vec<String> {
-    let settings = UNIT.lines().filter_map(|line| line.strip_prefix("Environment=ETCD_")?.split_once('='));
-    let settings = settings.filter(|(name, _)| std::env::var_os(format!("ETCD_{name}")).is_none());
-    settings.map(|(name, value)| format!("--{}={value}", name.to_lowercase().replace('_', "-"))).collect()
-}
 
 /// How etcd is started.
 #[derive(Clone, Debug)]
@@ -119,13 +109,13 @@ impl Etcd {
             }
         }
         let addresses = |host: &IpAddr| {
-            let free = || SocketAddr::new(*host, free_port(*host));
+            let free = || SocketAddr::new(*host, free_port_on(*host));
             MemberAddresses { client: free(), peer: free(), metrics: free() }
         };
         let members_addresses: Vec<MemberAddresses> = options.hosts.iter().map(addresses).collect();
         let start = |index: usize| {
             let arguments = arguments(options, dir.path(), &members_addresses, index);
-            let process = Process::start("etcd", arguments, &dir.path().join(format!("{index}.log")));
+            let process = Process::start_other("etcd", &arguments, &dir.path().join(format!("{index}.log")));
             Member { process, client: members_addresses[index].client, metrics: members_addresses[index].metrics }
         };
         let members = (0..members_addresses.len()).map(start).collect();
@@ -139,7 +129,7 @@ impl Etcd {
 
     /// The processes of the members that run.
     pub fn pids(&self) -> Vec<u32> {
-        self.members.iter().filter_map(|member| member.process.id()).collect()
+        self.members.iter().filter(|member| !member.process.was_killed()).map(|member| member.process.id()).collect()
     }
 
     /// The client URL of each member.
@@ -199,7 +189,7 @@ impl Etcd {
     /// # Panics
     /// If none becomes the leader.
     pub fn await_leader(&self) -> usize {
-        until("a leader", HEALTHY_WITHIN, || self.leader())
+        until("a leader", HEALTHY_WITHIN, || self.leader().ok_or_else(|| "no member leads".to_owned()))
     }
 
     /// Waits until every member that was not killed has a leader.
@@ -212,14 +202,15 @@ impl Etcd {
 
     /// The same; false if a member has ended.
     fn find_leader(&mut self) -> bool {
-        self.members.iter_mut().filter(|member| member.process.id().is_some()).all(|member| {
+        self.members.iter_mut().filter(|member| !member.process.was_killed()).all(|member| {
             until("a member with a leader", HEALTHY_WITHIN, || {
                 if member.process.has_ended() {
                     eprintln!("--- etcd has ended:\n{}", member.process.log_end());
-                    return Some(false);
+                    return Ok(false);
                 }
                 let has_leader = has_metric(member.metrics, "etcd_server_has_leader 1");
-                (has_leader && get(member.metrics, "/health").contains("\"true\"")).then_some(true)
+                let is_healthy = has_leader && get(member.metrics, "/health").contains("\"true\"");
+                if is_healthy { Ok(true) } else { Err(member.process.log_end()) }
             })
         })
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cell_tests::{Hosts, free_port, until};
+use cell_tests::{Hosts, Process, free_port, until};
 use pki::{IssuedCertificate, Role};
 use rpc::Target;
 use rustls::pki_types::pem::PemObject;
@@ -16,7 +16,6 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use store::{CommitError, Key, Store, Txn};
 use store_remote::RemoteStore;
 use telemetry::Ring;
-use test_servers::process::Process;
 use world::World;
 
 use super::CELL;
@@ -93,7 +92,7 @@ pub(super) fn start_etcd(hosts: &Hosts, address: &str) -> Process {
         format!("--key-file={dir}/member.key"),
         "--client-cert-auth=true".to_owned(),
     ];
-    let etcd = Process::start("etcd", arguments.into(), &hosts.home("etcd.log"));
+    let etcd = Process::start_other("etcd", &arguments, &hosts.home("etcd.log"));
     until("etcd has its users", Duration::from_secs(60), || run(&["quorum", "users"]));
     etcd
 }

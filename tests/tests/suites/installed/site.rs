@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::time::Duration;
 
-use cell_tests::rig::booted::{BootedHost, target};
+use cell_tests::binary::target_dir;
+use cell_tests::rig::booted::BootedHost;
 use cell_tests::rig::site::{self, Package, Release};
 use cell_tests::{Client, base64, pause, until};
 use serde_json::{Value, json};
@@ -33,7 +34,7 @@ impl Deref for Site {
 impl Site {
     /// Boots hosts.
     pub(crate) fn new(number: u8, release: Release, names: &[&str]) -> Site {
-        let dir = tempfile::Builder::new().prefix("site-").tempdir_in(target()).expect("a directory for hosts");
+        let dir = tempfile::Builder::new().prefix("site-").tempdir_in(target_dir()).expect("a directory for hosts");
         Site { site: site::Site::new(number, dir.path(), release, names), dir, admin: RefCell::new(None) }
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cell_tests::Cell;
+use cell_tests::{Cell, records};
 use driver::{DriverError, ImageFormat, ImageId, ImageRef, PackHash, PackPart, PackStore, StoredPacks};
 use images::Image;
 use ring::digest::{Context, Digest, SHA256, digest};
@@ -93,7 +93,7 @@ impl PackStore for Blobs {
 
 /// The checksum of the data that a restore of `backup` writes.
 pub(crate) fn restore(cell: &Cell, backup: &str) -> Arc<Checksum> {
-    let records = cell.records();
+    let records = records::read_stopped(&cell);
     let all = records.under(Image::TABLE).into_iter();
     let mut all = all.map(|key| Image::decode(&records.records[key]).expect("an image is readable"));
     let image = all.find(|image| image.id.to_string() == backup).expect("a backup's image has its id");

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use cell_tests::{free_port, until};
+use cell_tests::{Process, free_port, until};
 use serde_json::Value;
-use test_servers::process::Process;
 
 const WITHIN: Duration = Duration::from_secs(90);
 
@@ -51,7 +50,7 @@ impl Prometheus {
             format!("--storage.tsdb.path={}", dir.join("data").display()),
             format!("--web.listen-address={address}"),
         ];
-        let process = Process::start("prometheus", arguments, &dir.join("log"));
+        let process = Process::start_other("prometheus", &arguments, &dir.join("log"));
         let agent = ureq::Agent::config_builder().proxy(None).timeout_global(Some(WITHIN)).build().new_agent();
         Prometheus { _process: process, url: format!("http://{address}/api/v1"), agent }
     }

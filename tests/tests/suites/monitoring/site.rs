@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cell_tests::{Hosts, free_port, until};
-use test_servers::process::Process;
+use cell_tests::{Hosts, Process, free_port, until};
 
 /// The cell's name.
 pub(crate) const CELL: &str = "one.cloud.example";
@@ -42,7 +41,7 @@ impl Site {
         let peers: Vec<String> = clients.iter().map(|_| format!("http://{}", address())).collect();
         let cluster: Vec<String> = peers.iter().enumerate().map(|(index, peer)| format!("m{index}={peer}")).collect();
         for (index, (client, peer)) in clients.iter().zip(&peers).enumerate() {
-            let mut arguments = test_servers::etcd::unit_flags();
+            let mut arguments = harness::etcd::unit_flags();
             arguments.extend([
                 format!("--name=m{index}"),
                 format!("--data-dir={dir}/m{index}"),
@@ -56,7 +55,7 @@ impl Site {
                 format!("--key-file={dir}/member.key"),
                 "--client-cert-auth=true".to_owned(),
             ]);
-            self.etcd.push(Process::start("etcd", arguments, &self.hosts.home(&format!("m{index}.log"))));
+            self.etcd.push(Process::start_other("etcd", &arguments, &self.hosts.home(&format!("m{index}.log"))));
         }
         until("etcd has its users", Duration::from_secs(60), || self.command(&["quorum", "users"]));
     }

@@ -13,7 +13,7 @@ const IMAGE_BYTES: usize = 1 << 20;
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let programs = python::environment("ansible")?;
-    let cell = Cell::start("fake", 2)?;
+    let cell = Cell::with_fake_nodes(2)?;
     let (image, key) = (cell.dir().join("shop.img"), cell.dir().join("key"));
     std::fs::write(&image, vec![0; IMAGE_BYTES])?;
     run::output(run::command("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;

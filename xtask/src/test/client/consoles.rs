@@ -22,7 +22,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
     let screenshots = paths::target().join("consoles");
     std::fs::create_dir_all(&screenshots)?;
-    let cell = Cell::start("qemu", 1)?;
+    let cell = Cell::with_real_node()?;
     let mut os = Openstack::program(&client, openstack::admin(&cell.home()));
     let data = cell.dir().join("user-data");
     std::fs::write(&data, USER_DATA)?;

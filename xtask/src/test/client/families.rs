@@ -16,7 +16,7 @@ type Steps = fn(&mut Walk<'_>) -> anyhow::Result<()>;
 
 /// Runs all walks and returns the failures.
 pub(super) fn walk(programs: &Path) -> anyhow::Result<Vec<String>> {
-    let cell = Cell::start("fake", NODES)?;
+    let cell = Cell::with_fake_nodes(NODES)?;
     let mut failed = Vec::new();
     let walks: [(&str, Steps); 8] = [
         ("identity", identity),

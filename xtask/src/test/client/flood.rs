@@ -35,7 +35,7 @@ const OF_THE_CLIENT: &str = "lab";
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let (programs, provider) = (python::environment("openstack")?, crate::programs::terraform_provider()?);
-    let cell = Cell::start("fake", NODES)?;
+    let cell = Cell::with_fake_nodes(NODES)?;
     walk(&cell, &programs, &provider).with_context(|| cell.log_end())
 }
 
@@ -80,7 +80,7 @@ fn walk(cell: &Cell, programs: &Path, provider: &Path) -> anyhow::Result<()> {
 
 /// With a `clouds.yaml` the provider would ignore these variables, and log in as the administrator.
 fn terraform_login(cell: &Cell) -> Vec<(String, String)> {
-    let url = format!("https://127.0.0.1:{}/identity/v3", cell.port());
+    let url = format!("https://127.0.0.1:{}/identity/v3", cell.address().port());
     let authority = cell.home().join("pki/authority.crt").display().to_string();
     let login = [
         ("OS_AUTH_URL", url.as_str()),
@@ -139,7 +139,7 @@ impl Flood {
         let mut flood = Flood { child, requests, reports };
         let authority = cell.home().join("pki/authority.crt").display().to_string();
         let settings = json!({
-            "port": cell.port(), "authority": authority, "token": token, "image": image, "connections": CONNECTIONS,
+            "port": cell.address().port(), "authority": authority, "token": token, "image": image, "connections": CONNECTIONS,
         });
         writeln!(flood.requests, "{settings}")?;
         Ok(flood)

@@ -31,7 +31,7 @@ struct Walk {
 }
 
 pub(super) fn walk(programs: &Path) -> anyhow::Result<()> {
-    let cell = Cell::start("qemu", 1)?;
+    let cell = Cell::with_real_node()?;
     let os = Openstack::program(programs, openstack::admin(&cell.home()));
     let (key, known_hosts) = (cell.dir().join("key"), cell.dir().join("known_hosts"));
     let mut walk = Walk { cell, os, key, known_hosts };
@@ -239,7 +239,7 @@ fn end(walk: &mut Walk) -> anyhow::Result<()> {
 
 /// Namespaces, links, guests' processes and their files.
 fn left_on_this_machine(cell: &Cell) -> anyhow::Result<Vec<String>> {
-    let tag = cell.tag()?;
+    let tag = harness::home::tag(&cell.home()).context("the cell has no tag")?;
     let mut left = Vec::new();
     for (words, starts) in [(["netns", "list"], ["ms-", "msr-"]), (["-o", "link"], ["msh", "msh"])] {
         let shown = run::output(run::command("ip").args(words))?;

@@ -16,14 +16,14 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
         std::fs::remove_dir_all(&dir)?;
     }
     std::fs::create_dir_all(&dir)?;
-    let cell = Cell::start("fake", 2)?;
+    let cell = Cell::with_fake_nodes(2)?;
     cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"])?;
     cell.operator(&["config", "set", "identity.domain_grantable_roles", "heat_stack_user"])?;
     let mut walk = openstack::command(programs.join("python"), &[]);
     // For some of Heat's clients these would override the CA in its configuration.
     walk.env_remove("REQUESTS_CA_BUNDLE").env_remove("CURL_CA_BUNDLE");
     walk.arg("-B").arg(paths::root().join("xtask/src/test/client/heat/walk.py"));
-    walk.arg(cell.home().join("clouds.yaml")).arg(super::free_port()?.to_string()).arg(&dir);
+    walk.arg(cell.home().join("clouds.yaml")).arg(harness::free_port().to_string()).arg(&dir);
     run::check(&mut walk)
         .with_context(|| format!("Heat's log is in {}", dir.display()))
         .with_context(|| cell.log_end())?;

@@ -27,8 +27,8 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
         std::fs::remove_dir_all(&findings)?;
     }
     std::fs::create_dir_all(&findings)?;
-    let cell = Cell::start("fake", 3)?;
-    let (port, clouds) = (super::free_port()?, cell.home().join("clouds.yaml"));
+    let cell = Cell::with_fake_nodes(3)?;
+    let (port, clouds) = (harness::free_port(), cell.home().join("clouds.yaml"));
     let mut server = command(&programs, "gunicorn", &files);
     server.env("HORIZON_CLOUDS", &clouds).args(["--threads", THREADS, "--bind"]);
     server.arg(format!("127.0.0.1:{port}")).arg("dashboard");

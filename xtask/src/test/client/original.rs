@@ -11,7 +11,7 @@ const SEEDS: [&str; 2] = ["1", "6"];
 
 pub(super) fn walk() -> anyhow::Result<()> {
     let python = python::environment("placement")?.join("python");
-    let cell = Cell::start("fake", 0)?;
+    let cell = Cell::with_fake_nodes(0)?;
     let script = paths::root().join("xtask/src/test/client/original/compare.py");
     run::check(run::command(python).arg("-B").arg(script).arg(cell.home().join("clouds.yaml")).args(SEEDS))
 }

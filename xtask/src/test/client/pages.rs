@@ -39,7 +39,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     if selection == REAL_GUEST {
         return Ok(());
     }
-    let (cell, mut visit) = (Cell::start("fake", 5)?, run::command(browser.join("python")));
+    let (cell, mut visit) = (Cell::with_fake_nodes(5)?, run::command(browser.join("python")));
     prepare(visit.env("OPENSTACK", client.join("openstack")), "visit.py");
     visit.arg(cell.home()).arg(&screenshots).args(selection.split_whitespace());
     run::check(&mut visit).with_context(|| cell.log_end())

@@ -44,12 +44,12 @@ const SCRAPE_WITHIN: Duration = Duration::from_secs(60);
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let programs = python::environment("openstack")?;
     let exporter = exporter()?;
-    let cell = Cell::start("fake", 2)?;
+    let cell = Cell::with_fake_nodes(2)?;
     let mut os = Openstack::shell(&programs, openstack::admin(&cell.home()))?;
     for number in 0..SERVERS {
         os.done(&format!("server create s{number} --image tiny --flavor m1.tiny --network private --wait"))?;
     }
-    let port = super::free_port()?;
+    let port = harness::free_port();
     let log = cell.dir().join("exporter");
     let mut command = openstack::command(&exporter, &openstack::admin(&cell.home()));
     // It does not read `cacert` everywhere.

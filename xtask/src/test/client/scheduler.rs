@@ -61,7 +61,7 @@ struct Program {
 impl Program {
     fn start() -> anyhow::Result<Program> {
         let python = python::environment("policy")?.join("python");
-        let port = super::free_port()?;
+        let port = harness::free_port();
         let address = format!("127.0.0.1:{port}");
         let mut command = run::command(python);
         command.arg(paths::root().join("examples/policy/least_left.py")).arg(&address);

@@ -13,7 +13,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let script = paths::root().join("xtask/src/test/client/schemas/check.py");
     let mut failed = Vec::new();
     for service in ["compute", "volume"] {
-        let cell = Cell::start("fake", 3)?;
+        let cell = Cell::with_fake_nodes(3)?;
         cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
         let mut check = run::command(&python);
         check.arg("-B").arg(&script).arg(binary()).arg(cell.home()).arg(service);

@@ -33,7 +33,7 @@ const IMAGE_BYTES: usize = 1 << 20;
 /// The suite.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let provider = programs::terraform_provider()?;
-    let cell = Cell::start("fake", 2)?;
+    let cell = Cell::with_fake_nodes(2)?;
     let mut terraform = Terraform::new(&cell, &provider, CONFIGURATION, openstack::admin(&cell.home()))?;
     let image = terraform.dir.join("shop.img");
     std::fs::write(&image, vec![0; IMAGE_BYTES])?;

@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::Cell;
-use crate::process::{Process, free_port};
+use crate::{Cell, Process, free_port};
 
 /// The roles, in the order in which they are started.
-pub(crate) const ROLES: [&str; 6] = ["liveness", "store", "scheduler", "coordinator", "api", "agents"];
+pub const SPLIT_ROLES: [&str; 6] = ["liveness", "store", "scheduler", "coordinator", "api", "agents"];
 
 /// The processes of a cell that `mainstay dev` created before it was stopped.
 pub struct SplitCell {
@@ -25,7 +24,7 @@ pub struct SplitCell {
 impl SplitCell {
     /// Starts every role of the stopped `cell`, with `nodes` nodes.
     pub fn start(cell: &Cell, nodes: usize) -> SplitCell {
-        let logs = ROLES.into_iter().map(|role| (role.to_owned(), cell.log(role)));
+        let logs = SPLIT_ROLES.into_iter().map(|role| (role.to_owned(), cell.log(role)));
         let mut apart = SplitCell {
             home: cell.home().display().to_string(),
             listen: cell.url().replace("https://", ""),
@@ -34,7 +33,7 @@ impl SplitCell {
             nodes,
             running: BTreeMap::new(),
         };
-        ROLES.into_iter().for_each(|role| apart.run(role));
+        SPLIT_ROLES.into_iter().for_each(|role| apart.run(role));
         apart
     }
 
@@ -70,7 +69,7 @@ impl SplitCell {
     /// Restarts the roles that have exited, and returns their names.
     pub fn restart_ended(&mut self) -> Vec<&'static str> {
         let mut ended = Vec::new();
-        for role in ROLES {
+        for role in SPLIT_ROLES {
             if self.running.get_mut(role).is_none_or(Process::has_ended) {
                 ended.push(role);
             }

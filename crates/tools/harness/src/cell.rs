@@ -1,7 +1,9 @@
-//! A test cell: `mainstay dev` in its own directory, with the fake driver or real guests.
+//! A cell: `mainstay dev` in its own directory, with the fake driver or real guests.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,10 +13,12 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Process, free_port, signal};
+use crate::process::{BUS_VARIABLE, DROPPING_BUS};
 use crate::range_lock::RangeLock;
-use crate::wait::retry_connect;
-use crate::{Client, Machine, RawEndpoint, SmallDisk, binary, records, until};
+use crate::{
+    Client, Machine, Process, RawEndpoint, SmallDisk, binary, free_port, home, log_end, output, poll, retry_connect,
+    signal, until,
+};
 
 const NODES_UP_WITHIN: Duration = Duration::from_secs(60);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
@@ -32,6 +36,15 @@ pub struct Route {
     pub dialect: String,
 }
 
+/// The hypervisor driver of a cell's nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Driver {
+    /// Simulated guests.
+    Fake,
+    /// Real guests.
+    Qemu,
+}
+
 /// A cell. Dropping it stops everything that it started.
 pub struct Cell {
     dev: Option<Process>,
@@ -40,7 +53,8 @@ pub struct Cell {
     dir: TempDir,
     port: u16,
     nodes: usize,
-    real: bool,
+    driver: Driver,
+    program: PathBuf,
     /// Only real guests need one. It is released after their routes are removed.
     range: Option<RangeLock>,
     options: Vec<String>,
@@ -57,14 +71,14 @@ impl Cell {
 
     /// Starts a cell with this many fake nodes and returns as soon as it reports ready.
     pub fn just_ready(nodes: usize) -> Cell {
-        let mut cell = Cell::new(nodes, false);
+        let mut cell = Cell::for_test(Driver::Fake, nodes);
         cell.run();
         cell
     }
 
     /// A new cell of fake nodes that does not run yet.
     pub fn of_fakes(nodes: usize) -> Cell {
-        Cell::new(nodes, false)
+        Cell::for_test(Driver::Fake, nodes)
     }
 
     /// A new cell with one node that runs real guests. It does not run yet.
@@ -81,17 +95,34 @@ impl Cell {
     /// As [`Cell::of_guests`].
     pub fn of_guests_on(nodes: usize) -> Cell {
         assert!(rustix::process::geteuid().is_root(), "tests with real guests and networks require root");
-        Cell::new(nodes, true)
+        Cell::for_test(Driver::Qemu, nodes)
     }
 
-    fn new(nodes: usize, real: bool) -> Cell {
-        let dir = tempfile::Builder::new().prefix("mainstay-cell-").tempdir().expect("a directory for a cell");
+    fn for_test(driver: Driver, nodes: usize) -> Cell {
+        let mut cell =
+            Cell::create(binary::path(), &std::env::temp_dir(), driver, nodes).expect("a directory for a cell");
+        cell.set_variable(BUS_VARIABLE, DROPPING_BUS.as_ref());
+        cell
+    }
+
+    /// A cell of `program` in a new directory below `parent`. It does not run yet. Unlike the cells of the other
+    /// constructors, it has the product's default bus.
+    pub fn create(program: &Path, parent: &Path, driver: Driver, nodes: usize) -> io::Result<Cell> {
+        let dir = tempfile::Builder::new().prefix("mainstay-cell-").tempdir_in(parent)?;
         // It may contain programs that a guest's user must execute; the cell's home below it stays private.
-        let open = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(dir.path(), open).expect("the directory is ours");
-        let (options, environment) = (Vec::new(), Vec::new());
-        let (disks, port) = (BTreeMap::new(), free_port());
-        Cell { dev: None, disks, dir, port, nodes, real, range: None, options, environment }
+        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))?;
+        Ok(Cell {
+            dev: None,
+            disks: BTreeMap::new(),
+            dir,
+            port: free_port(),
+            nodes,
+            driver,
+            program: program.to_path_buf(),
+            range: None,
+            options: Vec::new(),
+            environment: Vec::new(),
+        })
     }
 
     /// Replaces the extra arguments passed to `mainstay dev` on later starts.
@@ -151,32 +182,60 @@ impl Cell {
         self.dir.path().join(format!("{name}.log"))
     }
 
+    /// The tail of the log of `mainstay dev` and its agents.
+    pub fn log_end(&self) -> String {
+        log_end(&self.log("dev"))
+    }
+
+    /// The address of the public API.
+    pub fn address(&self) -> SocketAddr {
+        SocketAddr::new(Ipv4Addr::LOCALHOST.into(), self.port)
+    }
+
     /// The URL of the public API.
     pub fn url(&self) -> String {
-        format!("https://127.0.0.1:{}", self.port)
+        format!("https://{}", self.address())
+    }
+
+    /// A command that runs the cell's binary with these arguments and its home.
+    pub fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(args).arg("--home").arg(self.home());
+        command
+    }
+
+    /// Starts `mainstay dev`, without waiting until it is ready.
+    pub fn spawn(&mut self) -> io::Result<&mut Process> {
+        let driver = match self.driver {
+            Driver::Fake => "fake",
+            Driver::Qemu => "qemu",
+        };
+        let mut command = self.command(&["dev"]);
+        command.args(["--driver", driver, "--nodes", &self.nodes.to_string(), "--listen", &self.address().to_string()]);
+        command.args(&self.options).envs(self.environment.iter().cloned());
+        let dev = Process::spawn(command, &self.log("dev"))?;
+        Ok(self.dev.insert(dev))
     }
 
     /// Starts `mainstay dev` and waits until it is ready.
     pub fn run(&mut self) {
-        let home = self.home().display().to_string();
-        let listen = format!("127.0.0.1:{}", self.port);
-        let nodes = self.nodes.to_string();
-        let driver = if self.real { "qemu" } else { "fake" };
-        let args = ["dev", "--home", &home, "--driver", driver, "--nodes", &nodes, "--listen", &listen];
-        let args = args.into_iter().map(str::to_owned).chain(self.options.iter().cloned());
-        let args: Vec<String> = args.collect();
-        let mut dev = Process::start_within(&args, &self.log("dev"), &self.environment);
-        let line = dev.ready();
-        assert_eq!(line, format!("ready {}", self.url()), "the ready line");
-        self.dev = Some(dev);
-        if self.real && self.range.is_none() {
-            self.range = Some(RangeLock::of_running(&self.admin()));
-        }
+        self.try_run().unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Waits until no other cell uses the address range of a home that was copied into this cell's directory.
-    pub(crate) fn lock_stored_range(&mut self) {
-        self.range = Some(RangeLock::of_stopped(&self.records()));
+    /// The same, but a failed start is returned as an error.
+    pub fn try_run(&mut self) -> io::Result<()> {
+        let line = self.spawn()?.try_ready()?;
+        assert_eq!(line, format!("ready {}", self.url()), "the ready line");
+        if self.is_real() && self.range.is_none() {
+            self.range = Some(RangeLock::of_running(&self.admin()));
+        }
+        Ok(())
+    }
+
+    /// Waits until no other cell uses `range`. A home that was copied into this cell's directory may route its range as
+    /// soon as it starts.
+    pub fn lock_range(&mut self, range: &str) {
+        self.range = Some(RangeLock::acquire(range));
     }
 
     /// Waits until all nodes of `mainstay dev` are connected.
@@ -186,11 +245,14 @@ impl Cell {
 
     /// Waits until `count` nodes are connected.
     pub fn nodes_up(&self, count: usize) {
-        until("all nodes are up", NODES_UP_WITHIN, || {
-            let nodes = self.try_operator(&["node", "list"])?;
-            let up = nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count();
-            if up == count { Ok(()) } else { Err(format!("{up} of {count}: {nodes}")) }
-        });
+        self.try_nodes_up(count).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// The same, but a timeout is returned as an error.
+    pub fn try_nodes_up(&self, count: usize) -> io::Result<()> {
+        poll("all nodes are up", NODES_UP_WITHIN, || {
+            output::check_nodes_up(&self.try_operator(&["node", "list"])?, count)
+        })
     }
 
     /// `kill -9` of `mainstay dev`. Its agents exit by themselves.
@@ -214,6 +276,28 @@ impl Cell {
         }
     }
 
+    /// Kills its daemons and runs `mainstay down`, which removes its guests and networks from this machine.
+    pub fn take_down(&mut self) -> io::Result<()> {
+        self.kill_daemons();
+        let output = self.command(&["down"]).output()?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let reason = String::from_utf8_lossy(&output.stderr);
+        Err(io::Error::other(format!("guests of {} may still run: {reason}", self.home().display())))
+    }
+
+    fn kill_daemons(&mut self) {
+        // `mainstay dev` is killed first, because it would restart its agents.
+        self.kill();
+        self.agent_pids().into_iter().for_each(|agent| signal(agent, Signal::KILL));
+    }
+
+    /// Whether `mainstay dev` was started, and has not been stopped or killed since.
+    pub fn is_started(&self) -> bool {
+        self.dev.is_some()
+    }
+
     /// Whether `mainstay dev` has exited by itself.
     pub fn has_ended(&mut self) -> bool {
         self.dev.as_mut().is_none_or(Process::has_ended)
@@ -234,12 +318,7 @@ impl Cell {
 
     /// The PID of this node's dedicated agent, if known and running.
     pub fn agent_pid_of(&self, node: &str) -> Option<u32> {
-        let note = std::fs::read(self.home().join(format!("run/agent-{node}.json"))).ok()?;
-        let note: Value = serde_json::from_slice(&note).ok()?;
-        let pid = u32::try_from(note["pid"].as_u64()?).ok()?;
-        // PIDs are reused: the process is ours only if its command line names our home.
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        String::from_utf8_lossy(&line).contains(&*self.home().to_string_lossy()).then_some(pid)
+        home::agent_pid(&self.home(), node)
     }
 
     fn agent_pids(&self) -> Vec<u32> {
@@ -256,24 +335,14 @@ impl Cell {
 
     /// Runs an operator command with JSON output.
     pub fn try_operator(&self, args: &[&str]) -> Result<Value, String> {
-        let mut command = Command::new(binary::path());
-        command.args(args).args(["--output", "json", "--home"]).arg(self.home());
-        let output = command.output().map_err(|error| error.to_string())?;
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
-        }
-        serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
+        output::read_json(&mut self.command(args))
     }
 
     /// Runs an operator command with text output. Returns whether it succeeded, and its stdout and stderr.
     pub fn operator_text(&self, args: &[&str]) -> (bool, String) {
         let answer = retry_connect(|| {
-            let mut command = Command::new(binary::path());
-            let output =
-                command.args(args).arg("--home").arg(self.home()).output().expect("the program can be started");
-            let output_text =
-                [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-            if output.status.success() { Ok(output_text) } else { Err(output_text) }
+            let (succeeded, text) = output::read_text(&mut self.command(args));
+            if succeeded { Ok(text) } else { Err(text) }
         });
         (answer.is_ok(), answer.unwrap_or_else(|output_text| output_text))
     }
@@ -286,9 +355,7 @@ impl Cell {
 
     /// Runs an audit. Returns whether it is clean, and its report.
     pub fn try_audit(&self) -> Result<(bool, Value), String> {
-        let mut command = Command::new(binary::path());
-        command.args(["audit", "--json", "--home"]).arg(self.home());
-        let output = command.output().map_err(|error| error.to_string())?;
+        let output = self.command(&["audit", "--json"]).output().map_err(|error| error.to_string())?;
         let output_text = serde_json::from_slice(&output.stdout);
         let output_text =
             output_text.map_err(|error| format!("{error}: {}", String::from_utf8_lossy(&output.stderr)))?;
@@ -306,17 +373,17 @@ impl Cell {
 
     /// An unauthenticated client.
     pub fn anonymous(&self) -> Client {
-        Client::anonymous(&self.url(), &self.home().join("pki/authority.crt"))
+        Client::anonymous(&self.url(), &home::authority(&self.home()))
     }
 
     /// An unauthenticated client with a short timeout.
     pub fn impatient(&self) -> Client {
-        Client::with_timeout(&self.url(), &self.home().join("pki/authority.crt"), SHORT_TIMEOUT)
+        Client::with_timeout(&self.url(), &home::authority(&self.home()), SHORT_TIMEOUT)
     }
 
     /// The API endpoint, for sending raw bytes.
     pub fn raw_endpoint(&self) -> RawEndpoint {
-        RawEndpoint::new(([127, 0, 0, 1], self.port).into(), &self.home().join("pki/authority.crt"))
+        RawEndpoint::new(self.address(), &home::authority(&self.home()))
     }
 
     /// All routes that the running API reports.
@@ -333,14 +400,18 @@ impl Cell {
 
     /// The administrator, in the project `admin`.
     pub fn admin(&self) -> Client {
-        let password = std::fs::read_to_string(self.home().join("admin-password")).expect("the admin's password");
-        self.anonymous().login("admin", password.trim(), "admin")
+        Client::admin(&self.url(), &self.home())
     }
 
     /// Waits until no operation is in flight and no node has claims or unknown guests, so that nothing is left of any
     /// server.
     pub fn settles_empty(&self, within: Duration) {
-        until("no operation, claim or guest is left", within, || {
+        self.try_settle_empty(within).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// The same, but a timeout is returned as an error.
+    pub fn try_settle_empty(&self, within: Duration) -> io::Result<()> {
+        poll("no operation, claim or guest is left", within, || {
             let operations = self.try_operator(&["work", "list"])?;
             let nodes = self.try_operator(&["node", "list"])?;
             let zero = |node: &Value| {
@@ -356,12 +427,12 @@ impl Cell {
             } else {
                 Err(format!("operations {operations}\nnodes {nodes}\nguests {guests:?}"))
             }
-        });
+        })
     }
 
     /// The guests that have any state on the machine, each with its status.
     pub fn guests(&self) -> BTreeMap<String, String> {
-        if self.real {
+        if self.is_real() {
             let machine = Machine::of(&self.home());
             let running = machine.processes();
             let shown = |guest: &String| if running.contains_key(guest) { "running" } else { "stopped" };
@@ -402,7 +473,7 @@ impl Cell {
 
     /// Whether it has real guests.
     pub fn is_real(&self) -> bool {
-        self.real
+        self.driver == Driver::Qemu
     }
 
     /// Retains the directory, including the contents of dedicated disks, when the cell is dropped. Returns its path.
@@ -415,12 +486,6 @@ impl Cell {
         self.dir.path().to_path_buf()
     }
 
-    /// The records in the stopped cell's store.
-    pub fn records(&self) -> records::Records {
-        assert!(self.dev.is_none(), "a running cell's store is locked");
-        records::read(&self.home())
-    }
-
     /// A path below the cell's home.
     pub fn path(&self, sub: &str) -> PathBuf {
         Path::join(&self.home(), sub)
@@ -429,12 +494,8 @@ impl Cell {
 
 impl Drop for Cell {
     fn drop(&mut self) {
-        let agent = self.agent_pid();
-        self.kill();
-        if let Some(agent) = agent {
-            signal(agent, Signal::KILL);
-        }
-        if self.real {
+        self.kill_daemons();
+        if self.is_real() {
             Machine::of(&self.home()).lose_power();
         }
     }

@@ -47,12 +47,12 @@ fn etcd(rig: &Rig, host: &Host) -> Vec<String> {
         ("--peer-cert-allowed-cn", "member".into()),
     ];
     let args = args.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
-    let args = args.chain(test_servers::etcd::unit_flags());
+    let args = args.chain(crate::etcd::unit_flags());
     args.chain(strings(&["--client-cert-auth", "--peer-client-cert-auth", "--logger", "zap"])).collect()
 }
 
 /// The store URL that lists all etcd members.
-pub(super) fn store(rig: &Rig) -> String {
+pub fn store(rig: &Rig) -> String {
     let members = rig.control();
     let urls = members.iter().map(|host| format!("https://{}", at(rig.net.address(host.octet()), ETCD_CLIENTS)));
     format!("etcd:{}", urls.collect::<Vec<_>>().join(","))
@@ -74,7 +74,7 @@ fn control(rig: &Rig, host: &Host) -> Vec<String> {
 }
 
 /// The arguments of a process that runs a single role.
-pub(super) fn single_role(rig: &Rig, host: &Host, role: &str, port: u16) -> Vec<String> {
+pub fn single_role(rig: &Rig, host: &Host, role: &str, port: u16) -> Vec<String> {
     let address = rig.net.address(host.octet());
     let (home, bootstrap) = (rig.home(host).display().to_string(), all_at(rig, RPC));
     let args = ["serve", "--home", &home, "--roles", role, "--name", "only", "--rpc-listen", &at(address, port)];
@@ -96,14 +96,14 @@ pub(super) fn init(rig: &Rig, host: &Host) -> Vec<String> {
 }
 
 /// Creates the key and certificate of an etcd member.
-pub(super) fn quorum_member(rig: &Rig, host: &Host) -> Vec<String> {
+pub fn quorum_member(rig: &Rig, host: &Host) -> Vec<String> {
     let address = rig.net.address(host.octet()).to_string();
     let to = rig.host_dir(host).join("quorum").display().to_string();
     strings(&["quorum", "member", "--host", &address, "--to", &to])
 }
 
 /// Creates the key and certificate of a NATS server.
-pub(super) fn bus_server(rig: &Rig, host: &Host) -> Vec<String> {
+pub fn bus_server(rig: &Rig, host: &Host) -> Vec<String> {
     let address = rig.net.address(host.octet()).to_string();
     let to = rig.host_dir(host).join("bus").display().to_string();
     strings(&["bus", "server", "--host", &address, "--to", &to])

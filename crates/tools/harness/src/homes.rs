@@ -6,9 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::process::{Process, free_port};
-use crate::wait::retry_connect;
-use crate::{Cell, binary};
+use crate::{Cell, Process, binary, free_port, output, retry_connect};
 
 /// The processes of a cell that `mainstay dev` created before it was stopped. Its agents keep using the original home.
 pub struct Homes {
@@ -77,9 +75,7 @@ impl Homes {
 
 /// Runs the binary with these arguments. Returns whether it succeeded, and its stdout and stderr.
 pub fn program(args: &[&str]) -> (bool, String) {
-    let output = Command::new(binary::path()).args(args).output().expect("the program can be started");
-    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    (output.status.success(), text.concat())
+    output::read_text(binary::command().args(args))
 }
 
 /// Runs an operator command on the cell in `home`, with JSON output.

@@ -12,8 +12,7 @@ use super::load::Tenant;
 use super::plan::{Fault, Layout};
 use super::tally::Tally;
 use crate::records::Records;
-use crate::split::{self, SplitCell};
-use crate::{Cell, Client, Machine, signal, until};
+use crate::{Cell, Client, Machine, SPLIT_ROLES, SplitCell, home, records, signal, until};
 
 const FAKE_NODES: usize = 3;
 /// Each has its own project, so that quotas are exercised.
@@ -35,7 +34,7 @@ const COMMANDS_ARRIVE: Duration = Duration::from_millis(500);
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 /// The cell and its processes.
-pub(super) struct Harness<'a> {
+pub(super) struct Testbed<'a> {
     pub(super) cell: Cell,
     pub(super) layout: Layout,
     pub(super) admin: Client,
@@ -45,9 +44,9 @@ pub(super) struct Harness<'a> {
     event_log: &'a EventLog,
 }
 
-impl<'a> Harness<'a> {
+impl<'a> Testbed<'a> {
     /// Starts a cell and waits until it serves.
-    pub(super) fn build(layout: Layout, event_log: &'a EventLog) -> Harness<'a> {
+    pub(super) fn build(layout: Layout, event_log: &'a EventLog) -> Testbed<'a> {
         let mut cell = match layout {
             Layout::Together | Layout::Split => Cell::of_fakes(FAKE_NODES),
             Layout::Guests => Cell::of_guests(),
@@ -66,14 +65,14 @@ impl<'a> Harness<'a> {
         cell.run();
         cell.all_nodes_up();
         let admin = cell.admin();
-        let mut harness = Harness { cell, layout, admin, bystander: None, apart: None, event_log };
+        let mut testbed = Testbed { cell, layout, admin, bystander: None, apart: None, event_log };
         if layout == Layout::Split {
-            harness.cell.stop();
-            harness.cell.wait_agents_exit();
-            harness.apart = Some(SplitCell::start(&harness.cell, FAKE_NODES));
-            harness.cell.all_nodes_up();
+            testbed.cell.stop();
+            testbed.cell.wait_agents_exit();
+            testbed.apart = Some(SplitCell::start(&testbed.cell, FAKE_NODES));
+            testbed.cell.all_nodes_up();
         }
-        harness
+        testbed
     }
 
     /// Creates projects, each with the admin role for the administrator.
@@ -95,10 +94,10 @@ impl<'a> Harness<'a> {
         let user = admin.get("/identity/v3/users?name=admin").is(200).text("/users/0/id");
         let grant = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
         admin.ask("PUT", &grant, None).expect("an answer").is(204);
-        let password = std::fs::read_to_string(self.cell.path("admin-password")).expect("the admin's password");
+        let password = home::admin_password(&self.cell.home());
         // Half the tenants wait through most faults; the others time out and retry.
         let client = if number.is_multiple_of(2) { self.cell.anonymous() } else { self.cell.impatient() };
-        let tenant = client.login("admin", password.trim(), &name);
+        let tenant = client.login("admin", &password, &name);
         first_server(&tenant);
         tenant
     }
@@ -124,11 +123,11 @@ impl<'a> Harness<'a> {
     /// Stops everything and reads the store.
     pub(super) fn stopped(&mut self) -> Records {
         match &mut self.apart {
-            Some(apart) => split::ROLES.into_iter().rev().for_each(|role| apart.kill(role)),
+            Some(apart) => SPLIT_ROLES.into_iter().rev().for_each(|role| apart.kill(role)),
             None => self.cell.stop(),
         }
         self.cell.wait_agents_exit();
-        self.cell.records()
+        records::read_stopped(&self.cell)
     }
 
     fn start(&mut self) {
@@ -210,7 +209,7 @@ impl<'a> Harness<'a> {
         // Surviving agents are paused, so that the state read is the state at the moment of the kill.
         agents.into_iter().for_each(|agents| signal(agents, Signal::STOP));
         self.cell.kill();
-        let steps = self.cell.records().steps_under_way(&self.cell.guests());
+        let steps = records::read_stopped(&self.cell).steps_under_way(&self.cell.guests());
         self.interrupted(target, steps, tally);
         agents.into_iter().for_each(|agents| signal(agents, Signal::CONT));
         self.cell.run();
@@ -220,14 +219,14 @@ impl<'a> Harness<'a> {
     fn kill_all(&mut self, tally: &mut Tally) {
         if let Some(apart) = &mut self.apart {
             self.event_log.note("all", "kill -9");
-            let pids: Vec<u32> = split::ROLES.into_iter().filter_map(|role| apart.pid(role)).collect();
+            let pids: Vec<u32> = SPLIT_ROLES.into_iter().filter_map(|role| apart.pid(role)).collect();
             pids.into_iter().for_each(|pid| signal(pid, Signal::KILL));
-            split::ROLES.into_iter().for_each(|role| apart.kill(role));
+            SPLIT_ROLES.into_iter().for_each(|role| apart.kill(role));
         } else {
             self.cell.agent_pid().into_iter().for_each(|agents| signal(agents, Signal::KILL));
             self.cell.kill();
         }
-        let steps = self.cell.records().steps_under_way(&self.cell.guests());
+        let steps = records::read_stopped(&self.cell).steps_under_way(&self.cell.guests());
         self.interrupted("all", steps, tally);
         match &mut self.apart {
             Some(apart) => drop(apart.restart_ended()),

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::process::{Process, free_port, signal};
-use crate::{Cell, IsolatedHost, Signal, until};
+use crate::{Cell, IsolatedHost, Process, Signal, free_port, signal, until};
 
 /// A process that finds no peers searches for half a minute before it exits.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);

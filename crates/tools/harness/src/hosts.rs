@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Process, free_port};
-use crate::wait::retry_connect;
-use crate::{Client, binary};
+use crate::{Client, Process, binary, free_port, output, retry_connect};
 
 /// The hosts. Dropping them kills every process.
 pub struct Hosts {
@@ -66,20 +63,12 @@ impl Hosts {
 
     /// Runs the binary to completion. Returns whether it succeeded, and its stdout and stderr.
     pub fn run_binary(&self, args: &[&str]) -> (bool, String) {
-        let output = Command::new(binary::path()).args(args).output().expect("the program can be started");
-        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        (output.status.success(), text.concat())
+        output::read_text(binary::command().args(args))
     }
 
     /// An operator's command on `host`.
     pub fn try_operator(&self, host: &str, args: &[&str]) -> Result<Value, String> {
-        let mut command = Command::new(binary::path());
-        command.args(args).args(["--output", "json", "--home"]).arg(self.home(host));
-        let output = command.output().map_err(|error| error.to_string())?;
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
-        }
-        serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
+        output::read_json(binary::command().args(args).arg("--home").arg(self.home(host)))
     }
 
     /// The same, which must succeed.
@@ -143,10 +132,7 @@ impl Hosts {
 
     /// The administrator, at the public API of `host`.
     pub fn admin(&self, host: &str) -> Client {
-        let home = self.home(host);
-        let password = std::fs::read_to_string(home.join("admin-password")).expect("the admin's password");
-        let url = format!("https://{}", self.apis[host]);
-        Client::anonymous(&url, &home.join("pki/authority.crt")).login("admin", password.trim(), "admin")
+        Client::admin(&format!("https://{}", self.apis[host]), &self.home(host))
     }
 
     /// The liveness status of a process, as seen by the operator on `host`.

@@ -73,8 +73,10 @@ impl fmt::Display for Daemon {
 
 /// Ports, the same on every host.
 pub(super) const ETCD_CLIENTS: u16 = 2379;
-pub(super) const ETCD_PEERS: u16 = 2380;
-pub(super) const NATS: u16 = 4222;
+/// The port on which etcd's members reach each other.
+pub const ETCD_PEERS: u16 = 2380;
+/// The client port of NATS.
+pub const NATS: u16 = 4222;
 pub(super) const NATS_PEERS: u16 = 6222;
 pub(super) const RPC: u16 = 7400;
 pub(super) const JOIN: u16 = 7401;

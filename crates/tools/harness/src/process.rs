@@ -1,25 +1,32 @@
 //! Child processes started by a test.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{binary, until};
+use crate::{binary, poll, until};
 
 /// A debug build on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
+const LOG_END_LINES: usize = 25;
+
+/// Selects the bus of a process.
+pub(crate) const BUS_VARIABLE: &str = "MAINSTAY_BUS";
+/// Nothing may depend on the bus: by default, cells are tested with one that drops every event.
+pub(crate) const DROPPING_BUS: &str = "drop";
 
 /// A running program; killed on drop, unless it is [left running](Process::leave).
 pub struct Process {
+    command: Command,
     child: Child,
     log: PathBuf,
-    out: PathBuf,
+    was_killed: bool,
     /// Whether it outlives this process.
     left: bool,
 }
@@ -32,12 +39,12 @@ impl Process {
 
     /// The same with these variables in its environment.
     pub fn start_within(arguments: &[String], log: &Path, environment: &[(String, OsString)]) -> Process {
-        Process::spawn(Command::new(binary::path()), arguments, log, environment)
+        Process::start_without_bus(Command::new(binary::path()), arguments, log, environment)
     }
 
     /// Starts another program on this machine.
-    pub fn start_other(program: &Path, arguments: &[String], log: &Path) -> Process {
-        Process::spawn(Command::new(program), arguments, log, &[])
+    pub fn start_other(program: impl AsRef<OsStr>, arguments: &[String], log: &Path) -> Process {
+        Process::start_without_bus(Command::new(program), arguments, log, &[])
     }
 
     /// Starts the program in this network namespace.
@@ -65,32 +72,51 @@ impl Process {
         let mut command = Command::new("setsid");
         command.args(enter).args(["unshare", "--uts"]);
         command.args(["sh", "-c", "hostname \"$0\" && exec \"$@\"", host]).arg(program);
-        Process::spawn(command, arguments, log, &[])
+        Process::start_without_bus(command, arguments, log, &[])
     }
 
-    fn spawn(mut command: Command, arguments: &[String], log: &Path, environment: &[(String, OsString)]) -> Process {
-        let out = log.with_extension("out");
-        let errors = File::options().create(true).append(true).open(log).expect("the log can be written");
-        let stdout = File::create(&out).expect("the output can be written");
-        command.args(arguments).stdin(Stdio::null()).stdout(stdout).stderr(errors);
-        // Nothing may depend on the bus: by default, cells are tested with one that drops every event.
-        command.env("MAINSTAY_BUS", "drop");
-        command.envs(environment.iter().map(|(name, value)| (name, value)));
-        let child = command.spawn().expect("the program under test starts");
-        Process { child, log: log.to_path_buf(), out, left: false }
+    fn start_without_bus(
+        mut command: Command,
+        arguments: &[String],
+        log: &Path,
+        environment: &[(String, OsString)],
+    ) -> Process {
+        command.args(arguments).env(BUS_VARIABLE, DROPPING_BUS).envs(environment.iter().cloned());
+        Process::spawn(command, log).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Starts `command` as it is. Its standard error is appended to `log`, and its standard output replaces a file beside it.
+    pub fn spawn(mut command: Command, log: &Path) -> io::Result<Process> {
+        let child = spawn_child(&mut command, log)?;
+        Ok(Process { command, child, log: log.to_path_buf(), was_killed: false, left: false })
+    }
+
+    /// Kills it if it runs, and starts the same command again.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.child = spawn_child(&mut self.command, &self.log).unwrap_or_else(|error| panic!("{error}"));
+        self.was_killed = false;
     }
 
     /// Waits for the `ready` line and returns it.
     pub fn ready(&mut self) -> String {
-        until("the line `ready`", READY_WITHIN, || {
-            if let Some(line) = self.ready_line() {
-                return Ok(line);
+        self.try_ready().unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// The same, but an exit or a timeout is returned as an error.
+    pub fn try_ready(&mut self) -> io::Result<String> {
+        poll("the line `ready`", READY_WITHIN, || self.check_ready().transpose().ok_or_else(|| self.log_end()))?
+    }
+
+    /// Returns the `ready` line if it was printed, without waiting. Fails if the process has exited without it.
+    pub fn check_ready(&mut self) -> io::Result<Option<String>> {
+        // The status is read first, so that a line printed just before the exit is not missed.
+        match (self.status(), self.ready_line()) {
+            (Some(status), None) => {
+                Err(io::Error::other(format!("the process exited before it was ready ({status}):\n{}", self.log_end())))
             }
-            if let Ok(Some(status)) = self.child.try_wait() {
-                panic!("the process exited before it was ready ({status}):\n{}", self.log_end());
-            }
-            Err(self.log_end())
-        })
+            (_, line) => Ok(line),
+        }
     }
 
     /// Whether it has printed `ready`.
@@ -99,7 +125,7 @@ impl Process {
     }
 
     fn ready_line(&self) -> Option<String> {
-        let out = std::fs::read_to_string(&self.out).unwrap_or_default();
+        let out = std::fs::read_to_string(self.log.with_extension("out")).unwrap_or_default();
         out.lines().find(|line| line.starts_with("ready")).filter(|_| out.ends_with('\n')).map(str::to_owned)
     }
 
@@ -125,9 +151,7 @@ impl Process {
 
     /// The tail of its log.
     pub fn log_end(&self) -> String {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(25)..].join("\n")
+        log_end(&self.log)
     }
 
     /// `kill -9`, and waits until it is gone.
@@ -135,6 +159,29 @@ impl Process {
         // It may have exited already.
         let _gone = self.child.kill();
         let _status = self.child.wait();
+        self.was_killed = true;
+    }
+
+    /// Whether [`Process::kill`] was called since its last start.
+    pub fn was_killed(&self) -> bool {
+        self.was_killed
+    }
+
+    /// Pauses it with SIGSTOP. Its connections stay open.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    /// Resumes it after a pause.
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    fn signal(&self, which: Signal) {
+        // The PID of a killed process may have been reused.
+        if !self.was_killed {
+            signal(self.id(), which);
+        }
     }
 
     /// Sends SIGTERM and waits for a graceful shutdown.
@@ -142,7 +189,7 @@ impl Process {
     /// # Panics
     /// If it does not exit, or not with success.
     pub fn terminate(&mut self) {
-        signal(self.id(), Signal::TERM);
+        self.signal(Signal::TERM);
         self.exits_cleanly();
     }
 
@@ -171,6 +218,16 @@ impl Drop for Process {
     }
 }
 
+fn spawn_child(command: &mut Command, log: &Path) -> io::Result<Child> {
+    let stderr = File::options().create(true).append(true).open(log)?;
+    // Truncated, so that the `ready` line of an earlier start does not count.
+    let stdout = File::create(log.with_extension("out"))?;
+    let child = command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).spawn();
+    child.map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot start {}: {error}", command.get_program().display()))
+    })
+}
+
 /// Sends a signal to one of the test's own processes. A process that has already exited is ignored.
 pub fn signal(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
@@ -193,7 +250,7 @@ pub fn written_bytes(pid: u32) -> u64 {
 }
 
 /// CPU time that a process has used.
-pub(crate) fn cpu_time(pid: u32) -> Duration {
+pub fn cpu_time(pid: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
     // The state comes first; user and system time are the twelfth and thirteenth.
@@ -209,7 +266,9 @@ pub fn resident_bytes(pid: u32) -> u64 {
     kib.unwrap_or_else(|| panic!("process {pid} is gone")) * 1024
 }
 
-/// A port for a daemon on this machine: [`test_servers::process::free_port`].
-pub fn free_port() -> u16 {
-    test_servers::process::free_port(Ipv4Addr::LOCALHOST.into())
+/// The tail of a log file.
+pub fn log_end(log: &Path) -> String {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(LOG_END_LINES)..].join("\n")
 }

@@ -27,7 +27,7 @@ impl Rig {
     }
 
     /// Succeeds if the member on a host follows the current leader, or is the leader.
-    pub(super) fn has_leader(&self, host: &Host) -> Result<(), String> {
+    pub fn has_leader(&self, host: &Host) -> Result<(), String> {
         let (leader, followed) = (self.member(&self.leader())?.0, self.member(host)?.1);
         if leader == followed { Ok(()) } else { Err(format!("{} follows {followed:x}, not {leader:x}", host.name())) }
     }

@@ -8,14 +8,10 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::time::Duration;
 
-use networks::Subnet;
-use store::Record as _;
-
-use crate::records::Records;
 use crate::{Client, until};
 
 /// The IPv4 subnet of the shared network.
-const SUBNET: &str = "private-v4";
+pub const SHARED_SUBNET: &str = "private-v4";
 /// Exceeds the longest test with real guests.
 const RELEASED_WITHIN: Duration = Duration::from_secs(3600);
 
@@ -28,18 +24,12 @@ pub(crate) struct RangeLock {
 impl RangeLock {
     /// Locks the range of a running cell that has no guest yet.
     pub(crate) fn of_running(admin: &Client) -> RangeLock {
-        let subnets = admin.get(&format!("/network/v2.0/subnets?name={SUBNET}")).is(200);
+        let subnets = admin.get(&format!("/network/v2.0/subnets?name={SHARED_SUBNET}")).is(200);
         RangeLock::acquire(&subnets.text("/subnets/0/cidr"))
     }
 
-    /// Locks the range of a stopped cell, which may route it as soon as it starts.
-    pub(crate) fn of_stopped(store: &Records) -> RangeLock {
-        let decode = |key: &str| Subnet::decode(&store.records[key]).expect("a subnet is readable");
-        let subnet = store.under(Subnet::TABLE).into_iter().map(decode).find(|subnet| subnet.standard.name == SUBNET);
-        RangeLock::acquire(&subnet.expect("the cell has its shared network").cidr.to_string())
-    }
-
-    fn acquire(range: &str) -> RangeLock {
+    /// Waits until no other cell holds `range`, a CIDR.
+    pub(crate) fn acquire(range: &str) -> RangeLock {
         let name = SocketAddr::from_abstract_name(format!("mainstay/range/{range}")).expect("the name is short");
         let bind = || UnixListener::bind_addr(&name).map_err(|error| error.to_string());
         RangeLock { _name: until(&format!("no other cell uses {range}"), RELEASED_WITHIN, bind) }

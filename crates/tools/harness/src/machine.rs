@@ -9,10 +9,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use serde_json::Value;
 
 use crate::process::{has_ended, signal};
-use crate::until;
+use crate::{home, until};
 
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 /// The cgroup hierarchies; the first is for hosts with only the unified one.
@@ -87,7 +86,7 @@ impl Machine {
 
     /// The cell's network namespaces.
     pub fn namespaces(&self) -> BTreeSet<String> {
-        let Some(tag) = self.tag() else { return BTreeSet::new() };
+        let Some(tag) = home::tag(&self.home) else { return BTreeSet::new() };
         // Of the first node, and of the other nodes.
         let own = [format!("ms-{tag}-"), format!("msr-{tag}-"), format!("ms-{tag}."), format!("msr-{tag}.")];
         let mut all = names_in(Path::new("/run/netns"));
@@ -97,7 +96,7 @@ impl Machine {
 
     /// The cell's links outside of its namespaces.
     pub fn links(&self) -> BTreeSet<String> {
-        let Some(tag) = self.tag() else { return BTreeSet::new() };
+        let Some(tag) = home::tag(&self.home) else { return BTreeSet::new() };
         let prefix = format!("msh{tag}");
         let mut all = names_in(Path::new("/sys/class/net"));
         all.retain(|name| name.strip_prefix(&prefix).is_some_and(|rest| rest.len() == 8));
@@ -158,12 +157,6 @@ impl Machine {
         for group in self.groups(&self.directories()) {
             let _busy_or_gone = std::fs::remove_dir(group);
         }
-    }
-
-    fn tag(&self) -> Option<String> {
-        let text = std::fs::read(self.home.join("cell.json")).ok()?;
-        let cell: Value = serde_json::from_slice(&text).ok()?;
-        cell["tag"].as_str().map(str::to_owned)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Polling for conditions, with timeouts.
 
+use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -21,22 +22,37 @@ pub fn extend_bounds(factor: u32) {
 ///
 /// # Panics
 /// If that takes longer than `bound`. The message has `description` and the last `Err`.
-pub fn until<T>(description: &str, bound: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let (begun, bound) = (Instant::now(), bound * BOUND_FACTOR.load(Ordering::Relaxed));
+pub fn until<T>(description: &str, bound: Duration, attempt: impl FnMut() -> Result<T, String>) -> T {
+    poll(description, bound, attempt).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// The same as [`until`], but a timeout is returned as an error.
+pub fn poll<T>(description: &str, bound: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> io::Result<T> {
+    let begun = Instant::now();
     loop {
         match attempt() {
-            Ok(found) => return found,
-            Err(last) if begun.elapsed() > bound => panic!("{description}: not within {bound:?}; last: {last}"),
-            Err(_) => std::thread::sleep((begun.elapsed() / INTERVAL_DIVISOR).clamp(PAUSE, PAUSE_MAX)),
+            Ok(found) => return Ok(found),
+            Err(last) => wait_for_next_attempt(description, begun.elapsed(), bound, &last)?,
         }
     }
+}
+
+/// Not generic, because hundreds of callers instantiate [`poll`].
+fn wait_for_next_attempt(description: &str, elapsed: Duration, bound: Duration, last: &str) -> io::Result<()> {
+    let bound = bound * BOUND_FACTOR.load(Ordering::Relaxed);
+    if elapsed > bound {
+        let message = format!("{description}: not within {bound:?}; last: {last}");
+        return Err(io::Error::new(io::ErrorKind::TimedOut, message));
+    }
+    std::thread::sleep((elapsed / INTERVAL_DIVISOR).clamp(PAUSE, PAUSE_MAX));
+    Ok(())
 }
 
 /// Retries while the connection fails: the request had no effect then, and a busy machine may be slow to start.
 ///
 /// # Errors
 /// The last error of `attempt`.
-pub(crate) fn retry_connect<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+pub fn retry_connect<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let begun = Instant::now();
     loop {
         match attempt() {

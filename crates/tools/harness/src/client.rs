@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use ureq::http::{Method, Request};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use crate::until;
+use crate::{home, until};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
@@ -96,6 +96,11 @@ impl Client {
         Client { agent, url: url.to_owned(), token: String::new(), project: String::new() }
     }
 
+    /// The administrator of the cell in `home`, in the project `admin`.
+    pub fn admin(url: &str, home: &Path) -> Client {
+        Client::anonymous(url, &home::authority(home)).login("admin", &home::admin_password(home), "admin")
+    }
+
     /// The same with another token.
     pub fn with_token(&self, token: &str) -> Client {
         Client { token: token.to_owned(), ..self.clone() }
@@ -103,11 +108,7 @@ impl Client {
 
     /// Logs in with a password, for a project.
     pub fn login(&self, user: &str, password: &str, project: &str) -> Client {
-        let user = json!({ "name": user, "password": password, "domain": { "id": "default" } });
-        let body = json!({ "auth": {
-            "identity": { "methods": ["password"], "password": { "user": user } },
-            "scope": { "project": { "name": project, "domain": { "id": "default" } } },
-        }});
+        let body = login_request(user, password, project);
         let answer = self.post("/identity/v3/auth/tokens", &body).is(201);
         Client { project: answer.text("/token/project/id"), ..self.with_token(&answer.subject_token) }
     }
@@ -181,6 +182,13 @@ impl Client {
         self.ask("DELETE", path, None).unwrap_or_else(|error| panic!("{error}"))
     }
 
+    /// Lifts the project's quotas on servers and their ports. The user must be an administrator.
+    pub fn lift_quotas(&self) {
+        for (path, body) in unlimited_quotas(&self.project) {
+            self.ask("PUT", &path, Some(&body)).expect("an answer").is(200);
+        }
+    }
+
     /// Its token.
     pub fn token(&self) -> &str {
         &self.token
@@ -231,4 +239,22 @@ impl Client {
         let answer = self.get("/compute/v2.1/servers/detail").is(200);
         answer.body["servers"].as_array().cloned().unwrap_or_default()
     }
+}
+
+/// The body of a request for a token, with a password in the default domain.
+pub fn login_request(user: &str, password: &str, project: &str) -> Value {
+    let user = json!({ "name": user, "password": password, "domain": { "id": "default" } });
+    json!({ "auth": {
+        "identity": { "methods": ["password"], "password": { "user": user } },
+        "scope": { "project": { "name": project, "domain": { "id": "default" } } },
+    }})
+}
+
+/// The paths and bodies that lift a project's quotas on servers and on the resources that they use.
+pub fn unlimited_quotas(project: &str) -> [(String, Value); 2] {
+    let compute = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
+    [
+        (format!("/compute/v2.1/os-quota-sets/{project}"), compute),
+        (format!("/network/v2.0/quotas/{project}"), json!({ "quota": { "port": -1 } })),
+    ]
 }
