@@ -2,13 +2,12 @@
 //! verifies it.
 //!
 //! [`plan`] derives the faults and their targets from a seed. [`testbed`] injects them into real processes, while
-//! [`load`] runs tenants that record every acknowledgement, against which [`verdict`] then checks the cell. Events go
+//! a [`Workload`] runs tenants that record every acknowledgement, against which [`verdict`] then checks the cell. Events go
 //! to an [`event_log`] and are counted in a [`Tally`]. A seed reproduces the plan, not the timing.
 //!
 //! There are deliberately no latency bounds: on a busy machine a storm takes longer and is equally valid.
 
 mod event_log;
-mod load;
 mod plan;
 mod tally;
 mod testbed;
@@ -22,9 +21,9 @@ use std::time::{Duration, Instant, SystemTime};
 pub use plan::Layout;
 pub use tally::Tally;
 
+use crate::workload::{Retry, Tenant, Workload, change_quotas};
 use crate::{SeededRng, pause, until};
 use event_log::EventLog;
-use load::{Load, Tenant};
 use plan::Fault;
 use testbed::Testbed;
 
@@ -115,7 +114,7 @@ fn run_faults(storm: &Storm, testbed: &mut Testbed<'_>, event_log: &EventLog) ->
     let mut dice = SeededRng::new(storm.seed);
     let tenants = testbed.tenants();
     let before = testbed.at_rest();
-    let load = Load::new(event_log);
+    let load = Workload::new(Retry::Never);
     let mut tally = Tally::default();
     let (between, steps): (usize, &[&str]) = match storm.layout {
         Layout::Guests => (ACCEPTED_BETWEEN_OF_GUESTS, &STEPS_OF_GUESTS),
@@ -126,13 +125,13 @@ fn run_faults(storm: &Storm, testbed: &mut Testbed<'_>, event_log: &EventLog) ->
     };
     std::thread::scope(|scope| {
         // Stops the tenants even on a panic.
-        let _over = load.until_dropped();
+        let _over = load.finish_on_drop();
         for (number, tenant) in tenants.iter().enumerate() {
             let (seed, load) = (storm.seed ^ (number as u64 + 1), &load);
-            scope.spawn(move || load.churn(tenant, SeededRng::new(seed)));
+            scope.spawn(move || tenant.run(load, seed));
         }
         let (seed, load, admin, all) = (storm.seed, &load, testbed.admin.clone(), &tenants);
-        scope.spawn(move || load.change_quotas(&admin, all, SeededRng::new(seed)));
+        scope.spawn(move || change_quotas(load, &admin, all, seed));
 
         let mut moment = SeededRng::new(storm.seed.wrapping_add(1));
         let mut inject = |fault: Fault, at: FaultTiming, tally: &mut Tally| {
@@ -174,7 +173,8 @@ fn run_faults(storm: &Storm, testbed: &mut Testbed<'_>, event_log: &EventLog) ->
     event_log.note("storm", "over; no more faults are injected");
     let missed = missed(&tally, steps);
     assert!(missed.is_empty(), "no kill interrupted {missed:?}: these steps are untested");
-    tally.requests = load.requests();
+    load.assert_no_violations();
+    tally.requests = load.tally().requests;
     tally.servers_by_state = verdict::verify(testbed, &tenants, event_log);
     verdict::leave_nothing(testbed, &tenants, &before, event_log);
     tally.duration = begun.elapsed();
@@ -191,8 +191,8 @@ enum FaultTiming {
 }
 
 /// Waits until a tenant's deletion is accepted. If there is none for a long time, any moment will do.
-fn await_deletion(load: &Load<'_>) {
-    let deleted = || load.requests().get("delete").map_or(0, |ended| ended.accepted);
+fn await_deletion(load: &Workload) {
+    let deleted = || load.tally().accepted("delete");
     let (begun, from) = (Instant::now(), deleted());
     while deleted() == from && begun.elapsed() < DELETES_WITHIN {
         check_not_aborted();
@@ -201,16 +201,16 @@ fn await_deletion(load: &Load<'_>) {
 }
 
 /// Waits until `between` more requests are accepted, or a tenant reports a violation.
-fn wait_serving(load: &Load<'_>, between: usize) {
-    let from = load.accepted.load(Ordering::Relaxed);
+fn wait_serving(load: &Workload, between: usize) {
+    let from = load.tally().total_accepted();
     until("the cell serves", SERVES_AGAIN_WITHIN, || {
         load.assert_no_violations();
         check_not_aborted();
-        let now = load.accepted.load(Ordering::Relaxed) - from;
+        let now = load.tally().total_accepted() - from;
         if now >= between {
             Ok(())
         } else {
-            Err(format!("{now} requests accepted; last answer: {}", load.last_answer()))
+            Err(format!("{now} requests accepted; last answer: {}", load.tally().last_failure))
         }
     });
 }

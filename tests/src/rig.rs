@@ -5,11 +5,9 @@ pub mod booted;
 pub mod ca_rotation;
 pub mod failover;
 pub mod failures;
-mod load;
 pub mod roles;
 pub mod site;
 pub mod store_migration;
 
 pub use failures::FaultSchedule;
 pub use harness::rig::*;
-pub use load::{Tally, TenantLoad};

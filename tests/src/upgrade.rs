@@ -64,7 +64,7 @@ pub fn run(scenario: Scenario, options: &Options, dir: &Path) -> Report {
     let mut deployment = scenario.create(options, dir);
     let workload = Workload::new(&deployment);
     std::thread::scope(|scope| {
-        let _stop = workload.stop_on_drop();
+        let _stop = workload.load.finish_on_drop();
         for number in 0..TENANTS {
             let workload = &workload;
             scope.spawn(move || tenant::run(workload, number, options.seed));
@@ -75,9 +75,12 @@ pub fn run(scenario: Scenario, options: &Options, dir: &Path) -> Report {
         if catch_unwind(AssertUnwindSafe(|| run.all(scenario, options))).is_err() {
             workload.report().aborted = true;
         }
+        // Ends the probe, and after a failure the tenants.
+        workload.load.abort();
     });
     drop(deployment);
-    let report = workload.report().clone();
+    let mut report = workload.report().clone();
+    report.requests = workload.load.tally();
     if report.passed() {
         std::fs::remove_dir_all(dir).expect("the scenario's directory can be removed");
     }

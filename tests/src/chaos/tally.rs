@@ -4,16 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Outcomes of the requests of one kind.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RequestCounts {
-    /// Requests that took effect, or will.
-    pub accepted: usize,
-    /// Requests that were explicitly rejected.
-    pub refused: usize,
-    /// Requests with no response or an inconclusive one.
-    pub unknown: usize,
-}
+use crate::workload::RequestCounts;
 
 /// The injected faults, the requests and the final state.
 #[derive(Debug, Default)]

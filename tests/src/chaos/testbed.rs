@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::abortable_pause;
 use super::event_log::EventLog;
-use super::load::Tenant;
 use super::plan::{Fault, Layout};
 use super::tally::Tally;
 use crate::records::Records;
+use crate::workload::Tenant;
 use crate::{Cell, Client, Machine, SPLIT_ROLES, SplitCell, home, records, signal, until};
 
 const FAKE_NODES: usize = 3;
@@ -83,7 +83,7 @@ impl<'a> Testbed<'a> {
         };
         first_server(&self.admin);
         let machine = self.machine();
-        (0..count).map(|number| Tenant::new(self.tenant(number), number, max_servers, machine.clone())).collect()
+        (0..count).map(|number| Tenant::chaotic(self.tenant(number), max_servers, machine.clone())).collect()
     }
 
     fn tenant(&self, number: usize) -> Client {

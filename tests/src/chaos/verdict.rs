@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::Tenants;
 use super::event_log::EventLog;
-use super::load::{Outcome, Tenant};
 use super::testbed::Testbed;
 use crate::records::Records;
 use crate::until;
+use crate::workload::Tenant;
 
 /// Longer than one attempt of an operation (60 s) plus the longest backoff (30 s on a node).
 const SETTLES_WITHIN: Duration = Duration::from_secs(150);
@@ -32,7 +32,7 @@ pub(super) fn verify(testbed: &mut Testbed<'_>, tenants: &Tenants, event_log: &E
     let everything: Vec<Value> = all.concat();
     let guests = testbed.guests(&everything);
     for (tenant, servers) in tenants.iter().zip(&all) {
-        violations.extend(contradictions(tenant, servers));
+        violations.extend(tenant.check_final_list(servers));
         for server in servers {
             let status = text(server, "status");
             violations.extend(node_mismatch(server, guests.get(text(server, "id"))));
@@ -42,12 +42,12 @@ pub(super) fn verify(testbed: &mut Testbed<'_>, tenants: &Tenants, event_log: &E
             };
             *found.entry(label).or_default() += 1;
         }
-        let limits = tenant.client.get("/compute/v2.1/limits").is(200).body;
+        let limits = tenant.client().get("/compute/v2.1/limits").is(200).body;
         let used = &limits["limits"]["absolute"]["totalInstancesUsed"];
         if used != servers.len() {
             violations.push(format!(
                 "the quota of {} counts {used} of {} servers",
-                tenant.client.project,
+                tenant.client().project,
                 servers.len()
             ));
         }
@@ -68,7 +68,7 @@ pub(super) fn verify(testbed: &mut Testbed<'_>, tenants: &Tenants, event_log: &E
 
 /// All servers of a tenant, if none has a task in progress or a pending deletion.
 fn settled(tenant: &Tenant) -> Result<Vec<Value>, String> {
-    let answer = tenant.client.ask("GET", "/compute/v2.1/servers/detail", None)?;
+    let answer = tenant.client().ask("GET", "/compute/v2.1/servers/detail", None)?;
     let servers = answer.body["servers"].as_array().cloned().ok_or_else(|| answer.body.to_string())?;
     let open = servers.iter().find(|server| {
         let well = matches!(text(server, "status"), "ACTIVE" | "SHUTOFF" | "PAUSED");
@@ -76,26 +76,6 @@ fn settled(tenant: &Tenant) -> Result<Vec<Value>, String> {
         !(well || failed) || !server["OS-EXT-STS:task_state"].is_null()
     });
     open.map_or_else(|| Ok(servers.clone()), |open| Err(open.to_string()))
-}
-
-/// Acknowledgements to a tenant that the final state contradicts.
-fn contradictions(tenant: &Tenant, servers: &[Value]) -> Vec<String> {
-    let all = tenant.servers.lock().expect("the tenants have ended");
-    let mut violations = Vec::new();
-    for (name, known) in all.iter() {
-        let mut shown = servers.iter().filter(|server| text(server, "name") == name);
-        let first = shown.next();
-        if shown.next().is_some() {
-            violations.push(format!("there are two servers {name}"));
-        }
-        if first.is_some() && known.delete == Outcome::Yes {
-            violations.push(format!("{name} ({known:?}) was deleted but still exists"));
-        }
-        violations.extend(tenant.contradiction(name, known, first));
-    }
-    let foreign = servers.iter().filter(|server| !all.contains_key(text(server, "name")));
-    violations.extend(foreign.map(|server| format!("no tenant requested {server}")));
-    violations
 }
 
 /// A mismatch between the API's view of a server and its node's. `guest` is the state and the node.
@@ -120,15 +100,15 @@ fn node_mismatch(server: &Value, guest: Option<&(String, String)>) -> Option<Str
 pub(super) fn leave_nothing(testbed: &mut Testbed<'_>, tenants: &Tenants, before: &Records, event_log: &EventLog) {
     testbed.dismiss_bystander();
     for tenant in tenants {
-        let servers = tenant.client.servers();
+        let servers = tenant.client().servers();
         servers.iter().for_each(|server| {
-            drop(tenant.client.delete(&format!("/compute/v2.1/servers/{}", text(server, "id"))).is(204));
+            drop(tenant.client().delete(&format!("/compute/v2.1/servers/{}", text(server, "id"))).is(204));
         });
-        drop(testbed.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client.project)).is(202));
+        drop(testbed.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client().project)).is(202));
     }
     for tenant in tenants {
         until("all servers are gone", SETTLES_WITHIN, || {
-            let left = tenant.client.servers();
+            let left = tenant.client().servers();
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         });
     }

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::{Daemon, Host, READY_WITHIN, Rig, TenantLoad, command_lines};
+use super::{Daemon, Host, READY_WITHIN, Rig, command_lines};
+use crate::workload::{Retry, Tenant, Workload};
 use crate::{Client, Signal, binary, until};
 
 /// Allows for three restarts of etcd on a busy machine.
@@ -28,12 +29,13 @@ pub fn rotate_both(rig: &mut Rig) {
     assert!(control.iter().all(|host| etcd_accepts(rig, host, &old_etcd)));
     let before = ["authority.crt", "quorum.crt"].map(|file| pki_file(rig, first, file));
 
-    let load = TenantLoad::at(&clients);
+    let load = Workload::new(Retry::Unavailable);
     let restarted = std::thread::scope(|scope| {
-        let _stop = load.until_dropped();
+        let _stop = load.finish_on_drop();
         for seed in 0..3 {
             let load = &load;
-            scope.spawn(move || load.run_tenant(seed));
+            let tenant = Tenant::steady(&clients);
+            scope.spawn(move || tenant.run(load, seed));
         }
         // It is killed when the last host issues with the new CA, and resumed there.
         let is_issuing = |rig: &Rig| !pki_file(rig, last, "authority.crt").starts_with(&before[0]);
@@ -43,7 +45,7 @@ pub fn rotate_both(rig: &mut Rig) {
     });
     let tally = load.tally();
     println!("both CAs were rotated: {tally}");
-    assert!(tally.violations.is_empty() && tally.done.contains_key("create"), "{tally:?}");
+    assert!(tally.violations.is_empty() && tally.accepted("create") > 0, "{tally:?}");
     assert_eq!((tally.refused, tally.interrupted, tally.unavailable), (0, 0, 0), "{tally:?}");
 
     assert_eq!(restarted.len(), control.len(), "{restarted:?}");

@@ -1,11 +1,10 @@
 //! Injects each failure that a multi-host cell must tolerate, under tenant load, and measures how long writes were
 //! unavailable.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::load::{Tally, TenantLoad};
 use super::{Daemon, Host, HostRole, Rig};
+use crate::workload::{Retry, Tally, Tenant, Workload};
 use crate::{Client, Partition, SeededRng, Signal, cpu_time, pause, until};
 
 /// Maximum time from the end of a failure until writes resume.
@@ -37,17 +36,15 @@ pub struct FaultSchedule {
 /// If an acknowledged request did not take effect, a server is stuck, or a resource leaked.
 pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
     let clients: Vec<Client> = rig.control().iter().map(|host| rig.admin(host)).collect();
-    let load = TenantLoad::at(&clients);
+    let load = Workload::new(Retry::Unavailable);
+    let mut tenants: Vec<Tenant> = (0..TENANTS).map(|_| Tenant::steady(&clients)).collect();
+    tenants.extend((0..clients.len()).map(|host| Tenant::steady(&clients).preferring(host)));
     std::thread::scope(|scope| {
         // Stops the tenants even on a panic.
-        let _over = load.until_dropped();
-        for seed in 1..=TENANTS {
+        let _over = load.finish_on_drop();
+        for (tenant, number) in tenants.iter().zip(1..) {
             let load = &load;
-            scope.spawn(move || load.run_tenant(schedule.seed.wrapping_add(seed)));
-        }
-        for (host, seed) in (0..clients.len()).zip(TENANTS + 1..) {
-            let load = &load;
-            scope.spawn(move || load.run_tenant_at(schedule.seed.wrapping_add(seed), host));
+            scope.spawn(move || tenant.run(load, schedule.seed.wrapping_add(number)));
         }
         let mut losses = FailureRun { rig, load: &load, schedule };
         losses.begin();
@@ -60,9 +57,9 @@ pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
     });
     let calls = load.tally();
     wait_idle(rig, &clients[0]);
-    assert!(calls.violations.is_empty(), "tenants found violations: {:#?}", calls.violations);
+    load.assert_no_violations();
     for kind in ["create", "list", "show", "delete"] {
-        assert!(calls.done.contains_key(kind), "no {kind} call succeeded: {calls:?}");
+        assert!(calls.accepted(kind) > 0, "no {kind} call succeeded: {calls:?}");
     }
     calls
 }
@@ -81,14 +78,14 @@ pub(super) fn wait_idle(rig: &Rig, admin: &Client) {
 
 struct FailureRun<'a> {
     rig: &'a mut Rig,
-    load: &'a TenantLoad<'a>,
+    load: &'a Workload,
     schedule: FaultSchedule,
 }
 
 impl FailureRun<'_> {
     fn begin(&self) {
         self.wait_for_write();
-        let _so_far = self.load.gap();
+        let _so_far = self.load.take_longest_pause();
     }
 
     /// Kills random control processes and restarts each at once.
@@ -164,17 +161,17 @@ impl FailureRun<'_> {
 
     /// Waits for the next successful write.
     fn wait_for_write(&self) {
-        let before = writes(&self.load.tally().done);
+        let before = self.load.tally().writes;
         until("tenants can write", RESUMES_WITHIN, || {
             let tally = self.load.tally();
-            if writes(&tally.done) > before { Ok(()) } else { Err(format!("{tally:?}")) }
+            if tally.writes > before { Ok(()) } else { Err(format!("{tally:?}")) }
         });
     }
 
     /// Waits until writes resume, and prints how long they were unavailable.
     fn report_gap(&self, label: &str) {
         self.wait_for_write();
-        let gap = self.load.gap();
+        let gap = self.load.take_longest_pause();
         println!("{:6.2} s without a write   {label}", gap.as_secs_f64());
     }
 
@@ -192,10 +189,6 @@ impl FailureRun<'_> {
             if own["serving"] == true { Ok(()) } else { Err(own.to_string()) }
         });
     }
-}
-
-fn writes(done: &BTreeMap<&'static str, usize>) -> usize {
-    ["create", "delete"].iter().filter_map(|kind| done.get(kind)).sum()
 }
 
 /// Loses quorum and regains it: requests that need no store still work, and the others get 503.

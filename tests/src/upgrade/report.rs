@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::deployment::Release;
+use crate::workload::Tally;
 
 /// A class of failures. The count of each must be zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,9 +28,7 @@ pub struct Report {
     pub(super) aborted: bool,
     /// Completed steps of the workload, by kind.
     pub(super) steps: BTreeMap<&'static str, usize>,
-    pub(super) writes: usize,
-    pub(super) retries: usize,
-    pub(super) replays: usize,
+    pub(super) requests: Tally,
     pub(super) clean_audits: usize,
     flips: usize,
     /// The longest pause in writes during the flips.
@@ -77,7 +76,8 @@ impl fmt::Display for Report {
         let mut row = |name: &str, value: String| writeln!(f, "  {name:<34} {value}");
         row("flips", self.flips.to_string())?;
         row("steps of the workload", counts(&self.steps))?;
-        row("writes", format!("{}; {} retries, {} replayed answers", self.writes, self.retries, self.replays))?;
+        let Tally { writes, retries, replayed, .. } = self.requests;
+        row("writes", format!("{writes}; {retries} retries, {replayed} replayed answers"))?;
         for (to, kinds) in &self.handed_over {
             let note = if kinds.is_empty() { ": at least one is required" } else { "" };
             row(&format!("operations {} -> {to}", to.other()), format!("{}{note}", counts(kinds)))?;

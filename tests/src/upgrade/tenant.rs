@@ -48,7 +48,7 @@ impl Tenant<'_> {
         let permanent = self.create_stack()?;
         self.workload.populated.fetch_add(1, Ordering::Relaxed);
         let mut previous = None;
-        while !self.workload.is_cleaning_up() {
+        while !self.workload.load.is_finishing() {
             let mut stack = self.create_stack()?;
             self.change_stack(&mut stack)?;
             if let Some(previous) = previous.replace(stack) {

@@ -1,11 +1,10 @@
-//! State shared by the tenants: requests with retries, the expected state, the statistics, and a gate that suspends
-//! them all.
+//! The upgrade's additions to the harness's workload: changing endpoints, the expected state, and a gate that suspends
+//! all tenants.
 //!
-//! Retries follow `docs/idempotency.md`: after a 5xx, a 409 with `Retry-After` or a broken connection, the request is sent to
-//! the next API endpoint with the same `Idempotency-Key`. Floating IPs exist only as records; no packet is sent to them.
+//! Floating IPs exist only as records; no packet is sent to them.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -15,12 +14,11 @@ use super::deployment::Deployment;
 use super::inventory::{Inventory, ResourceKind, running_guests};
 use super::report::{Problem, Report};
 use super::{SETTLES_WITHIN, text};
+use crate::workload::{Outcome, Reply, Request, Retry, lock};
 use crate::{Answer, Client, pause, until};
 
-/// Between two attempts of a request, and between two writes of the probe.
+/// Between two writes of the probe.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// A request without a result after this long has failed.
-const RETRY_FOR: Duration = Duration::from_secs(90);
 /// Several steps of one tenant.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(600);
 const VERSIONS: (&str, &str) = ("openstack-api-version", "compute 2.91, volume 3.60");
@@ -28,13 +26,9 @@ const VERSIONS: (&str, &str) = ("openstack-api-version", "compute 2.91, volume 3
 /// The tenant has to stop: a problem was recorded, or the run is over.
 pub(super) struct Stop;
 
-/// The gaps between acknowledged writes.
-struct Pauses {
-    last_write: Instant,
-    longest: Duration,
-}
-
 pub(super) struct Workload {
+    /// Sends, retries and counts the requests.
+    pub(super) load: harness::workload::Workload,
     /// The body of a request for a server.
     pub(super) server: Value,
     /// The network of floating IPs.
@@ -50,25 +44,8 @@ pub(super) struct Workload {
     /// Each step holds it for reading.
     gate: RwLock<()>,
     requests: AtomicUsize,
-    cleaning_up: AtomicBool,
-    stopped: AtomicBool,
     inventory: Mutex<Inventory>,
-    pauses: Mutex<Pauses>,
     report: Mutex<Report>,
-}
-
-/// Stops the tenants when it is dropped.
-pub(super) struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-/// A failed check panics with locks held, and the report is still needed afterwards.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Workload {
@@ -78,11 +55,10 @@ impl Workload {
         let admin = &endpoints[0].1;
         let put = |path: &str, body: Value| admin.ask("PUT", path, Some(&body)).expect("an answer").is(200);
         let project = &admin.project;
-        let compute = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
-        put(&format!("/compute/v2.1/os-quota-sets/{project}"), compute);
+        admin.lift_quotas();
         let storage = json!({ "quota_set": { "volumes": -1, "backups": -1 } });
         put(&format!("/volume/v3/{project}/os-quota-sets/{project}"), storage);
-        put(&format!("/network/v2.0/quotas/{project}"), json!({ "quota": { "port": -1, "floatingip": -1 } }));
+        put(&format!("/network/v2.0/quotas/{project}"), json!({ "quota": { "floatingip": -1 } }));
 
         deployment.command(&["config", "set", "network.physnets", "physnet1:br-ex"]).expect("the key can be set");
         let create = |kind: &str, body: Value| {
@@ -105,6 +81,7 @@ impl Workload {
         server["networks"] = json!([{ "uuid": network }]);
 
         Workload {
+            load: harness::workload::Workload::new(Retry::ServerErrors),
             server,
             external_network: external,
             populated: AtomicU64::new(0),
@@ -114,10 +91,7 @@ impl Workload {
             guest_files: deployment.guest_files(),
             gate: RwLock::default(),
             requests: AtomicUsize::new(0),
-            cleaning_up: AtomicBool::new(false),
-            stopped: AtomicBool::new(false),
             inventory: Mutex::default(),
-            pauses: Mutex::new(Pauses { last_write: Instant::now(), longest: Duration::ZERO }),
             report: Mutex::default(),
         }
     }
@@ -139,10 +113,6 @@ impl Workload {
         assert!(self.report().problems.is_empty(), "the workload has found problems; the report lists them");
     }
 
-    pub(super) fn stop_on_drop(&self) -> StopOnDrop<'_> {
-        StopOnDrop(&self.stopped)
-    }
-
     /// Waits for the steps in progress. No other step starts until the result is dropped.
     pub(super) fn suspend(&self) -> RwLockWriteGuard<'_, ()> {
         self.gate.write().unwrap_or_else(PoisonError::into_inner)
@@ -158,9 +128,7 @@ impl Workload {
 
     /// The longest time without an acknowledged write since the last call.
     pub(super) fn take_longest_pause(&self) -> Duration {
-        let fresh = Pauses { last_write: Instant::now(), longest: Duration::ZERO };
-        let pauses = std::mem::replace(&mut *lock(&self.pauses), fresh);
-        pauses.longest.max(pauses.last_write.elapsed())
+        self.load.take_longest_pause()
     }
 
     pub(super) fn wait_until_populated(&self, tenants: u64) {
@@ -176,12 +144,8 @@ impl Workload {
 
     /// Makes the tenants delete all their resources, and waits until they have.
     pub(super) fn delete_everything(&self, tenants: u64) {
-        self.cleaning_up.store(true, Ordering::Relaxed);
+        self.load.finish();
         self.wait("the tenants delete their resources", || self.finished.load(Ordering::Relaxed) == tenants);
-    }
-
-    pub(super) fn is_cleaning_up(&self) -> bool {
-        self.cleaning_up.load(Ordering::Relaxed)
     }
 
     fn wait(&self, description: &str, condition: impl Fn() -> bool) {
@@ -213,49 +177,26 @@ impl Workload {
 
     /// Sends a request that has to succeed, and returns the body of the answer. `body` is null if there is none.
     pub(super) fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value, Stop> {
-        let (answer, retried) = self.send(method, path, body)?;
-        let already_deleted = method == "DELETE" && retried && answer.status == 404;
-        if answer.status >= 300 && !already_deleted {
-            self.record(Problem::FailedRequest, format!("{method} {path} {body}: {} {}", answer.status, answer.body));
-            return Err(Stop);
+        let reply = self.send(method, path, body)?;
+        if reply.outcome == Outcome::Refused {
+            self.record(Problem::FailedRequest, format!("{method} {path} {body}: {reply}"));
         }
-        if method != "GET" {
-            let mut pauses = lock(&self.pauses);
-            *pauses = Pauses { last_write: Instant::now(), longest: pauses.longest.max(pauses.last_write.elapsed()) };
-            let mut report = self.report();
-            report.writes += 1;
-            report.replays += usize::from(answer.replayed);
-        }
-        Ok(answer.body)
+        reply.into_accepted().map(|answer| answer.body).ok_or(Stop)
     }
 
-    /// Sends a request until its outcome is known. Returns the answer, and whether it took more than one attempt.
-    fn send(&self, method: &str, path: &str, body: &Value) -> Result<(Answer, bool), Stop> {
+    /// Sends a request until its outcome is known.
+    fn send(&self, method: &str, path: &str, body: &Value) -> Result<Reply, Stop> {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        let key = format!("upgrade-{number}");
-        let body = (!body.is_null()).then(|| body.to_string());
-        let endpoints = lock(&self.endpoints).clone();
+        let (names, clients): (Vec<String>, Vec<Client>) = lock(&self.endpoints).iter().cloned().unzip();
         let preferred = lock(&self.preferred).clone();
-        let first = endpoints.iter().position(|(name, _)| Some(name) == preferred.as_ref()).unwrap_or(number);
-        let begun = Instant::now();
-        let mut attempt = 0;
-        while !self.stopped.load(Ordering::Relaxed) {
-            let (name, client) = &endpoints[(first + attempt) % endpoints.len()];
-            let headers = [VERSIONS, ("idempotency-key", &key)];
-            let error = match client.send(method, path, &headers, body.as_deref().map(str::as_bytes)) {
-                Ok(answer) if answer.status >= 500 || (answer.status == 409 && answer.retry_after.is_some()) => {
-                    format!("{} {}", answer.status, answer.body)
-                }
-                Ok(answer) => return Ok((answer, attempt > 0)),
-                Err(error) => error,
-            };
-            if begun.elapsed() > RETRY_FOR {
-                self.record(Problem::FailedRequest, format!("{method} {path} has no result; at {name}: {error}"));
-                break;
-            }
-            self.report().retries += 1;
-            attempt += 1;
-            pause(INTERVAL);
+        let first = names.iter().position(|name| Some(name) == preferred.as_ref()).unwrap_or(number);
+        let reply =
+            self.load.send(&clients, first, Request { kind: "upgrade", method, path, headers: &[VERSIONS], body });
+        if reply.outcome != Outcome::Unknown {
+            return Ok(reply);
+        }
+        if !self.load.is_aborted() {
+            self.record(Problem::FailedRequest, format!("{method} {path} has no result at {names:?}: {reply}"));
         }
         Err(Stop)
     }
@@ -265,7 +206,7 @@ impl Workload {
         let begun = Instant::now();
         loop {
             pause((begun.elapsed() / 4).clamp(INTERVAL * 2, Duration::from_millis(500)));
-            let (answer, _) = self.send("GET", path, &Value::Null)?;
+            let answer = self.send("GET", path, &Value::Null)?.answer.expect("a known outcome has a response");
             if reached(&answer) {
                 return Ok(answer.body);
             }

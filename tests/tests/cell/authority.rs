@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cell_tests::rig::TenantLoad;
+use cell_tests::workload::{Retry, Tenant, Workload};
 use cell_tests::{Client, Hosts, until};
 use serde_json::json;
 
@@ -72,10 +72,11 @@ fn ca_is_rotated_under_load_and_the_old_one_is_refused() {
     let refused = hosts.try_operator("second", &["keys", "rotate", "ca"]).expect_err("a node is down");
     assert!(refused.contains("agent/n2") && refused.contains("--ignore"), "{refused}");
 
-    let load = TenantLoad::at(&clients);
+    let load = Workload::new(Retry::Unavailable);
+    let tenant = Tenant::steady(&clients);
     let rotated = std::thread::scope(|scope| {
-        let _stop = load.until_dropped();
-        scope.spawn(|| load.run_tenant(1));
+        let _stop = load.finish_on_drop();
+        scope.spawn(|| tenant.run(&load, 1));
         let rotated = hosts.operator("second", &["keys", "rotate", "ca", "--ignore", "n2"]);
         for client in &clients {
             client.reaches(&client.create("afterwards"), "ACTIVE");
@@ -83,7 +84,7 @@ fn ca_is_rotated_under_load_and_the_old_one_is_refused() {
         rotated
     });
     let tally = load.tally();
-    assert!(tally.violations.is_empty() && tally.done.contains_key("create"), "{tally:?}");
+    assert!(tally.violations.is_empty() && tally.accepted("create") > 0, "{tally:?}");
     assert_eq!((tally.refused, tally.interrupted, tally.unavailable), (0, 0, 0), "{tally:?}");
     assert_eq!((&rotated["skipped"], &rotated["revoked_join_tokens"]), (&json!(["agent/n2"]), &json!(1)));
 

@@ -36,6 +36,7 @@ mod rng;
 mod server_backups;
 mod split;
 mod wait;
+pub mod workload;
 
 pub use binary::{command, use_program};
 pub use cell::{Cell, Driver, Route};
