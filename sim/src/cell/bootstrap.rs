@@ -1,16 +1,16 @@
 //! The initial content of the cell: a flavor, the shared network, an image, and the only tenant.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use auth::{Caller, ProjectScope};
-use images::{ContainerFormat, Content, DiskFormat, Image, ImageId, Layout, Project, Sha256, Status, Visibility};
+use auth::Caller;
+use images::{Content, Image, ImageId, Project, Sha256, Status, Visibility};
 use networks::Networks;
 use placement::quota::Limits;
 use servers::{Flavor, GROUP_MEMBERS};
 use store::{CommitError, Generation, Record, Store, Txn, View};
 use store_format::Mark;
-use world::{Wall, World};
+use world::World;
 
 /// The flavor that every server has.
 pub const FLAVOR: &str = "small";
@@ -30,26 +30,7 @@ pub fn caller() -> Caller {
 
 /// The same user in another project, whose name is a plain word.
 pub fn member_of(project: &str) -> Caller {
-    let domain = || ("default".parse().expect("a plain word is an id"), "Default".to_owned());
-    Caller {
-        user_id: "user".parse().expect("a plain word is an id"),
-        user_name: "user".into(),
-        user_domain: domain(),
-        project: Some(ProjectScope {
-            id: project.parse().expect("a plain word is an id"),
-            name: project.into(),
-            domain: domain(),
-        }),
-        domain: None,
-        roles: vec!["member".into(), "reader".into()],
-        issued: Wall::default(),
-        expires: Wall::from_micros(u64::MAX),
-        audit_ids: Vec::new(),
-        methods: vec!["password".into()],
-        application_credential: None,
-        access_rules: Arc::default(),
-        trust: None,
-    }
+    Caller { methods: vec!["password".into()], ..Caller::for_test("user", project, &["member", "reader"]) }
 }
 
 /// Gives a new store the current format.
@@ -73,18 +54,8 @@ pub(super) async fn seed(world: &World, view: &Arc<View>, networks: &Networks) -
     let own = own.map(|(resource, limit)| (resource.to_owned(), limit));
     let limits = Limits { project: PROJECT.into(), limits: BTreeMap::from(own) };
     let larger = Flavor::plain(LARGER, LARGER, 2, 768, 2);
-    let tenant = identity::record::Project {
-        id: project,
-        domain: "default".parse().expect("a plain word is an id"),
-        name: PROJECT.into(),
-        description: String::new(),
-        enabled: true,
-        deleting: false,
-        parent: None,
-        tags: Vec::new(),
-        extra: identity::record::Extra::default(),
-        immutable: None,
-    };
+    let tenant =
+        identity::record::Project::minimal(project, "default".parse().expect("a plain word is an id"), PROJECT.into());
     let records = [
         (tenant.key(), tenant.encode()),
         (flavor.key(), flavor.encode()),
@@ -116,23 +87,9 @@ fn image(world: &World) -> Image {
     let (size_bytes, sha256) = (IMAGE_BYTES.len() as u64, sha256(IMAGE_BYTES));
     let content = Content { size_bytes, virtual_bytes: 512, packed: false, sha256, sha512: [0; 64], md5: [0; 16] };
     Image {
-        id: IMAGE.parse::<ImageId>().expect("the constant is a UUID"),
         name: Some("tiny".into()),
-        owner: Project::new(PROJECT),
         status: Status::Active(content),
         visibility: Visibility::Public,
-        disk_format: Some(DiskFormat::Raw),
-        container_format: Some(ContainerFormat::Bare),
-        min_disk_gib: 0,
-        min_ram_mib: 0,
-        tags: BTreeSet::new(),
-        properties: BTreeMap::new(),
-        protected: false,
-        hidden: false,
-        created: world.wall(),
-        updated: world.wall(),
-        members: BTreeMap::new(),
-        imports: Vec::new(),
-        layout: Layout::default(),
+        ..Image::minimal(IMAGE.parse::<ImageId>().expect("the constant is a UUID"), Project::new(PROJECT), world.wall())
     }
 }

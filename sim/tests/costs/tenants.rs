@@ -9,7 +9,7 @@ use config::{ChangeRequest, Scope, Slot};
 use networks::floating::{self, NewFloatingIp, TargetRequest};
 use networks::network::{self, NewNetwork};
 use networks::router::{self, GatewayRequest, Interface, NewRouter};
-use networks::subnet::{self, Gateway, NewSubnet, Range};
+use networks::subnet::{self, NewSubnet, Range};
 use networks::{NetError, NetworkId, Networks, Plan, PortRequest, Provider, Requester, SubnetId};
 use placement::quota::Limits;
 use servers::{NewAttachment, NewNic, NewServer, Nic, NicRequest, Server, ServerId, VmState};
@@ -191,20 +191,6 @@ async fn routed_network(cell: &Cell, project: &str, external: NetworkId) -> Netw
 }
 
 async fn new_subnet(cell: &Cell, project: &str, network: NetworkId, cidr: &str) -> SubnetId {
-    let new = NewSubnet {
-        network,
-        name: String::new(),
-        description: String::new(),
-        project: None,
-        range: Range::Own(cidr.parse().expect("a CIDR")),
-        gateway: Gateway::First,
-        dhcp: true,
-        pools: None,
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        service_types: Vec::new(),
-    };
+    let new = NewSubnet::minimal(network, Range::Own(cidr.parse().expect("a CIDR")));
     decide(cell, project, move |plan| subnet::create(plan, new.clone())).await.id
 }

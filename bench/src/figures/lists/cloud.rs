@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::{Authenticator, NoopObserver, Platform, Replays, Site};
+use api::{Authenticator, Platform, Site};
 use async_trait::async_trait;
 use auth::{AuthError, Caller, ProjectScope};
 use axum::Router;
@@ -25,7 +25,6 @@ use store::{Index, Record, Store, Txn, View};
 use telemetry::{Cx, Ring};
 use tower::ServiceExt;
 use volumes::Volumes;
-use world::Wall;
 
 use super::records;
 use crate::serve;
@@ -80,14 +79,8 @@ impl Cloud {
             servers: compute.servers.clone(),
             ring: Arc::clone(&compute.ring),
         };
-        let platform = Platform {
-            replays: Replays::new(&world, &view),
-            world,
-            auth: Arc::new(Callers::new()),
-            observer: Arc::new(NoopObserver),
-            region: REGION.to_owned(),
-            public_url: "https://cloud".to_owned(),
-        };
+        let platform =
+            Platform { region: REGION.to_owned(), ..api::fixture::platform(&world, &view, Arc::new(Callers::new())) };
         let (router, _) = Site::new(&platform)
             .nest("/identity/v3", api_identity::routes(), identity)
             .nest("/compute/v2.1", api_compute::routes(), compute)
@@ -188,15 +181,7 @@ fn caller(roles: &[&str]) -> Arc<Caller> {
         user_name: records::name(0),
         user_domain: domain.clone(),
         project: Some(ProjectScope { id: records::project(0), name: records::name(0), domain }),
-        domain: None,
-        roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-        issued: Wall::from_micros(0),
-        expires: Wall::from_micros(u64::MAX),
-        audit_ids: Vec::new(),
-        methods: Vec::new(),
-        application_credential: None,
-        access_rules: Arc::default(),
-        trust: None,
+        ..Caller::for_test("owner", "owner", roles)
     })
 }
 

@@ -13,7 +13,7 @@ use std::str::FromStr;
 use auth::{BadName, DomainId, ProjectId, UserId};
 use bytes::Bytes;
 use identity::record::{self, Actor, Grant, NameClaim, NameOf, Role, Target};
-use images::{ContainerFormat, DiskFormat, Image, ImageId, Sha256, Status, Visibility};
+use images::{DiskFormat, Image, ImageId, Sha256, Status};
 use keypairs::KeyPair;
 use networks::address::Pool;
 use networks::{
@@ -246,21 +246,7 @@ fn standard(number: usize) -> Standard {
 }
 
 fn network(number: usize) -> Network {
-    Network {
-        id: NetworkId::from_uuid(id(number)),
-        standard: standard(number),
-        admin_state_up: true,
-        shared: false,
-        mtu: 1500,
-        port_security: true,
-        host_address: None,
-        zone_hints: Vec::new(),
-        qos_policy: None,
-        dns_domain: String::new(),
-        external: false,
-        is_default: false,
-        provider: None,
-    }
+    Network::minimal(NetworkId::from_uuid(id(number)), standard(number), 1500)
 }
 
 fn router(number: usize) -> Router {
@@ -281,19 +267,14 @@ fn address(last: u8) -> IpAddr {
 
 fn subnet(number: usize) -> Subnet {
     Subnet {
-        id: SubnetId::from_uuid(id(number)),
-        standard: standard(number),
-        network: NetworkId::from_uuid(id(number)),
-        cidr: "10.0.0.0/24".parse().expect("it is a valid CIDR"),
         gateway: Some(address(1)),
-        dhcp: true,
         pools: Pool::new(address(2), address(254)).into_iter().collect(),
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        subnet_pool: None,
-        service_types: Vec::new(),
+        ..Subnet::minimal(
+            SubnetId::from_uuid(id(number)),
+            standard(number),
+            NetworkId::from_uuid(id(number)),
+            "10.0.0.0/24".parse().expect("it is a valid CIDR"),
+        )
     }
 }
 
@@ -307,22 +288,15 @@ fn port(number: usize) -> Port {
         nic: 0,
     };
     Port {
-        id: PortId::from_uuid(id(number)),
-        standard: standard(number),
-        network: NetworkId::from_uuid(id(number)),
-        admin_state_up: true,
-        mac: Mac::from_bytes([0xfa, 0x16, 0x3e, a, b, c]),
         fixed_ips: vec![FixedIp { subnet: SubnetId::from_uuid(id(number)), address: address(2) }],
         groups: vec![GroupId::from_uuid(id(number))],
-        allowed_pairs: Vec::new(),
-        port_security: true,
-        dhcp: networks::port::Dhcp::default(),
-        requested_node: String::new(),
-        binding_profile: String::new(),
-        is_direct: false,
-        trunk: None,
-        qos_policy: None,
         holder,
+        ..Port::minimal(
+            PortId::from_uuid(id(number)),
+            standard(number),
+            NetworkId::from_uuid(id(number)),
+            Mac::from_bytes([0xfa, 0x16, 0x3e, a, b, c]),
+        )
     }
 }
 
@@ -354,9 +328,7 @@ fn security_group(number: usize) -> SecurityGroup {
 /// All images have the same content, which is not stored anywhere.
 fn image(number: usize) -> Image {
     Image {
-        id: ImageId::from_uuid(id(number)),
         name: Some(name(number)),
-        owner: images::Project::new(project(number).as_str()),
         status: Status::Active(images::Content {
             size_bytes: 4096,
             virtual_bytes: 4096,
@@ -365,20 +337,7 @@ fn image(number: usize) -> Image {
             sha512: [1; 64],
             md5: [1; 16],
         }),
-        visibility: Visibility::Private,
-        disk_format: Some(DiskFormat::Raw),
-        container_format: Some(ContainerFormat::Bare),
-        min_disk_gib: 0,
-        min_ram_mib: 0,
-        tags: BTreeSet::new(),
-        properties: BTreeMap::new(),
-        protected: false,
-        hidden: false,
-        created: time(number),
-        updated: time(number),
-        members: BTreeMap::new(),
-        imports: Vec::new(),
-        layout: images::Layout::default(),
+        ..Image::minimal(ImageId::from_uuid(id(number)), images::Project::new(project(number).as_str()), time(number))
     }
 }
 
@@ -404,16 +363,5 @@ fn person(number: usize) -> record::User {
 }
 
 fn tenancy(number: usize) -> record::Project {
-    record::Project {
-        id: text(number),
-        domain: domain(),
-        name: name(number),
-        description: String::new(),
-        enabled: true,
-        deleting: false,
-        parent: None,
-        tags: Vec::new(),
-        extra: record::Extra::default(),
-        immutable: None,
-    }
+    record::Project::minimal(text(number), domain(), name(number))
 }

@@ -228,15 +228,7 @@ mod tests {
     }
 
     fn update(base: UpdateBase, revision: u64, ports: &[(u128, &str)], gone: &[u128]) -> LocationUpdate {
-        let location = |(number, node): &(u128, &str)| PortLocation {
-            port: port(*number),
-            node: (*node).into(),
-            mac: [2; 6],
-            addresses: Vec::new(),
-            host_name: String::new(),
-            domain: String::new(),
-            project: String::new(),
-        };
+        let location = |(number, node): &(u128, &str)| PortLocation::minimal(port(*number), (*node).into(), [2; 6]);
         let ports: Vec<_> = ports.iter().map(location).collect();
         LocationUpdate::new(network(1), base, revision, &ports, &gone.iter().copied().map(port).collect::<Vec<_>>())
     }

@@ -252,13 +252,8 @@ mod tests {
 
     fn locations(base: UpdateBase, revision: u64, host_name_bytes: usize) -> LocationUpdate {
         let location = PortLocation {
-            port: PortId::from_uuid(Uuid::from_u128(2)),
-            node: "n2".into(),
-            mac: [2; 6],
-            addresses: Vec::new(),
             host_name: "h".repeat(host_name_bytes),
-            domain: String::new(),
-            project: String::new(),
+            ..PortLocation::minimal(PortId::from_uuid(Uuid::from_u128(2)), "n2".into(), [2; 6])
         };
         LocationUpdate::new(NetworkId::from_uuid(Uuid::from_u128(1)), base, revision, &[location], &[])
     }

@@ -23,32 +23,18 @@ impl ImageSource for FixedImage {
 
 fn guest(number: u128) -> GuestSpec {
     GuestSpec {
-        placement_epoch: 0,
-        migration_state: <_>::default(),
-        rescue: None,
-        is_flat: false,
-        local_disks: Vec::new(),
-        assignment: driver::Assignment::default(),
-        id: GuestId::from_uuid(Uuid::from_u128(number)),
-        name: "g".into(),
-        vcpus: 1,
         memory_mib: 64,
-        disk_gib: 1,
-        image: ImageRef {
-            sha256: ABC.into(),
-            format: ImageFormat::Raw,
-            size_bytes: 3,
-            virtual_size_bytes: 512,
-            packed: false,
-        },
-        nics: Vec::new(),
-        meta_data: String::new(),
-        network_data: String::new(),
-        user_data: Vec::new(),
-        contents: Vec::new(),
-        config_drive: false,
-        hardware: driver::hardware::Properties::new(),
-        volumes: Vec::new(),
+        ..GuestSpec::minimal(
+            GuestId::from_uuid(Uuid::from_u128(number)),
+            "g".into(),
+            ImageRef {
+                sha256: ABC.into(),
+                format: ImageFormat::Raw,
+                size_bytes: 3,
+                virtual_size_bytes: 512,
+                packed: false,
+            },
+        )
     }
 }
 

@@ -116,6 +116,32 @@ pub struct GuestSpec {
 pub const NO_HASH: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 impl GuestSpec {
+    /// A guest with one vCPU, 128 MiB of memory, a root disk of 1 GiB, and no other devices.
+    pub fn minimal(id: GuestId, name: String, image: ImageRef) -> GuestSpec {
+        GuestSpec {
+            id,
+            name,
+            vcpus: 1,
+            memory_mib: 128,
+            disk_gib: 1,
+            image,
+            nics: Vec::new(),
+            meta_data: String::new(),
+            network_data: String::new(),
+            user_data: Vec::new(),
+            contents: Vec::new(),
+            config_drive: false,
+            hardware: Properties::default(),
+            local_disks: Vec::new(),
+            volumes: Vec::new(),
+            placement_epoch: 0,
+            migration_state: MigrationState::default(),
+            rescue: None,
+            is_flat: false,
+            assignment: Assignment::default(),
+        }
+    }
+
     /// Whether it has a local root disk.
     pub fn has_disk(&self) -> bool {
         self.root_volume().is_none() && self.image.sha256 != NO_HASH

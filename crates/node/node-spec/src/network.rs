@@ -41,6 +41,23 @@ pub struct NetworkSpec {
     pub domain: String,
 }
 
+impl NetworkSpec {
+    /// A network without subnets, routers or a segment.
+    pub fn minimal(id: NetworkId, name: String, mtu: u16) -> NetworkSpec {
+        NetworkSpec {
+            id,
+            name,
+            mtu,
+            subnets: Vec::new(),
+            routers: Vec::new(),
+            host_access: false,
+            host_address: None,
+            segment: None,
+            domain: String::new(),
+        }
+    }
+}
+
 /// A subnet of a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subnet {
@@ -60,6 +77,22 @@ pub struct Subnet {
     pub dns: Vec<IpAddr>,
     /// Host routes announced to guests: (destination, next hop).
     pub routes: Vec<(IpNet, IpAddr)>,
+}
+
+impl Subnet {
+    /// A subnet with DHCP, and without a gateway.
+    pub fn minimal(cidr: IpNet) -> Subnet {
+        Subnet {
+            cidr,
+            gateway: None,
+            dhcp: true,
+            dhcpv6: false,
+            managed: false,
+            leased: false,
+            dns: Vec::new(),
+            routes: Vec::new(),
+        }
+    }
 }
 
 /// A router interface on this network, set up on every node with ports on the network.

@@ -212,6 +212,30 @@ impl TryFrom<message::PortState> for VersionedState<PortState> {
 }
 
 impl PortState {
+    /// A port with port security, and without addresses or rules.
+    pub fn minimal(id: PortId, network: NetworkId, guest: GuestId, mac: String) -> PortState {
+        PortState {
+            id,
+            network,
+            guest,
+            mac,
+            addresses: Vec::new(),
+            allowed_pairs: Vec::new(),
+            host_name: String::new(),
+            domain: String::new(),
+            project: String::new(),
+            secured: true,
+            rules: Vec::new(),
+            stateless: false,
+            metadata: Documents::default(),
+            dhcp_options: Vec::new(),
+            dhcpv6_options: Vec::new(),
+            floating: Vec::new(),
+            qos: None,
+            trunk: None,
+        }
+    }
+
     /// Decodes a port. Its documents refer to `guest` for the parts that it has too.
     pub fn decode(port: message::PortState, guest: Option<&Arc<GuestSpec>>) -> Result<VersionedState<PortState>> {
         let option =

@@ -103,6 +103,28 @@ impl VolumeLocation {
 }
 
 impl Volume {
+    /// An existing, writable data volume on the local disk.
+    pub fn minimal(id: VolumeId, gib: u64) -> Volume {
+        Volume {
+            id,
+            gib,
+            image: None,
+            fresh: false,
+            is_root: false,
+            limits: BTreeMap::new(),
+            pool: None,
+            attachment_epoch: 0,
+            copy_of: None,
+            exporter: None,
+            encryption: None,
+            is_read_only: false,
+            bus: Bus::default(),
+            is_cdrom: false,
+            boot_index: None,
+            is_server_disk: false,
+        }
+    }
+
     /// The location of this copy's source, decoded from a message.
     pub fn copied_from(&self, volume: VolumeId, source_pool: Option<String>) -> VolumeLocation {
         VolumeLocation { volume, pool: source_pool.map_or_else(|| self.pool.clone(), pool) }

@@ -5,10 +5,8 @@ mod objects;
 
 use std::sync::Arc;
 
+use api::Site;
 use api::conformance::{Case, Family, assert_idempotent, without_case};
-use api::{Authenticator, NoopObserver, Platform, Site};
-use async_trait::async_trait;
-use auth::{AuthError, ProjectScope};
 use axum::Router;
 use axum::body::Body;
 use balancer_workflows::Balancers;
@@ -22,7 +20,7 @@ use store::{Record, Txn, View};
 use store_format::mark::Mark;
 use telemetry::Ring;
 use tower::ServiceExt;
-use world::{Wall, World};
+use world::World;
 
 use crate::LoadBalancing;
 
@@ -31,34 +29,6 @@ const BLUE: &str = "blue:member";
 const READER: &str = "blue:reader";
 const RED: &str = "red:member";
 const API: &str = "/load-balancer/v2/lbaas";
-
-/// A token is `project:role`.
-struct AnyToken;
-
-#[async_trait]
-impl Authenticator for AnyToken {
-    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
-        let roles = ["admin", "member", "reader"].into_iter().skip_while(|known| *known != role);
-        let domain = ("default".parse().unwrap(), "Default".to_owned());
-        let project = ProjectScope { id: project.parse().unwrap(), name: project.into(), domain: domain.clone() };
-        Ok(Arc::new(auth::Caller {
-            user_id: "someone".parse().unwrap(),
-            user_name: "someone".into(),
-            user_domain: domain,
-            project: Some(project),
-            domain: None,
-            roles: roles.map(str::to_owned).collect(),
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
-    }
-}
 
 struct Cloud {
     router: Router,
@@ -80,14 +50,7 @@ impl Cloud {
         let subnets =
             view.read(|reader| reader.all::<Subnet>().map(|found| found.unwrap().0).collect::<Vec<_>>()).await;
         let subnet = subnets.unwrap().iter().find(|subnet| subnet.ip_version() == 4).unwrap().id.to_string();
-        let platform = Platform {
-            world: world.clone(),
-            auth: Arc::new(AnyToken),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".into(),
-            public_url: "https://cloud".into(),
-            replays: api::Replays::new(&world, &view),
-        };
+        let platform = api::fixture::platform(&world, &view, Arc::new(api::fixture::RoleTokens));
         let owners = Owners::new(|| vec!["main".to_owned()]);
         let state = LoadBalancing {
             balancers: Balancers::new(&view, networks.picks(), &owners),

@@ -13,7 +13,7 @@ mod trusts;
 use std::sync::Arc;
 
 use api::conformance::{Case, Family, assert_idempotent, without_case};
-use api::{Dialect, NoopObserver, Platform, Route, Routes, Site};
+use api::{Dialect, Platform, Route, Routes, Site};
 use axum::Router;
 use axum::body::Body;
 use http::{Method, Request, StatusCode};
@@ -41,14 +41,14 @@ async fn cloud() -> Cloud {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), &std::env::temp_dir());
     let store = store::memory::open(&world);
     let view = View::open(&world, Arc::new(store.clone()), identity::indexes()).await.unwrap();
-    let (replays, shared_view) = (api::Replays::new(&world, &view), Arc::clone(&view));
+    let shared_view = Arc::clone(&view);
     let identity = Identity::new(&world, view, Passwords::start(1).unwrap());
     let identity = identity.with_ledgers(&[&networks::NetworkQuotas]);
     let (region, public_url) = ("RegionOne".to_owned(), "https://here:1".to_owned());
     let params = BootstrapParams { admin_password: "Secret-0".to_owned(), region: region.clone() };
     identity.bootstrap(&params).await.unwrap();
     let auth = Arc::clone(&identity) as Arc<_>;
-    let platform = Platform { world, auth, observer: Arc::new(NoopObserver), region, public_url, replays };
+    let platform = Platform { region, public_url, ..api::fixture::platform(&world, &shared_view, auth) };
     // Another service that accepts the same tokens.
     let compute = Routes::new(Dialect::Nova).get("/servers", async |_: api::Caller| "{}");
     let site = Site::new(&platform)

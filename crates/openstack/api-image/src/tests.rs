@@ -8,10 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use api::Platform;
 use api::conformance::{Case, Family, assert_idempotent, without_case};
-use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
-use auth::{AuthError, ProjectScope};
 use axum::Router;
 use axum::body::Body;
 use http::{HeaderMap, Request, StatusCode};
@@ -19,43 +18,10 @@ use http_body_util::BodyExt;
 use images::{Blobs, ImageDirectory, Images, Limits, ServiceContext};
 use serde_json::{Value, json};
 use tower::ServiceExt;
-use world::{Wall, World};
+use world::World;
 
 const NEWER: &str = "application/openstack-images-v2.1-json-patch";
 const OLDER: &str = "application/openstack-images-v2.0-json-patch";
-
-/// A token is `project:role`.
-struct FakeAuthenticator;
-
-#[async_trait]
-impl Authenticator for FakeAuthenticator {
-    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
-        let mut roles = vec![role.to_owned()];
-        match role {
-            "admin" => roles.extend(["member".to_owned(), "reader".to_owned()]),
-            "member" => roles.push("reader".to_owned()),
-            _ => {}
-        }
-        let domain = ("default".parse().unwrap(), "Default".to_owned());
-        let project = ProjectScope { id: project.parse().unwrap(), name: project.into(), domain: domain.clone() };
-        Ok(Arc::new(auth::Caller {
-            user_id: "someone".parse().unwrap(),
-            user_name: "someone".into(),
-            user_domain: domain,
-            project: Some(project),
-            domain: None,
-            roles,
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
-    }
-}
 
 /// The image API and a directory that is removed after the test.
 struct Cloud {
@@ -110,17 +76,13 @@ impl Cloud {
         let world: World = world::os::OsHost::world(tokio::runtime::Handle::current(), &dir);
         let store = Arc::new(store::memory::open(&world));
         let view = store::View::open(&world, store, [images::indexes(), identity::indexes()].concat()).await.unwrap();
-        let (replays, shared_view) = (api::Replays::new(&world, &view), Arc::clone(&view));
+        let shared_view = Arc::clone(&view);
         let blobs = Blobs::open(ImageDirectory::of(&world, &dir.join("images")).unwrap()).unwrap();
         let among = ServiceContext { web: Some(Arc::new(imports::FakeWeb)), ..ServiceContext::standalone() };
         let images = Images::open_over(&world, view, blobs, Limits::default(), among).await.unwrap();
         let platform = Platform {
-            world,
-            auth: Arc::new(FakeAuthenticator),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".into(),
             public_url: "https://cloud:8774".into(),
-            replays,
+            ..api::fixture::platform(&world, &shared_view, Arc::new(api::fixture::RoleTokens))
         };
         let (router, table) = crate::routes().build(images, &platform);
         Cloud { router, table, view: shared_view, dir }

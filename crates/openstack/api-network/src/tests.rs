@@ -15,10 +15,6 @@ mod trunks;
 use std::sync::Arc;
 
 use api::conformance::{Case, Family, assert_idempotent, without_case};
-use api::{Authenticator, NoopObserver, Platform};
-use async_trait::async_trait;
-use auth::ProjectScope;
-use auth::{AuthError, Caller, DomainId};
 use axum::Router;
 use axum::body::Body;
 use http::request::Builder;
@@ -29,41 +25,6 @@ use networks::Networks;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 use world::{Wall, World};
-
-/// A token is `project:role`.
-struct Tokens;
-
-#[async_trait]
-impl Authenticator for Tokens {
-    async fn authenticate(&self, token: &str) -> Result<Arc<Caller>, AuthError> {
-        let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("it is none"))?;
-        let domain: DomainId = "default".parse().unwrap();
-        let roles: &[&str] = match role {
-            "admin" => &["admin", "member", "reader"],
-            "member" => &["member", "reader"],
-            _ => &["reader"],
-        };
-        Ok(Arc::new(Caller {
-            user_id: "u".parse().unwrap(),
-            user_name: "u".into(),
-            user_domain: (domain.clone(), "Default".into()),
-            project: Some(ProjectScope {
-                id: project.parse().unwrap(),
-                name: project.into(),
-                domain: (domain, "Default".into()),
-            }),
-            domain: None,
-            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
-    }
-}
 
 struct Site {
     router: Router,
@@ -79,21 +40,13 @@ async fn site() -> Site {
     let view = store::View::open(&world, Arc::new(engine), [networks::indexes(), placement::indexes()].concat())
         .await
         .unwrap();
-    let replays = api::Replays::new(&world, &view);
     let cloud = Networks::new(&world, view);
     let directory = Directory::new();
     let statuses = network_status::Statuses::new(&directory, &config::Settings::defaults());
     let servers = servers::Servers::new(cloud.view(), &dispatch::Owners::new(Vec::new));
     let ring = telemetry::Ring::new(&world, "test");
     let all = crate::Networking { networks: cloud.clone(), directory: Arc::clone(&directory), statuses, servers, ring };
-    let platform = Platform {
-        world: world.clone(),
-        auth: Arc::new(Tokens),
-        observer: Arc::new(NoopObserver),
-        region: "RegionOne".into(),
-        public_url: "https://cloud".into(),
-        replays,
-    };
+    let platform = api::fixture::platform(&world, cloud.view(), Arc::new(api::fixture::RoleTokens));
     let (router, routes) = api::Site::new(&platform).nest("/network", crate::routes(), all).build();
     Site { router, routes, world, cloud, directory }
 }

@@ -18,15 +18,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::conformance::{Case, Family, assert_idempotent, without_case};
-use api::{Authenticator, NoopObserver, Platform};
-use async_trait::async_trait;
-use auth::{AuthError, ProjectScope};
 use axum::Router;
 use axum::body::Body;
 use dispatch::Owners;
 use http::{HeaderMap, Request};
 use http_body_util::BodyExt;
-use identity::record::{Extra, Project};
+use identity::record::Project;
 use images::{Images, Limits};
 use names::Directory;
 use serde_json::{Value, json};
@@ -42,38 +39,6 @@ use crate::BlockStorage;
 const ADMIN: &str = "admin:admin";
 const BLUE: &str = "blue:member";
 const RED: &str = "red:member";
-
-/// A token is `project:role`.
-struct AnyToken;
-
-#[async_trait]
-impl Authenticator for AnyToken {
-    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
-        let roles: &[&str] = match role {
-            "admin" => &["admin", "member", "reader"],
-            "member" => &["member", "reader"],
-            _ => &["reader"],
-        };
-        let domain = ("default".parse().unwrap(), "Default".to_owned());
-        let project = ProjectScope { id: project.parse().unwrap(), name: project.into(), domain: domain.clone() };
-        Ok(Arc::new(auth::Caller {
-            user_id: "someone".parse().unwrap(),
-            user_name: "someone".into(),
-            user_domain: domain,
-            project: Some(project),
-            domain: None,
-            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
-    }
-}
 
 struct TestResponse {
     status: u16,
@@ -114,14 +79,7 @@ impl Cloud {
         let world: World = world::os::OsHost::world(tokio::runtime::Handle::current(), &dir);
         let view = View::open(&world, Arc::new(store::memory::open(&world)), records::indexes()).await.unwrap();
         let image = populate(&world, &view).await;
-        let platform = Platform {
-            world: world.clone(),
-            auth: Arc::new(AnyToken),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".into(),
-            public_url: "https://cloud".into(),
-            replays: api::Replays::new(&world, &view),
-        };
+        let platform = api::fixture::platform(&world, &view, Arc::new(api::fixture::RoleTokens));
         let images = Images::open(&world, Arc::clone(&view), &dir.join("images"), Limits::default()).await.unwrap();
         let owners = Owners::new(|| vec!["main".to_owned()]);
         let storage = Arc::new(BlockStorage {
@@ -214,9 +172,7 @@ impl Cloud {
 /// Creates projects and an image, and returns the image's id.
 async fn populate(world: &World, view: &View) -> String {
     let image = images::Image {
-        id: images::ImageId::random(world),
         name: Some("small".into()),
-        owner: images::Project::new("admin"),
         status: images::Status::Active(images::Content {
             size_bytes: 4096,
             virtual_bytes: (1 << 30) + 1,
@@ -227,36 +183,15 @@ async fn populate(world: &World, view: &View) -> String {
         }),
         visibility: images::Visibility::Public,
         disk_format: Some(images::DiskFormat::Qcow2),
-        container_format: Some(images::ContainerFormat::Bare),
-        min_disk_gib: 0,
-        min_ram_mib: 0,
-        tags: Default::default(),
         properties: BTreeMap::from([("os_distro".into(), "debian".into())]),
-        protected: false,
-        hidden: false,
-        created: world.wall(),
-        updated: world.wall(),
-        members: BTreeMap::new(),
-        imports: Vec::new(),
-        layout: images::Layout::default(),
+        ..images::Image::minimal(images::ImageId::random(world), images::Project::new("admin"), world.wall())
     };
     let mut txn = Txn::new();
     txn.create(image.key(), image.encode());
     let replica = images::Replica { hash: images::Sha256([1; 32]), holder: "control/other".into() };
     txn.create(replica.key(), replica.encode());
     for name in ["blue", "red", "admin"] {
-        let project = Project {
-            id: name.parse().unwrap(),
-            domain: "default".parse().unwrap(),
-            name: name.into(),
-            description: String::new(),
-            enabled: true,
-            deleting: false,
-            parent: None,
-            tags: Vec::new(),
-            extra: Extra::default(),
-            immutable: None,
-        };
+        let project = Project::minimal(name.parse().unwrap(), "default".parse().unwrap(), name.into());
         txn.create(project.key(), project.encode());
     }
     view.store().commit(txn).await.unwrap();

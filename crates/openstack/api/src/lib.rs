@@ -17,6 +17,7 @@ pub mod describe;
 pub mod extract;
 pub mod family;
 pub mod fault;
+pub mod fixture;
 pub mod json_limit;
 pub mod list;
 pub mod microversion;

@@ -1,6 +1,5 @@
 //! Requests on volumes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -194,27 +193,9 @@ pub(super) async fn record(cell: &Cell, (id, gib): (&str, u64), pool: Option<&'s
         Box::pin(async move {
             let now = control.ring.world().wall();
             let volume = VolumeRecord {
-                id,
-                project: PROJECT.parse().expect("a plain word is an id"),
-                user: caller().user_id,
                 name: "disk".into(),
-                description: None,
-                gib,
-                image: None,
-                node: None,
                 pool: pool.map(str::to_owned),
-                zone: None,
-                metadata: BTreeMap::new(),
-                bootable: false,
-                fault: None,
-                resource: volumes::Resource::Volume(volumes::Volume::default()),
-                is_failed_copy: false,
-                volume_type: None,
-                encryption: None,
-                properties: None,
-                failed_migration: None,
-                created: now,
-                updated: now,
+                ..VolumeRecord::minimal(id, PROJECT.parse().expect("a plain word is an id"), caller().user_id, gib, now)
             };
             let decided = control.servers.view().decide(|reader, txn| {
                 let quota = quota::effective_limits(reader, PROJECT)?;

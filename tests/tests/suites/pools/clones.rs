@@ -64,22 +64,10 @@ impl Node {
     /// The description of a new, empty volume.
     fn blank(&self) -> Volume {
         Volume {
-            id: VolumeId::random(&self.world),
-            gib: 1,
-            image: None,
             fresh: true,
-            is_root: false,
-            limits: <_>::default(),
             pool: Some(POOL.to_owned()),
-            attachment_epoch: 0,
-            copy_of: None,
-            exporter: None,
-            encryption: None,
-            is_read_only: false,
             bus: Bus::Virtio,
-            is_cdrom: false,
-            boot_index: None,
-            is_server_disk: false,
+            ..Volume::minimal(VolumeId::random(&self.world), 1)
         }
     }
 

@@ -13,7 +13,7 @@ use blobstore::BlobRef;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use images::{Content, Image, ImageId, Layout, Project, Replica, Status, Visibility};
+use images::{Content, Image, ImageId, Project, Replica, Status};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -133,24 +133,9 @@ impl FakeCell {
         let stored =
             Content { size_bytes, virtual_bytes: size_bytes, packed: false, sha256, sha512: [0; 64], md5: [0; 16] };
         let image = Image {
-            id: ImageId::random(&world),
             name: Some(name.to_owned()),
-            owner: Project::new("tenant"),
             status: Status::Active(stored),
-            visibility: Visibility::Private,
-            disk_format: Some(images::DiskFormat::Raw),
-            container_format: Some(images::ContainerFormat::Bare),
-            min_disk_gib: 0,
-            min_ram_mib: 0,
-            tags: BTreeSet::new(),
-            properties: BTreeMap::new(),
-            protected: false,
-            hidden: false,
-            created: world.wall(),
-            updated: world.wall(),
-            members: BTreeMap::new(),
-            imports: Vec::new(),
-            layout: Layout::default(),
+            ..Image::minimal(ImageId::random(&world), Project::new("tenant"), world.wall())
         };
         self.records.lock().insert(image.key(), image.encode());
         for holder in ["c1", "c2"] {

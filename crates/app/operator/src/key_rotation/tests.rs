@@ -1,6 +1,5 @@
 //! The rotation of the secrets key, with crashes between its commits and with concurrent writers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use identity::record::{Extra, UserCredential};
@@ -9,7 +8,7 @@ use pki::UnlockKey;
 use secrets::{INITIAL_KEY, Keyring, SecretsKeys, Subject, Vault};
 use store::double::ForgetfulStore;
 use store::{CommitError, Reader, Record, Store, Txn, View};
-use volumes::{Resource, Volume, VolumeEncryption, VolumeId, VolumeRecord};
+use volumes::{VolumeEncryption, VolumeId, VolumeRecord};
 use world::{Wall, World};
 
 use crate::key_rotation::keyring::{self, BATCH_RECORDS_MAX};
@@ -75,27 +74,14 @@ impl Cell {
 
     fn add_volume(&self, txn: &mut Txn, key: &str) {
         let volume = VolumeRecord {
-            id: VolumeId::random(&self.world),
-            resource: Resource::Volume(Volume::default()),
-            project: "p".parse().unwrap(),
-            user: "u".parse().unwrap(),
-            name: String::new(),
-            description: None,
-            gib: 1,
-            bootable: false,
-            image: None,
-            node: None,
-            pool: None,
-            zone: None,
-            metadata: BTreeMap::new(),
-            fault: None,
-            is_failed_copy: false,
-            volume_type: None,
             encryption: Some(VolumeEncryption { key: key.to_owned(), bits: 256, is_new: false }),
-            properties: None,
-            failed_migration: None,
-            created: Wall::default(),
-            updated: Wall::default(),
+            ..VolumeRecord::minimal(
+                VolumeId::random(&self.world),
+                "p".parse().unwrap(),
+                "u".parse().unwrap(),
+                1,
+                Wall::default(),
+            )
         };
         txn.create(volume.key(), volume.encode());
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use balancers::{Attributes, BalancerError, NewBalancer};
 use networks::network::NewNetwork;
-use networks::subnet::{Gateway, NewSubnet, Range};
+use networks::subnet::{NewSubnet, Range};
 use networks::{Networks, Picks, Plan, Requester};
 use store::View;
 
@@ -13,19 +13,8 @@ use super::*;
 async fn subnet(cloud: &Networks, requester: &Requester) -> networks::Subnet {
     let network = cloud.decide(requester, |plan| networks::network::create(plan, NewNetwork::default())).await;
     let subnet = NewSubnet {
-        network: network.unwrap().id,
-        name: String::new(),
-        description: String::new(),
-        project: None,
-        range: Range::Own("10.0.0.0/24".parse().unwrap()),
-        gateway: Gateway::First,
         dhcp: false,
-        pools: None,
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        service_types: Vec::new(),
+        ..NewSubnet::minimal(network.unwrap().id, Range::Own("10.0.0.0/24".parse().unwrap()))
     };
     cloud.decide(requester, |plan| networks::subnet::create(plan, subnet.clone())).await.unwrap()
 }
@@ -94,7 +83,7 @@ fn server_is_reached_through_its_subport() {
             view.store().commit(txn).await.unwrap();
             let requests = [networks::PortRequest::Network { network, fixed_ip: None }];
             let (host_name, node) = ("web", Some("n1"));
-            let needs = networks::ServerNeeds { server, requests: &requests, groups: &[], host_name, node, zone: "" };
+            let needs = networks::ServerNeeds { host_name, node, ..networks::ServerNeeds::minimal(server, &requests) };
             nics.extend(cloud.decide(&requester, |plan| networks::server_ports(plan, &needs, 100)).await.unwrap());
         }
         let new = networks::port::NewPort::on(shared);

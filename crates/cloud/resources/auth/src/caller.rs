@@ -78,6 +78,30 @@ pub enum AuthError {
 }
 
 impl Caller {
+    /// A fixture: a caller in the default domain whose token never expires. The user's and the project's ids are their names.
+    ///
+    /// # Panics
+    /// If `user` or `project` is not a valid id.
+    pub fn for_test(user: &str, project: &str, roles: &[&str]) -> Caller {
+        let domain: (DomainId, String) = ("default".parse().expect("a plain word is an id"), "Default".to_owned());
+        let id = project.parse().expect("the project's name is a valid id");
+        Caller {
+            user_id: user.parse().expect("the user's name is a valid id"),
+            user_name: user.to_owned(),
+            user_domain: domain.clone(),
+            project: Some(ProjectScope { id, name: project.to_owned(), domain }),
+            domain: None,
+            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+            issued: Wall::from_micros(0),
+            expires: Wall::from_micros(u64::MAX),
+            audit_ids: Vec::new(),
+            methods: Vec::new(),
+            application_credential: None,
+            access_rules: Arc::default(),
+            trust: None,
+        }
+    }
+
     /// The project that the token is scoped to.
     pub fn project(&self) -> Result<&ProjectId, NoProject> {
         self.project.as_ref().map(|scope| &scope.id).ok_or(NoProject)

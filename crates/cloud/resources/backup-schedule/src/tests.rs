@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dispatch::Owners;
-use identity::record::{Extra, Project};
+use identity::record::Project;
 use placement::quota;
 use proto::volume::state::v1 as stored;
 use store::{Generation, Record, Store, Txn, View};
@@ -49,18 +49,7 @@ impl Cell {
         let (id, mut txn) = (VolumeId::random(&world), Txn::new());
         txn.create(Mark::KEY, Mark::of_new_cell(Generation::FIRST, world.wall()).encode());
         for name in ["blue", "red"] {
-            let project = Project {
-                id: name.parse().unwrap(),
-                domain: "default".parse().unwrap(),
-                name: name.into(),
-                description: String::new(),
-                enabled: true,
-                deleting: false,
-                parent: None,
-                tags: Vec::new(),
-                extra: Extra::default(),
-                immutable: None,
-            };
+            let project = Project::minimal(name.parse().unwrap(), "default".parse().unwrap(), name.into());
             txn.create(project.key(), project.encode());
         }
         let limits = quota::Limits { project: "blue".into(), limits: [("backups".to_owned(), backups_max)].into() };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use networks::network::NewNetwork;
-use networks::subnet::{Gateway, NewSubnet, Range};
+use networks::subnet::{NewSubnet, Range};
 use networks::{NetworkId, Networks, Picks, Plan, Port, Requester, SubnetId};
 use store::{KeyRange, Reader, Record, Txn, View};
 use world::World;
@@ -52,21 +52,7 @@ impl Cell {
     }
 
     async fn add_subnet(&self, project: &str, network: NetworkId, cidr: &str) -> SubnetId {
-        let new = NewSubnet {
-            network,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: Range::Own(cidr.parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: false,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
-            ra_mode: None,
-            address_mode: None,
-            service_types: Vec::new(),
-        };
+        let new = NewSubnet { dhcp: false, ..NewSubnet::minimal(network, Range::Own(cidr.parse().unwrap())) };
         let create = |plan: &mut Plan<'_>| networks::subnet::create(plan, new.clone());
         self.networks().decide(&requester(project), create).await.unwrap().id
     }

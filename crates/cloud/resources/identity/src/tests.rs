@@ -82,16 +82,8 @@ impl Cloud {
 
     async fn project_below(&self, name: &str, parent: Option<&Project>) -> Project {
         let project = Project {
-            id: ProjectId::random(self.identity.world()),
-            domain: "default".parse().unwrap(),
-            name: name.to_owned(),
-            description: String::new(),
-            enabled: true,
-            deleting: false,
             parent: parent.map(|parent| parent.id.clone()),
-            tags: Vec::new(),
-            extra: Extra::default(),
-            immutable: None,
+            ..Project::minimal(ProjectId::random(self.identity.world()), "default".parse().unwrap(), name.to_owned())
         };
         self.identity.create_project(project).await.unwrap()
     }

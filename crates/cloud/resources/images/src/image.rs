@@ -79,6 +79,30 @@ pub struct Image {
 }
 
 impl Image {
+    /// An unnamed, private raw image without data.
+    pub fn minimal(id: ImageId, owner: Project, created: Wall) -> Image {
+        Image {
+            id,
+            name: None,
+            owner,
+            status: Status::Queued,
+            visibility: Visibility::Private,
+            disk_format: Some(DiskFormat::Raw),
+            container_format: Some(ContainerFormat::Bare),
+            min_disk_gib: 0,
+            min_ram_mib: 0,
+            tags: BTreeSet::new(),
+            properties: BTreeMap::new(),
+            protected: false,
+            hidden: false,
+            created,
+            updated: created,
+            members: BTreeMap::new(),
+            imports: Vec::new(),
+            layout: Layout::default(),
+        }
+    }
+
     /// Its bytes, if it has any: active or deactivated.
     pub fn content(&self) -> Option<&Content> {
         match &self.status {

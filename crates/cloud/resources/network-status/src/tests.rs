@@ -7,7 +7,7 @@ use names::{Directory, Listing, Status, Version};
 use networks::floating::{self, NewFloatingIp, TargetRequest};
 use networks::network::{self, NewNetwork};
 use networks::router::{self, GatewayRequest, Interface, NewRouter};
-use networks::subnet::{self, Gateway, NewSubnet, Range};
+use networks::subnet::{self, NewSubnet, Range};
 use networks::{FloatingIp, NetworkId, Networks, Port, PortRequest, Provider, Requester, RouterId, RouterNodes};
 use networks::{ServerNeeds, Subnet};
 use pki::{Identity, Role};
@@ -64,21 +64,7 @@ impl Cell {
 
     async fn subnet(&self, new: NewNetwork, cidr: &str) -> Subnet {
         let network = self.cloud.decide(&self.admin, |plan| network::create(plan, new.clone())).await.unwrap().id;
-        let new = NewSubnet {
-            network,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: Range::Own(cidr.parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: true,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
-            ra_mode: None,
-            address_mode: None,
-            service_types: Vec::new(),
-        };
+        let new = NewSubnet::minimal(network, Range::Own(cidr.parse().unwrap()));
         self.cloud.decide(&self.admin, |plan| subnet::create(plan, new.clone())).await.unwrap()
     }
 
@@ -101,8 +87,7 @@ impl Cell {
         let (router, interface, external) = self.router().await;
         let requests = [PortRequest::Network { network: interface.network, fixed_ip: None }];
         let server = ServerId::random(&self.world).guest();
-        let needs =
-            ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some("host"), zone: "" };
+        let needs = ServerNeeds { host_name: "web", node: Some("host"), ..ServerNeeds::minimal(server, &requests) };
         let port = self.cloud.decide(&self.admin, |plan| networks::server_ports(plan, &needs, usize::MAX));
         let port = port.await.unwrap().remove(0);
         let new =

@@ -54,6 +54,13 @@ pub struct ServerNeeds<'a> {
     pub zone: &'a str,
 }
 
+impl<'a> ServerNeeds<'a> {
+    /// The needs of an unplaced server without a host name or named security groups.
+    pub fn minimal(server: GuestId, requests: &'a [PortRequest]) -> ServerNeeds<'a> {
+        ServerNeeds { server, requests, groups: &[], host_name: "", node: None, zone: "" }
+    }
+}
+
 /// Adds a server's missing ports to a plan in request order, until the transaction has `max_operations`, and returns
 /// them. The rest is left for further plans. Quota for new ports must already be claimed with [`claim_ports`].
 pub fn server_ports(

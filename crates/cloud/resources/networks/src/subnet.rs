@@ -82,6 +82,27 @@ pub struct NewSubnet {
     pub service_types: Vec<String>,
 }
 
+impl NewSubnet {
+    /// A request for an unnamed subnet with DHCP and the default gateway.
+    pub fn minimal(network: NetworkId, range: Range) -> NewSubnet {
+        NewSubnet {
+            network,
+            name: String::new(),
+            description: String::new(),
+            project: None,
+            range,
+            gateway: Gateway::First,
+            dhcp: true,
+            pools: None,
+            name_servers: Vec::new(),
+            routes: Vec::new(),
+            ra_mode: None,
+            address_mode: None,
+            service_types: Vec::new(),
+        }
+    }
+}
+
 /// Changes to a subnet.
 #[derive(Clone, Debug, Default)]
 pub struct Change {

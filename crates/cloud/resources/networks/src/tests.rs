@@ -29,7 +29,7 @@ use crate::network::NewNetwork;
 use crate::port::{IpRequest, NewPort};
 use crate::quota::{Quota, Resource};
 use crate::router::{Interface, NewRouter};
-use crate::subnet::{Gateway, NewSubnet};
+use crate::subnet::NewSubnet;
 
 struct Cell {
     world: world::World,
@@ -92,19 +92,9 @@ impl Cell {
     async fn try_subnet(&self, requester: &Requester, network: NetworkId, cidr: &str) -> Result<Subnet, NetError> {
         let mode = (cidr.contains("/64")).then_some(Ipv6Mode::Slaac);
         let new = NewSubnet {
-            network,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: subnet::Range::Own(cidr.parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: true,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
             ra_mode: mode,
             address_mode: mode,
-            service_types: Vec::new(),
+            ..NewSubnet::minimal(network, subnet::Range::Own(cidr.parse().unwrap()))
         };
         self.cloud.decide(requester, |plan| subnet::create(plan, new.clone())).await
     }
@@ -121,7 +111,7 @@ impl Cell {
         let server = GuestId::random(&self.world);
         let request = [PortRequest::Network { network, fixed_ip: None }];
         let needs =
-            ServerNeeds { server, requests: &request, groups: &[], host_name: "web", node: Some(node), zone: "nova" };
+            ServerNeeds { host_name: "web", node: Some(node), zone: "nova", ..ServerNeeds::minimal(server, &request) };
         let ports = self.cloud.decide(requester, |plan| {
             let claimed = claim_ports(plan.reader, &requester.project, 1)?;
             plan.txn.merge(claimed);
@@ -325,7 +315,7 @@ async fn server_ports_are_created_and_fully_released() {
     let server = GuestId::random(&cell.world);
     let requests = [PortRequest::Network { network: network.id, fixed_ip: None }, PortRequest::Port(existing.id)];
     let needs =
-        ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+        ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
     cell.cloud.read(|reader| check_requests(reader, &me, &requests, &[])).await.unwrap();
     let ports = cell
         .cloud

@@ -318,14 +318,7 @@ mod tests {
             txn.add(quota::used_key("p", "instances"), 1, None);
             txn.merge(view.read(|reader| networks::claim_ports(reader, &who.project, 20)).await.unwrap().unwrap());
             view.store().commit(txn).await.unwrap();
-            let needs = ServerNeeds {
-                server: id.guest(),
-                requests: &requests,
-                groups: &[],
-                host_name: "",
-                node: None,
-                zone: "",
-            };
+            let needs = ServerNeeds::minimal(id.guest(), &requests);
             while view.read(|reader| networks::ports_of(reader, id.guest())).await.unwrap().unwrap().len()
                 < requests.len()
             {

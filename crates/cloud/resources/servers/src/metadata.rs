@@ -182,7 +182,7 @@ fn bus_name(bus: Bus) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use networks::{Holder, Standard, port::Dhcp};
+    use networks::Standard;
     use proto::compute::state::v1 as stored;
     use store::Record;
     use world::Wall;
@@ -200,24 +200,12 @@ mod tests {
     fn port(number: u8) -> Port {
         let id =
             |kind: u8| world::ids::uuid::Uuid::from_bytes([kind, number, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-        Port {
-            id: networks::PortId::from_uuid(id(1)),
-            standard: Standard::new(String::new(), String::new(), "p".parse().unwrap(), Wall::from_micros(0)),
-            network: networks::NetworkId::from_uuid(id(2)),
-            admin_state_up: true,
-            mac: format!("fa:16:3e:00:00:0{number}").parse().unwrap(),
-            fixed_ips: Vec::new(),
-            groups: Vec::new(),
-            allowed_pairs: Vec::new(),
-            port_security: true,
-            dhcp: Dhcp::default(),
-            requested_node: String::new(),
-            binding_profile: String::new(),
-            is_direct: false,
-            trunk: None,
-            qos_policy: None,
-            holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
-        }
+        Port::minimal(
+            networks::PortId::from_uuid(id(1)),
+            Standard::new(String::new(), String::new(), "p".parse().unwrap(), Wall::from_micros(0)),
+            networks::NetworkId::from_uuid(id(2)),
+            format!("fa:16:3e:00:00:0{number}").parse().unwrap(),
+        )
     }
 
     /// The value of `document`, whose text must be in the canonical form.

@@ -167,6 +167,33 @@ pub struct VolumeRecord {
 }
 
 impl VolumeRecord {
+    /// An unnamed, empty volume without a location.
+    pub fn minimal(id: VolumeId, project: ProjectId, user: UserId, gib: u64, created: Wall) -> VolumeRecord {
+        VolumeRecord {
+            id,
+            resource: Resource::Volume(Volume::default()),
+            project,
+            user,
+            name: String::new(),
+            description: None,
+            gib,
+            image: None,
+            node: None,
+            pool: None,
+            zone: None,
+            metadata: BTreeMap::new(),
+            bootable: false,
+            fault: None,
+            is_failed_copy: false,
+            volume_type: None,
+            encryption: None,
+            properties: None,
+            failed_migration: None,
+            created,
+            updated: created,
+        }
+    }
+
     /// The id of the image that is the only copy of its content: that of a backup, or of a volume that no server has used yet.
     pub fn backing_image(&self) -> Option<&str> {
         let is_backed = !self.is_failed_copy && self.pending_snapshot().is_none() && self.node.is_none();

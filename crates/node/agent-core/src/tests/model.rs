@@ -31,25 +31,7 @@ pub(super) fn volume(number: u128) -> VolumeId {
 
 /// Volume `number`, of 1 GiB.
 pub(super) fn disk(number: u128, fresh: bool) -> Volume {
-    let (image, limits, pool) = (None, BTreeMap::new(), None);
-    Volume {
-        id: volume(number),
-        gib: 1,
-        image,
-        fresh,
-        is_root: false,
-        limits,
-        pool,
-        attachment_epoch: 0,
-        copy_of: None,
-        exporter: None,
-        encryption: None,
-        is_read_only: false,
-        is_cdrom: false,
-        boot_index: None,
-        is_server_disk: false,
-        bus: <_>::default(),
-    }
+    Volume { fresh, ..Volume::minimal(volume(number), 1) }
 }
 
 /// A NIC on network `number / 10`, to be hot-plugged.
@@ -64,24 +46,6 @@ fn mac(number: u128) -> String {
 /// Guest `number` on network `number / 10`.
 pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
     Arc::new(GuestSpec {
-        placement_epoch: 0,
-        migration_state: <_>::default(),
-        rescue: None,
-        is_flat: false,
-        local_disks: Vec::new(),
-        assignment: node_spec::Assignment::default(),
-        id: guest(number),
-        name: format!("g{number}"),
-        vcpus: 1,
-        memory_mib: 128,
-        disk_gib: 1,
-        image: ImageRef {
-            sha256: "a".repeat(64),
-            format: ImageFormat::Vhdx,
-            size_bytes: 1,
-            virtual_size_bytes: 2,
-            packed: true,
-        },
         nics: vec![nic(number)],
         meta_data: "{}".into(),
         network_data: "{}".into(),
@@ -89,46 +53,35 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
         contents: vec![vec![3], Vec::new()],
         config_drive: true,
         hardware: [("hw_disk_bus".to_owned(), "scsi".to_owned())].into(),
-        volumes: Vec::new(),
+        ..GuestSpec::minimal(
+            guest(number),
+            format!("g{number}"),
+            ImageRef {
+                sha256: "a".repeat(64),
+                format: ImageFormat::Vhdx,
+                size_bytes: 1,
+                virtual_size_bytes: 2,
+                packed: true,
+            },
+        )
     })
 }
 
 pub(super) fn network_at(number: u128, revision: u64) -> VersionedState<NetworkSpec> {
-    let value = NetworkSpec {
-        id: network(number),
-        name: format!("n{number}"),
-        mtu: 1500,
-        subnets: Vec::new(),
-        routers: Vec::new(),
-        host_access: false,
-        host_address: None,
-        segment: None,
-        domain: String::new(),
-    };
+    let value = NetworkSpec::minimal(network(number), format!("n{number}"), 1500);
     VersionedState { revision, value: Arc::new(value) }
 }
 
 /// The port of guest `number`, called `name` in DHCP.
 pub(super) fn port_at(number: u128, revision: u64, name: &str) -> VersionedState<PortState> {
     let value = PortState {
-        id: PortId::from_uuid(Uuid::from_u128(number)),
-        network: network(number / 10),
-        guest: guest(number),
-        mac: mac(number),
-        addresses: Vec::new(),
-        allowed_pairs: Vec::new(),
         host_name: name.into(),
-        domain: String::new(),
-        project: String::new(),
-        secured: true,
-        rules: Vec::new(),
-        metadata: driver::Documents::default(),
-        dhcp_options: Vec::new(),
-        dhcpv6_options: Vec::new(),
-        stateless: false,
-        floating: Vec::new(),
-        qos: None,
-        trunk: None,
+        ..PortState::minimal(
+            PortId::from_uuid(Uuid::from_u128(number)),
+            network(number / 10),
+            guest(number),
+            mac(number),
+        )
     };
     VersionedState { revision, value: Arc::new(value) }
 }

@@ -48,14 +48,8 @@ fn members(since: u64, revision: u64, added: &[u8], removed: &[u8]) -> ApplyNetw
 }
 
 fn locations(base: UpdateBase, revision: u64, ports: &[(u128, &str)]) -> ApplyNetworksRequest {
-    let location = |(number, node): &(u128, &str)| PortLocation {
-        port: PortId::from_uuid(Uuid::from_u128(*number)),
-        node: (*node).into(),
-        mac: [2; 6],
-        addresses: Vec::new(),
-        host_name: String::new(),
-        domain: String::new(),
-        project: String::new(),
+    let location = |(number, node): &(u128, &str)| {
+        PortLocation::minimal(PortId::from_uuid(Uuid::from_u128(*number)), (*node).into(), [2; 6])
     };
     let ports: Vec<_> = ports.iter().map(location).collect();
     request(Subject::Locations(LocationUpdate::new(network(), base, revision, &ports, &[]).into_message()))

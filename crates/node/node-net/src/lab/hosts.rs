@@ -136,13 +136,11 @@ pub fn name(host: usize) -> String {
 /// A port's location, as sent to other hosts.
 pub fn port_location(port: &PortState, host: usize) -> PortLocation {
     PortLocation {
-        port: port.id,
-        node: name(host).into(),
-        mac: Mac::parse(&port.mac).unwrap().0,
         addresses: port.addresses.iter().map(ipnet::IpNet::addr).collect(),
         host_name: port.host_name.clone(),
         domain: port.domain.clone(),
         project: port.project.clone(),
+        ..PortLocation::minimal(port.id, name(host).into(), Mac::parse(&port.mac).unwrap().0)
     }
 }
 

@@ -16,27 +16,17 @@ use world::ids::uuid::Uuid;
 pub fn network(number: u16) -> NetworkState {
     let subnet = |cidr: String, gateway: String| Subnet {
         dhcpv6: cidr.contains(':'),
-        managed: false,
-        leased: false,
-        cidr: cidr.parse().unwrap(),
         gateway: Some(gateway.parse().unwrap()),
-        dhcp: true,
         dns: vec!["192.0.2.53".parse().unwrap(), "2001:db8::53".parse().unwrap()],
-        routes: vec![],
+        ..Subnet::minimal(cidr.parse().unwrap())
     };
     let spec = NetworkSpec {
-        id: network_id(number),
-        name: format!("net{number}"),
-        mtu: 1450,
         subnets: vec![
             subnet(format!("198.19.{number}.0/24"), format!("198.19.{number}.1")),
             subnet(format!("fd00:213:{number:x}::/64"), format!("fd00:213:{number:x}::1")),
         ],
-        routers: vec![],
-        host_access: false,
-        host_address: None,
-        segment: None,
         domain: "example.org".into(),
+        ..NetworkSpec::minimal(network_id(number), format!("net{number}"), 1450)
     };
     let ports = [5, 6].map(|last| Arc::new(port(number, last))).into();
     NetworkState { version: 1, spec: Arc::new(spec), ports, groups: BTreeMap::new(), remote: RemoteState::default() }
@@ -68,27 +58,20 @@ fn network_id(number: u16) -> NetworkId {
 pub fn port(number: u16, last: u8) -> PortState {
     let id = (u128::from(number) << 8) + u128::from(last);
     PortState {
-        id: PortId::from_uuid(Uuid::from_u128(0x7000_0000_0000_4000_8000_0000_0000_0000 + id)),
-        network: network_id(number),
-        guest: GuestId::from_uuid(Uuid::from_u128(0x7900_0000_0000_4000_8000_0000_0000_0000 + id)),
-        mac: format!("fa:16:3e:00:{number:02x}:{last:02x}"),
         addresses: vec![
             format!("198.19.{number}.{last}/24").parse().unwrap(),
             format!("fd00:213:{number:x}::f816:3eff:fe00:{number:x}{last:02x}/64").parse().unwrap(),
         ],
-        allowed_pairs: vec![],
         host_name: format!("guest{last}"),
-        domain: String::new(),
         project: "p1".into(),
-        secured: true,
         rules: all(),
         metadata: [("openstack/latest/meta_data.json", format!("{{\"port\":{last}}}"))].into_iter().collect(),
-        dhcp_options: Vec::new(),
-        dhcpv6_options: Vec::new(),
-        stateless: false,
-        floating: Vec::new(),
-        qos: None,
-        trunk: None,
+        ..PortState::minimal(
+            PortId::from_uuid(Uuid::from_u128(0x7000_0000_0000_4000_8000_0000_0000_0000 + id)),
+            network_id(number),
+            GuestId::from_uuid(Uuid::from_u128(0x7900_0000_0000_4000_8000_0000_0000_0000 + id)),
+            format!("fa:16:3e:00:{number:02x}:{last:02x}"),
+        )
     }
 }
 

@@ -35,6 +35,21 @@ pub struct PortLocation {
     pub project: String,
 }
 
+impl PortLocation {
+    /// The location of a port without addresses or names.
+    pub fn minimal(port: PortId, node: Arc<str>, mac: [u8; 6]) -> PortLocation {
+        PortLocation {
+            port,
+            node,
+            mac,
+            addresses: Vec::new(),
+            host_name: String::new(),
+            domain: String::new(),
+            project: String::new(),
+        }
+    }
+}
+
 /// A borrowed [`PortLocation`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Record<'a> {

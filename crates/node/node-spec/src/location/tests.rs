@@ -17,13 +17,10 @@ fn port(number: u32) -> PortId {
 fn location(number: u32, node: u32) -> PortLocation {
     let [_, a, b, c] = number.to_be_bytes();
     PortLocation {
-        port: port(number),
-        node: format!("node-{node}").into(),
-        mac: [0xfa, 0x16, 0x3e, c, b, a],
         addresses: vec![IpAddr::from([10, a, b, c])],
         host_name: format!("server-{number}"),
-        domain: String::new(),
         project: "0f5c1d3e9b7a4c2d8e6f0a1b2c3d4e5f".into(),
+        ..PortLocation::minimal(port(number), format!("node-{node}").into(), [0xfa, 0x16, 0x3e, c, b, a])
     }
 }
 

@@ -67,22 +67,11 @@ impl Node {
 
     fn fresh(&self) -> Volume {
         Volume {
-            id: VolumeId::random(&self.storage.world),
-            gib: 1,
-            image: None,
             fresh: true,
-            is_root: false,
-            limits: <_>::default(),
             pool: Some("pool".to_owned()),
             attachment_epoch: 7,
-            copy_of: None,
-            exporter: None,
-            encryption: None,
-            is_read_only: false,
             bus: Bus::Virtio,
-            is_cdrom: false,
-            boot_index: None,
-            is_server_disk: false,
+            ..Volume::minimal(VolumeId::random(&self.storage.world), 1)
         }
     }
 

@@ -1,15 +1,14 @@
 //! Test fixture: a cell with one node, one image and two projects, and the compute router over it.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ::servers::console::{self, ConsoleContext};
 use ::servers::{DeletedServer, Server, Servers, VmState};
-use api::{Authenticator, NoopObserver, Platform};
+use api::Authenticator;
 use async_trait::async_trait;
-use auth::{AuthError, ProjectScope};
+use auth::AuthError;
 use axum::Router;
 use axum::body::Body;
 use http::{Request, StatusCode};
@@ -40,28 +39,11 @@ impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
         let (role, credential) = role.split_once(':').map_or((role, None), |(role, id)| (role, Some(id.to_owned())));
-        let mut roles = vec![role.to_owned()];
-        match role {
-            "admin" => roles.extend(["member".to_owned(), "reader".to_owned()]),
-            "member" => roles.push("reader".to_owned()),
-            _ => {}
-        }
-        let domain = ("default".parse().unwrap(), "Default".to_owned());
-        let project = ProjectScope { id: project.parse().unwrap(), name: project.into(), domain: domain.clone() };
+        let user_id = format!("someone-{project}").parse().unwrap();
         Ok(Arc::new(auth::Caller {
-            user_id: format!("someone-{}", project.id).parse().unwrap(),
-            user_name: "someone".into(),
-            user_domain: domain,
-            project: Some(project),
-            domain: None,
-            roles,
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
+            user_id,
             application_credential: credential,
-            access_rules: Arc::default(),
-            trust: None,
+            ..api::fixture::caller(project, role)
         }))
     }
 }
@@ -215,14 +197,7 @@ impl Cloud {
             coordinator: rpc::Target { role: Role::Coordinator, name: "main".into(), endpoint: String::new() },
             directory: Arc::clone(&directory),
         });
-        let platform = Platform {
-            world: world.clone(),
-            auth: Arc::new(FakeAuthenticator),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".into(),
-            public_url: "https://cloud".into(),
-            replays: api::Replays::new(&world, &view),
-        };
+        let platform = api::fixture::platform(&world, &view, Arc::new(FakeAuthenticator));
         let (router, table) = crate::routes().build(compute, &platform);
         Cloud { router, table, image, ring, identity, store, view, world, directory, dir }
     }
@@ -298,27 +273,14 @@ impl Cloud {
     pub(super) async fn volume(&self, gib: u64) -> String {
         let now = self.world.wall();
         let volume = ::volumes::VolumeRecord {
-            id: ::volumes::VolumeId::random(&self.world),
-            project: "blue".parse().unwrap(),
-            user: "someone-blue".parse().unwrap(),
             name: "disk".into(),
-            description: None,
-            gib,
-            image: None,
-            node: None,
-            pool: None,
-            zone: None,
-            metadata: BTreeMap::new(),
-            bootable: false,
-            fault: None,
-            resource: ::volumes::Resource::Volume(<_>::default()),
-            is_failed_copy: false,
-            volume_type: None,
-            encryption: None,
-            failed_migration: None,
-            properties: None,
-            created: now,
-            updated: now,
+            ..volumes::VolumeRecord::minimal(
+                ::volumes::VolumeId::random(&self.world),
+                "blue".parse().unwrap(),
+                "someone-blue".parse().unwrap(),
+                gib,
+                now,
+            )
         };
         let mut txn = Txn::new();
         txn.create(volume.key(), volume.encode());
@@ -344,12 +306,10 @@ impl Cloud {
             networks.decide(&requester, |plan| networks::network::create(plan, new.clone())).await.unwrap().id;
         let requests = [networks::PortRequest::Network { network, fixed_ip: None }];
         let needs = networks::ServerNeeds {
-            server: server.id.guest(),
-            requests: &requests,
-            groups: &[],
             host_name: "web",
             node: Some("node-1"),
             zone: "nova",
+            ..networks::ServerNeeds::minimal(server.id.guest(), &requests)
         };
         let ports = networks.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         let mut txn = Txn::new();
@@ -445,9 +405,7 @@ async fn populate(world: &World, view: &View) -> String {
         ..Node::new("node-1", provider.id)
     };
     let image = images::Image {
-        id: images::ImageId::random(world),
         name: Some("small".into()),
-        owner: images::Project::new("admin"),
         status: Status::Active(images::Content {
             size_bytes: 4096,
             virtual_bytes: 4096,
@@ -457,37 +415,14 @@ async fn populate(world: &World, view: &View) -> String {
             md5: [0; 16],
         }),
         visibility: images::Visibility::Public,
-        disk_format: Some(images::DiskFormat::Raw),
-        container_format: Some(images::ContainerFormat::Bare),
-        min_disk_gib: 0,
-        min_ram_mib: 0,
-        tags: Default::default(),
-        properties: BTreeMap::new(),
-        protected: false,
-        hidden: false,
-        created: world.wall(),
-        updated: world.wall(),
-        members: BTreeMap::new(),
-        imports: Vec::new(),
-        layout: images::Layout::default(),
+        ..images::Image::minimal(images::ImageId::random(world), images::Project::new("admin"), world.wall())
     };
     let mut txn = Txn::new();
     txn.create(provider.key(), provider.encode());
     txn.create(node.key(), node.encode());
     txn.create(image.key(), image.encode());
     for name in ["blue", "red"] {
-        let project = Project {
-            id: name.parse().unwrap(),
-            domain: "default".parse().unwrap(),
-            name: name.into(),
-            description: String::new(),
-            enabled: true,
-            deleting: false,
-            parent: None,
-            tags: Vec::new(),
-            extra: identity::record::Extra::default(),
-            immutable: None,
-        };
+        let project = Project::minimal(name.parse().unwrap(), "default".parse().unwrap(), name.into());
         txn.create(project.key(), project.encode());
     }
     view.store().commit(txn).await.unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ::servers::{Server, UserData};
 use networks::network::{self, NewNetwork};
 use networks::policy::{self, NewPolicy, Object, Target};
-use networks::subnet::{self, Gateway, NewSubnet};
+use networks::subnet::{self, NewSubnet};
 use networks::{GroupId, NetworkId, Networks, Requester, group};
 use serde_json::{Value, json};
 use store::Record;
@@ -40,21 +40,7 @@ impl Cloud {
         let networks = self.networks();
         let created = networks.decide(requester, |plan| network::create(plan, NewNetwork::default()));
         let network = created.await.unwrap().id;
-        let new = NewSubnet {
-            network,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: subnet::Range::Own("10.1.0.0/24".parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: true,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
-            ra_mode: None,
-            address_mode: None,
-            service_types: Vec::new(),
-        };
+        let new = NewSubnet::minimal(network, subnet::Range::Own("10.1.0.0/24".parse().unwrap()));
         networks.decide(requester, |plan| subnet::create(plan, new.clone())).await.unwrap();
         let created = networks.decide(requester, |plan| group::create(plan, "web".into(), String::new(), None));
         (network, created.await.unwrap().id)

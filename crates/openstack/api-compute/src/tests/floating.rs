@@ -6,7 +6,7 @@ use config::{ChangeRequest, Scope, Slot};
 use networks::network::{self, NewNetwork};
 use networks::port;
 use networks::router::{self, GatewayRequest, Interface, NewRouter};
-use networks::subnet::{self, Gateway, NewSubnet, Range};
+use networks::subnet::{self, NewSubnet, Range};
 use networks::{NetworkId, Provider, Requester, SubnetId};
 use serde_json::json;
 
@@ -15,21 +15,7 @@ use super::cloud::Cloud;
 
 impl Cloud {
     async fn create_subnet(&self, requester: &Requester, network: NetworkId, cidr: &str) -> SubnetId {
-        let new = NewSubnet {
-            network,
-            name: String::new(),
-            description: String::new(),
-            project: None,
-            range: Range::Own(cidr.parse().unwrap()),
-            gateway: Gateway::First,
-            dhcp: false,
-            pools: None,
-            name_servers: Vec::new(),
-            routes: Vec::new(),
-            ra_mode: None,
-            address_mode: None,
-            service_types: Vec::new(),
-        };
+        let new = NewSubnet { dhcp: false, ..NewSubnet::minimal(network, Range::Own(cidr.parse().unwrap())) };
         self.networks().decide(requester, |plan| subnet::create(plan, new.clone())).await.unwrap().id
     }
 

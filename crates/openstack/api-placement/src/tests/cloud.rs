@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::{Authenticator, NoopObserver, Platform};
+use api::Authenticator;
 use async_trait::async_trait;
-use auth::{AuthError, ProjectScope};
+use auth::AuthError;
 use axum::Router;
 use axum::body::Body;
 use http::{HeaderMap, Request};
@@ -14,8 +14,8 @@ use placement::catalog::{self, CatalogKind};
 use serde_json::Value;
 use store::View;
 use tower::ServiceExt;
+use world::World;
 use world::ids::uuid::Uuid;
-use world::{Wall, World};
 
 /// A token is `project:role`; without a project it is system-scoped.
 struct FakeAuthenticator;
@@ -24,23 +24,10 @@ struct FakeAuthenticator;
 impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
-        let domain = ("default".parse().unwrap(), "Default".to_owned());
-        let scope = || ProjectScope { id: project.parse().unwrap(), name: project.into(), domain: domain.clone() };
-        Ok(Arc::new(auth::Caller {
-            user_id: "someone".parse().unwrap(),
-            user_name: "someone".into(),
-            user_domain: domain.clone(),
-            project: (!project.is_empty()).then(scope),
-            domain: None,
-            roles: vec![role.to_owned()],
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
+        if project.is_empty() {
+            return Ok(Arc::new(auth::Caller { project: None, ..auth::Caller::for_test("someone", "none", &[role]) }));
+        }
+        Ok(Arc::new(auth::Caller::for_test("someone", project, &[role])))
     }
 }
 
@@ -71,14 +58,7 @@ impl Cloud {
         let store = Arc::new(store::memory::open(&world));
         let view = View::open(&world, store, [placement::indexes(), candidates::indexes()].concat()).await.unwrap();
         let placement = Placement::new(&view, &["srv/server/"]);
-        let platform = Platform {
-            replays: api::Replays::new(&world, &view),
-            world: world.clone(),
-            auth: Arc::new(FakeAuthenticator),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".into(),
-            public_url: "https://cloud".into(),
-        };
+        let platform = api::fixture::platform(&world, &view, Arc::new(FakeAuthenticator));
         let (router, routes) = crate::routes().build(placement.clone(), &platform);
         Cloud { router, routes, view, placement, world }
     }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tower::ServiceExt;
 
 use super::*;
-use crate::{Authenticator, Caller, Json, NoopObserver, Platform, Repeat, Replays, Routes, Site};
+use crate::{Authenticator, Caller, Json, Platform, Repeat, Routes, Site};
 
 /// Accepts every token as the id of a project, and counts its calls.
 #[derive(Default)]
@@ -23,22 +23,7 @@ struct Tokens(AtomicUsize);
 impl Authenticator for Tokens {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        let domain: (auth::DomainId, String) = ("default".parse().unwrap(), String::new());
-        Ok(Arc::new(auth::Caller {
-            user_id: "user".parse().unwrap(),
-            user_name: String::new(),
-            user_domain: domain.clone(),
-            project: Some(auth::ProjectScope { id: token.parse().unwrap(), name: String::new(), domain }),
-            domain: None,
-            roles: vec!["member".to_owned()],
-            issued: world::Wall::default(),
-            expires: world::Wall::default(),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
+        Ok(Arc::new(auth::Caller::for_test("user", token, &["member"])))
     }
 }
 
@@ -47,12 +32,8 @@ async fn site(tokens: &Arc<Tokens>) -> Router {
     let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
     let admission = Admission::new(&world, &Default::default(), None);
     let platform = Platform {
-        replays: Replays::new(&world, &view),
-        world,
-        auth: Arc::clone(tokens) as Arc<dyn Authenticator>,
-        observer: Arc::new(NoopObserver),
-        region: "RegionOne".to_owned(),
         public_url: "https://here:1".to_owned(),
+        ..crate::fixture::platform(&world, &view, Arc::clone(tokens) as Arc<dyn Authenticator>)
     };
     let wait_for_node = async |cx: RequestCx| {
         cx.release_slot();

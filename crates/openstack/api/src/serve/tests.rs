@@ -14,11 +14,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use world::{Wall, World};
+use world::World;
 use world_sim::hurry::FastClock;
 
 use super::{ClientAddress, Limits, ProxyHeader, TrustedProxies, serve};
-use crate::{Authenticator, Caller, Dialect, Fault, Json, NoopObserver, Platform, Routes};
+use crate::{Authenticator, Caller, Dialect, Fault, Json, Platform, Routes};
 
 /// A token is the id of a project.
 struct ProjectTokens;
@@ -26,22 +26,7 @@ struct ProjectTokens;
 #[async_trait]
 impl Authenticator for ProjectTokens {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        let domain = || ("default".parse().unwrap(), "Default".to_owned());
-        Ok(Arc::new(auth::Caller {
-            user_id: "user".parse().unwrap(),
-            user_name: "user".into(),
-            user_domain: domain(),
-            project: Some(auth::ProjectScope { id: token.parse().unwrap(), name: token.into(), domain: domain() }),
-            domain: None,
-            roles: Vec::new(),
-            issued: Wall::from_micros(0),
-            expires: Wall::from_micros(u64::MAX),
-            audit_ids: Vec::new(),
-            methods: Vec::new(),
-            application_credential: None,
-            access_rules: Arc::default(),
-            trust: None,
-        }))
+        Ok(Arc::new(auth::Caller::for_test("user", token, &[])))
     }
 }
 
@@ -62,12 +47,8 @@ async fn server(limits: Limits) -> Server {
 async fn server_in(world: World, limits: Limits) -> Server {
     let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
     let platform = Platform {
-        replays: crate::Replays::new(&world, &view),
-        world: world.clone(),
-        auth: Arc::new(ProjectTokens),
-        observer: Arc::new(NoopObserver),
-        region: "RegionOne".to_owned(),
         public_url: "https://here:1".to_owned(),
+        ..crate::fixture::platform(&world, &view, Arc::new(ProjectTokens))
     };
     let routes = Routes::<()>::new(Dialect::Nova)
         .get("/fine", async || "fine")

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use tower::ServiceExt;
 
 use super::*;
-use crate::{Authenticator, NoopObserver, Replays};
+use crate::Authenticator;
 
 struct NoTokens;
 
@@ -24,12 +24,8 @@ fn pages_get_only_the_paths_outside_the_families() {
         let world = world_sim::world();
         let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
         let platform = Platform {
-            replays: Replays::new(&world, &view),
-            world,
-            auth: Arc::new(NoTokens),
-            observer: Arc::new(NoopObserver),
-            region: "RegionOne".to_owned(),
             public_url: "https://here:1".to_owned(),
+            ..crate::fixture::platform(&world, &view, Arc::new(NoTokens))
         };
         let routes = Routes::<()>::new(Dialect::Neutron).get("/ports", async || "ports");
         let (site, _) = Site::new(&platform).nest("/network", routes, ()).build_for_server();

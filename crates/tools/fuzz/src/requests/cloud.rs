@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::describe::DescribedRoute;
-use api::{Authenticator, NoopObserver, Platform, Replays, Site};
+use api::{Authenticator, Platform, Site};
 use async_trait::async_trait;
 use auth::{AuthError, Caller};
 use axum::Router;
@@ -127,12 +127,9 @@ impl Cloud {
         };
         let auth = Arc::new(Administrator { identity: Arc::clone(&identity), caller: Default::default() });
         let platform = Platform {
-            replays: Replays::new(&world, &view),
-            world,
-            auth: Arc::clone(&auth) as Arc<dyn Authenticator>,
-            observer: Arc::new(NoopObserver),
             region: REGION.into(),
             public_url: "https://cloud.example".into(),
+            ..api::fixture::platform(&world, &view, Arc::clone(&auth) as Arc<dyn Authenticator>)
         };
         let (router, _) = Site::new(&platform)
             .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))

@@ -79,6 +79,22 @@ pub struct Project {
 }
 
 impl Project {
+    /// An enabled project without a parent.
+    pub fn minimal(id: ProjectId, domain: DomainId, name: String) -> Project {
+        Project {
+            id,
+            domain,
+            name,
+            description: String::new(),
+            enabled: true,
+            deleting: false,
+            parent: None,
+            tags: Vec::new(),
+            extra: Extra::default(),
+            immutable: None,
+        }
+    }
+
     /// The id of its parent: another project, or its domain.
     pub fn parent_id(&self) -> &str {
         self.parent.as_ref().map_or(self.domain.as_str(), ProjectId::as_str)

@@ -44,6 +44,25 @@ pub struct Network {
 }
 
 impl Network {
+    /// An enabled, private tenant network with port security.
+    pub fn minimal(id: NetworkId, standard: Standard, mtu: u16) -> Network {
+        Network {
+            id,
+            standard,
+            admin_state_up: true,
+            shared: false,
+            mtu,
+            port_security: true,
+            host_address: None,
+            zone_hints: Vec::new(),
+            dns_domain: String::new(),
+            external: false,
+            is_default: false,
+            provider: None,
+            qos_policy: None,
+        }
+    }
+
     /// Whether the nodes themselves own `address`. With host access they are also the network's gateway.
     pub(crate) fn is_of_node(&self, subnet: &Subnet, address: IpAddr) -> bool {
         let own = self.host_address.map(IpAddr::V4);

@@ -186,6 +186,28 @@ pub struct Port {
 }
 
 impl Port {
+    /// An enabled, unattached port with port security, and without addresses or groups.
+    pub fn minimal(id: PortId, standard: Standard, network: NetworkId, mac: Mac) -> Port {
+        Port {
+            id,
+            standard,
+            network,
+            admin_state_up: true,
+            mac,
+            fixed_ips: Vec::new(),
+            groups: Vec::new(),
+            allowed_pairs: Vec::new(),
+            port_security: true,
+            dhcp: Dhcp::default(),
+            requested_node: String::new(),
+            binding_profile: String::new(),
+            is_direct: false,
+            qos_policy: None,
+            trunk: None,
+            holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
+        }
+    }
+
     /// Its addresses sorted as text, the order that clients know from Neutron.
     pub fn shown_ips(&self) -> Vec<FixedIp> {
         let mut fixed = self.fixed_ips.clone();

@@ -68,6 +68,25 @@ pub struct Subnet {
 }
 
 impl Subnet {
+    /// A subnet with DHCP, and without a gateway or allocation pools.
+    pub fn minimal(id: SubnetId, standard: Standard, network: NetworkId, cidr: IpNet) -> Subnet {
+        Subnet {
+            id,
+            standard,
+            network,
+            cidr,
+            gateway: None,
+            dhcp: true,
+            pools: Vec::new(),
+            name_servers: Vec::new(),
+            routes: Vec::new(),
+            ra_mode: None,
+            address_mode: None,
+            subnet_pool: None,
+            service_types: Vec::new(),
+        }
+    }
+
     /// Whether addresses are derived from MAC addresses instead of allocated.
     pub fn derives_addresses(&self) -> bool {
         self.address_mode.is_some_and(Ipv6Mode::derives_addresses)

@@ -42,7 +42,7 @@ async fn forwardings_are_described_and_end_with_their_server() {
     let (router, network, _) = cell.routed_network(&me, external).await;
     let (server, requests) = (GuestId::random(&cell.world), [PortRequest::Network { network, fixed_ip: None }; 2]);
     let needs =
-        ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+        ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
     let ports = cell.cloud.decide(&me, |plan| server_ports(plan, &needs, usize::MAX)).await.unwrap();
     let ip = cell.cloud.decide(&me, |plan| floating::create(plan, NewFloatingIp::of(external))).await.unwrap().id;
     let mut follower = cell.follower().await;

@@ -118,7 +118,7 @@ async fn server_port_conflicts_with_a_change_of_statefulness() {
         let groups = [cell.new_security_group(&me, false).await, cell.new_security_group(&me, false).await];
         let server = GuestId::random(&cell.world);
         let needs =
-            ServerNeeds { server, requests: &requests, groups: &groups, host_name: "web", node: None, zone: "nova" };
+            ServerNeeds { groups: &groups, host_name: "web", zone: "nova", ..ServerNeeds::minimal(server, &requests) };
         let port = cell.planned(&me, |plan| server_ports(plan, &needs, usize::MAX)).await;
         let change = cell.planned(&me, |plan| group::update(plan, groups[0], None, None, Some(true))).await;
         cell.assert_exclusive([port, change], is_reversed).await;

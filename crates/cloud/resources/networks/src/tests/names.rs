@@ -16,7 +16,7 @@ async fn port_has_its_servers_name_while_it_has_the_server() {
         [PortRequest::Port(own.id), PortRequest::Port(free.id), PortRequest::Network { network, fixed_ip: None }];
     let server = GuestId::random(&cell.world);
     let needs =
-        ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+        ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
     cell.cloud
         .decide(&me, |plan| {
             let claimed = claim_ports(plan.reader, &me.project, 1)?;

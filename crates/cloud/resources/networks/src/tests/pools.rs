@@ -6,21 +6,10 @@ use crate::scope::NewScope;
 use crate::subnet::Range;
 
 fn from(pool: SubnetPoolId, network: NetworkId) -> NewSubnet {
-    NewSubnet {
+    NewSubnet::minimal(
         network,
-        name: String::new(),
-        description: String::new(),
-        project: None,
-        range: Range::Pool(AllocationRequest { pool: PoolChoice::This(pool), size: Size::Default, ipv6: None }),
-        gateway: Gateway::First,
-        dhcp: true,
-        pools: None,
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        service_types: Vec::new(),
-    }
+        Range::Pool(AllocationRequest { pool: PoolChoice::This(pool), size: Size::Default, ipv6: None }),
+    )
 }
 
 fn new_pool(prefixes: &[&str]) -> NewPool {

@@ -28,8 +28,13 @@ async fn many_ports_are_created_and_released_in_batches() {
     }
     let before = cell.left().await;
     let server = GuestId::random(&cell.world);
-    let needs =
-        ServerNeeds { server, requests: &requests, groups: &groups, host_name: "web", node: Some(NODE), zone: "nova" };
+    let needs = ServerNeeds {
+        groups: &groups,
+        host_name: "web",
+        node: Some(NODE),
+        zone: "nova",
+        ..ServerNeeds::minimal(server, &requests)
+    };
     let current = async || cell.cloud.read(|reader| ports_of(reader, server)).await.unwrap();
     let mut parts = 0;
     while current().await.len() < requests.len() {

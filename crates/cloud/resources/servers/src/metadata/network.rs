@@ -172,7 +172,7 @@ fn name_servers(subnet: &Subnet) -> impl Iterator<Item = Service> {
 
 #[cfg(test)]
 mod tests {
-    use networks::{FixedIp, Holder, Standard};
+    use networks::{FixedIp, Standard};
     use serde_json::Value;
     use world::Wall;
 
@@ -196,13 +196,8 @@ mod tests {
         let route =
             |route: &Value| (text(route, "destination").parse().unwrap(), text(route, "nexthop").parse().unwrap());
         Subnet {
-            id: text(case, "id").parse().unwrap(),
-            standard: standard(),
-            network: NetworkId::from_uuid(world::ids::uuid::Uuid::nil()),
-            cidr: text(case, "cidr").parse().unwrap(),
             gateway: case["gateway_ip"].as_str().map(|gateway| gateway.parse().unwrap()),
             dhcp: case["enable_dhcp"] == true,
-            pools: Vec::new(),
             name_servers: case["dns_nameservers"]
                 .as_array()
                 .unwrap()
@@ -212,8 +207,12 @@ mod tests {
             routes: case["host_routes"].as_array().unwrap().iter().map(route).collect(),
             ra_mode: mode,
             address_mode: mode,
-            subnet_pool: None,
-            service_types: Vec::new(),
+            ..Subnet::minimal(
+                text(case, "id").parse().unwrap(),
+                standard(),
+                NetworkId::from_uuid(world::ids::uuid::Uuid::nil()),
+                text(case, "cidr").parse().unwrap(),
+            )
         }
     }
 
@@ -223,22 +222,13 @@ mod tests {
             address: text(ip, "address").parse().unwrap(),
         };
         Port {
-            id: text(case, "id").parse().unwrap(),
-            standard: standard(),
-            network: text(case, "network").parse().unwrap(),
-            admin_state_up: true,
-            mac: text(case, "mac").parse().unwrap(),
             fixed_ips: case["fixed_ips"].as_array().unwrap().iter().map(fixed).collect(),
-            groups: Vec::new(),
-            allowed_pairs: Vec::new(),
-            port_security: true,
-            dhcp: networks::port::Dhcp::default(),
-            requested_node: String::new(),
-            binding_profile: String::new(),
-            is_direct: false,
-            trunk: None,
-            qos_policy: None,
-            holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
+            ..Port::minimal(
+                text(case, "id").parse().unwrap(),
+                standard(),
+                text(case, "network").parse().unwrap(),
+                text(case, "mac").parse().unwrap(),
+            )
         }
     }
 

@@ -85,22 +85,13 @@ fn claim(server: &Server, holder: Holder) -> Claim {
 fn port(id: u128, behind: PortHolder) -> Port {
     let standard = Standard::new(String::new(), String::new(), "p".parse().expect("an id"), Wall::default());
     Port {
-        id: PortId::from_uuid(Uuid::from_u128(id)),
-        standard,
-        network: NETWORK,
-        admin_state_up: true,
-        mac: Mac::from_bytes([0xfa, 0x16, 0x3e, 0, 0, u8::try_from(id).expect("small")]),
-        fixed_ips: Vec::new(),
-        groups: Vec::new(),
-        allowed_pairs: Vec::new(),
-        port_security: true,
-        dhcp: networks::port::Dhcp::default(),
-        requested_node: String::new(),
-        binding_profile: String::new(),
-        is_direct: false,
-        trunk: None,
-        qos_policy: None,
         holder: behind,
+        ..Port::minimal(
+            PortId::from_uuid(Uuid::from_u128(id)),
+            standard,
+            NETWORK,
+            Mac::from_bytes([0xfa, 0x16, 0x3e, 0, 0, u8::try_from(id).expect("small")]),
+        )
     }
 }
 
@@ -144,36 +135,8 @@ fn cell() -> Cell {
     cell.put(&Provider { inventories, ..Provider::new(NODE, "n1") });
     cell.put(&Node::new("n1", NODE));
     let standard = || Standard::new(String::new(), String::new(), "p".parse().expect("an id"), Wall::default());
-    cell.put(&Network {
-        id: NETWORK,
-        standard: standard(),
-        admin_state_up: true,
-        shared: false,
-        mtu: 1500,
-        port_security: true,
-        host_address: None,
-        zone_hints: Vec::new(),
-        qos_policy: None,
-        dns_domain: String::new(),
-        external: false,
-        is_default: false,
-        provider: None,
-    });
-    cell.put(&Subnet {
-        id: SUBNET,
-        standard: standard(),
-        network: NETWORK,
-        cidr: "10.0.0.0/24".parse().expect("a range"),
-        gateway: None,
-        dhcp: true,
-        pools: Vec::new(),
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        subnet_pool: None,
-        service_types: Vec::new(),
-    });
+    cell.put(&Network::minimal(NETWORK, standard(), 1500));
+    cell.put(&Subnet::minimal(SUBNET, standard(), NETWORK, "10.0.0.0/24".parse().expect("a range")));
     // No subnet is allocated from it.
     cell.put(&SubnetPool {
         id: POOL,

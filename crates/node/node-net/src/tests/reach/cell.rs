@@ -16,7 +16,7 @@ use networks::node::{Describer, NodeList};
 use networks::port::{NewPort, Port};
 use networks::reach::{self, Obstacle, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
-use networks::subnet::{Gateway, NewSubnet, Range};
+use networks::subnet::{NewSubnet, Range};
 use networks::{
     AddressGroup, AddressGroupId, AllowedPair, GroupId, Network, Networks, PortRequest, Remote, Requester, RouterNodes,
     RuleDirection, ServerNeeds, group, network, port, router, subnet,
@@ -158,12 +158,10 @@ impl Cell {
             let created = cloud.decide(&requester, |plan| port::create(plan, new.clone())).await.unwrap();
             let (server, request) = (driver::GuestId::random(world), [PortRequest::Port(created.id)]);
             let needs = ServerNeeds {
-                server,
-                requests: &request,
-                groups: &[],
                 host_name: &format!("g{number}"),
                 node: Some(&name(usize::try_from(rng.below(4)).unwrap() % hosts)),
                 zone: "nova",
+                ..ServerNeeds::minimal(server, &request)
             };
             let bound =
                 cloud.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
@@ -275,21 +273,7 @@ impl Cell {
 }
 
 pub(super) fn ranged(network: &Network, cidr: &str) -> NewSubnet {
-    NewSubnet {
-        network: network.id,
-        name: String::new(),
-        description: String::new(),
-        project: None,
-        range: Range::Own(cidr.parse().unwrap()),
-        gateway: Gateway::First,
-        dhcp: true,
-        pools: None,
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        service_types: Vec::new(),
-    }
+    NewSubnet::minimal(network.id, Range::Own(cidr.parse().unwrap()))
 }
 
 /// Three stateful and three stateless groups with a few rules each. Some allow no egress.

@@ -69,7 +69,7 @@ fn only_applied_state_is_confirmed() {
         let requests = [PortRequest::Network { network: subnet.network, fixed_ip: None }];
         let server = GuestId::random(&world);
         let needs =
-            ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+            ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
         let port = cloud.decide(&me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap()[0].id;
         let router = cloud.decide(&me, |plan| router::create(plan, NewRouter::default())).await.unwrap().id;
         cloud.decide(&me, |plan| router::add_interface(plan, router, Interface::Subnet(subnet.id))).await.unwrap();
@@ -139,7 +139,7 @@ fn lacking_subport_is_resent_with_its_network() {
         let (parent, subport) = (create_port().await.id, create_port().await);
         let (server, requests) = (GuestId::random(&world), [PortRequest::Port(parent)]);
         let needs =
-            ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
+            ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
         cloud.decide(&me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         let new = NewTrunk::on(parent, vec![NewSubport { port: subport.id, vlan: 7 }]);
         let id = cloud.decide(&me, |plan| trunk::create(plan, new.clone(), |_, _| Ok(false))).await.unwrap().id;

@@ -129,7 +129,7 @@ impl Cell {
         for node in nodes.map(|node| format!("n{node}")) {
             let requests = [PortRequest::Network { network: self.network, fixed_ip: None }];
             let (server, node) = (GuestId::random(&self.world), Some(node.as_str()));
-            let needs = ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node, zone: "nova" };
+            let needs = ServerNeeds { host_name: "web", node, zone: "nova", ..ServerNeeds::minimal(server, &requests) };
             self.cloud.decide(&self.me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         }
     }
