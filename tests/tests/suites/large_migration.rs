@@ -1,14 +1,18 @@
 //! A live migration that sends more than 70 GB. It needs QEMU 9 or later, and 16 GiB of free memory.
+//!
+//! Encrypting that much takes many minutes, so the test prints its progress.
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cell_tests::{Answer, Cell, Client, until};
 use serde_json::{Value, json};
 
 /// More than the 2^24 TLS records after which GnuTLS changes an AES key under TLS 1.3.
 const SENT_BYTES_MIN: u64 = 71_000_000_000;
+/// Progress is printed after every so many bytes.
+const PROGRESS_BYTES: u64 = 5_000_000_000;
 const WITHIN: Duration = Duration::from_secs(3600);
 
 fn compute(admin: &Client, method: &str, path: &str, body: &Value) -> Answer {
@@ -60,20 +64,22 @@ fn live_migration_of_more_than_70_gb_completes() {
 
     let live = json!({ "os-migrateLive": { "host": null, "block_migration": "auto" } });
     compute(&admin, "POST", &format!("/servers/{server}/action"), &live).is(202);
-    let (number, sent) = until("70 GB were sent", WITHIN, || {
+    let begun = Instant::now();
+    let mut printed = 0;
+    let number = until("70 GB were sent", WITHIN, || {
         let all = compute(&admin, "GET", &format!("/servers/{server}/migrations"), &Value::Null).is(200).body;
         let is_over = all["migrations"][0].is_null() && admin.show(&server).text("/server/status") != "MIGRATING";
         assert!(!is_over, "it ended early: {}", compute(&admin, "GET", "/os-migrations", &Value::Null).body);
-        let sent = all["migrations"][0]["memory_processed_bytes"].as_u64().filter(|sent| *sent > SENT_BYTES_MIN);
-        sent.map(|sent| (all["migrations"][0]["id"].clone(), sent)).ok_or_else(|| all.to_string())
+        let sent = all["migrations"][0]["memory_processed_bytes"].as_u64().unwrap_or(0);
+        if sent >= printed + PROGRESS_BYTES {
+            println!("{sent} of {SENT_BYTES_MIN} bytes were sent after {} s", begun.elapsed().as_secs());
+            printed = sent;
+        }
+        if sent > SENT_BYTES_MIN { Ok(all["migrations"][0]["id"].clone()) } else { Err(all.to_string()) }
     });
-    println!("{sent} bytes were sent");
-    compute(
-        &admin,
-        "POST",
-        &format!("/servers/{server}/migrations/{number}/action"),
-        &json!({ "force_complete": null }),
-    );
+    // The migration never converges by itself, so a refusal would otherwise show only as a timeout.
+    let action = format!("/servers/{server}/migrations/{number}/action");
+    compute(&admin, "POST", &action, &json!({ "force_complete": null })).is(202);
     until("the migration has ended", WITHIN, || {
         let shown = admin.show(&server).is(200);
         if shown.body["server"]["OS-EXT-STS:task_state"].is_null() { Ok(()) } else { Err(shown.body.to_string()) }
